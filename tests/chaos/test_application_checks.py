@@ -4,17 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from zkv.chaos.application_checks import (
-    ExpiringRow,
-    Hold,
-    Record,
-    RowRead,
-    Statement,
-    Transfer,
-    check_applications,
-    outcomes,
-)
+from zkv.chaos.application_checks import Record, Statement, Transfer, check_applications, outcomes
 from zkv.chaos.application_load import records_of, write_records
+from zkv.checkers.expiry import ExpiringRow, Hold, RowRead
 from zkv.checkers.verdict import Status
 
 MS = 1_000_000

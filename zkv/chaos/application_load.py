@@ -13,8 +13,9 @@ from random import Random
 import msgspec
 
 import zkv
-from zkv.chaos.application_checks import ExpiringRow, Hold, Record, RowRead, Statement, Transfer
+from zkv.chaos.application_checks import Record, Statement, Transfer
 from zkv.chaos.history_file import now_ns
+from zkv.checkers.expiry import ExpiringRow, Hold, RowRead
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.transaction import Transaction
 from zkv.errors import ConditionFailed, Effect, ZkvError

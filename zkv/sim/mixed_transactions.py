@@ -17,6 +17,7 @@ from zkv.core.shard.commands import Put, PutIf
 from zkv.errors import ZkvError
 from zkv.sim.environment.world import MS, World
 from zkv.sim.processes.client import SimClient
+from zkv.sim.schedule import Schedule
 
 REGISTERS: tuple[Key, ...] = (
     ("ordered", b"b1"),
@@ -45,28 +46,13 @@ class MixedTransactions:
         self.history: list[Transaction] = []
         self._world = world
         self._client = client
-        self._pause_us = pause_us
         self._rng = world.rng(f"mixed transactions {client.name}")
         self._open = 0
-        self._period = 0
-
-    def start(self) -> None:
-        """Start to send transactions."""
-        self._period += 1
-        self._later()
-
-    def stop(self) -> None:
-        """Begin no further transactions."""
-        self._period += 1
+        self.schedule = Schedule(world, self._rng, pause_us, self._next)
 
     def read_all(self) -> None:
         """Read all rows in one transaction, after the last fault."""
         self._begin(REGISTERS, RANGES, None, _FINAL_MS)
-
-    def _later(self) -> None:
-        period = self._period
-        delay_us = int(self._rng.expovariate(1.0) * self._pause_us) + MS
-        self._world.after(delay_us, lambda: self._next() if period == self._period else None)
 
     def _next(self) -> None:
         rng = self._rng
@@ -83,7 +69,6 @@ class MixedTransactions:
                     others = registers[len(written) :]
                     read = dict.fromkeys([*registers[: rng.randrange(1, 3)], *others])
                     self._begin(list(read), [], others, deadline_ms)
-        self._later()
 
     def _new(self) -> Transaction:
         self._open += 1

@@ -20,8 +20,9 @@ from zkv.core.shard.commands import MAJORITY, Put
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.errors import ZkvError
-from zkv.sim.environment.world import MS, InvariantViolation, World
+from zkv.sim.environment.world import InvariantViolation, World
 from zkv.sim.processes.client import SimClient
+from zkv.sim.schedule import Schedule
 
 ACCOUNTS = tuple((table, key) for table in ("scattered", "ordered") for key in (b"account1", b"p", b"s", b"z"))
 MARKERS = b"transfer/"
@@ -44,26 +45,10 @@ class Transfers:
         self.effects: dict[bytes, str] = {}
         self.audits = 0
         self.snapshots = 0
-        self._world = world
         self._client = client
-        self._pause_us = pause_us
         self._rng = world.rng(f"transfers {client.name}")
         self._open = 0
-        self._period = 0
-
-    def start(self) -> None:
-        """Start to transfer."""
-        self._period += 1
-        self._later()
-
-    def stop(self) -> None:
-        """Begin no further transfers."""
-        self._period += 1
-
-    def _later(self) -> None:
-        period = self._period
-        delay_us = int(self._rng.expovariate(1.0) * self._pause_us) + MS
-        self._world.after(delay_us, lambda: self._next() if period == self._period else None)
+        self.schedule = Schedule(world, self._rng, pause_us, self._next)
 
     def _next(self) -> None:
         if self._client.alive and self._open < _OUTSTANDING:
@@ -76,7 +61,6 @@ class Transfers:
                 accounts = self._rng.sample(ACCOUNTS, self._rng.choice([2, 2, 3]))
                 is_abandoned = draw < _AUDITS + _ABANDONED
                 self._read(accounts, deadline_ms, self._abandon if is_abandoned else self._transfer)
-        self._later()
 
     def audit(self, deadline_ms: int) -> None:
         """Read all accounts in one transaction, and check their sum."""

@@ -79,6 +79,7 @@ class ClientWorkload:
         ]
         self.transfers = Transfers(world, client, pause_us) if "transactions" in kinds else None
         self.mixed = MixedTransactions(world, client, pause_us) if "transactions" in kinds else None
+        self._schedules = [load.schedule for load in (self.transfers, self.mixed) if load is not None]
         watched = world.rng(f"watched table {client.name}").choice(TABLES)
         self.consumer = Consumer(world, client, watched) if "changefeeds" in kinds else None
         self._added = 0
@@ -90,18 +91,16 @@ class ClientWorkload:
         self._period += 1
         self._rest = rest
         self._later(self._rng.randrange(self._pause_us))
-        if self.transfers is not None and self.mixed is not None and not rest:
-            self.transfers.start()
-            self.mixed.start()
+        for schedule in [] if rest else self._schedules:
+            schedule.start()
         if self.consumer is not None:
             self.consumer.start()
 
     def stop(self) -> None:
         """Stop sending requests."""
         self._period += 1
-        if self.transfers is not None and self.mixed is not None:
-            self.transfers.stop()
-            self.mixed.stop()
+        for schedule in self._schedules:
+            schedule.stop()
         if self.consumer is not None:
             self.consumer.stop()
 

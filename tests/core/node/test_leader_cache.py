@@ -3,6 +3,7 @@
 import random
 
 import msgspec
+import pytest
 
 from zkv.core.node.leader_cache import SILENT_MS
 from zkv.core.node.node import Node
@@ -13,7 +14,7 @@ from zkv.core.raft.messages import Member, Membership
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.change_messages import WaitForChange
-from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected
+from zkv.core.shard.commands import EFFECT_NONE, GetWithTtl, ReadGroup, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import MapDelta, MapSnapshot, NodeInfo, TableInfo
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
@@ -99,10 +100,22 @@ def test_requests_without_known_leader_rotate_over_voters() -> None:
     assert {passing.ask() for _ in range(3)} == {"n1", "n2", "n3"}
 
 
-def test_leader_with_unknown_protocol_is_greeted_before_it_gets_newer_requests() -> None:
+WITH_TTL = GetWithTtl(9, ShardId(1), 1, 5_000, False, (b"k",))
+
+
+def test_older_leader_gets_read_without_remaining_time() -> None:
+    passing = Passing(led_by(1, term=2))
+    passing.node.from_peer(PeerFrame(CLUSTER, OTHERS[0], 1, (), protocol=2))
+    passing.node.from_client(CLIENT, msgspec.structs.replace(ASKED, groups=(WITH_TTL,)))
+    (sent,) = passing.node.turn().effects.messages.values()
+    assert sent == [Forward(CLIENT, 1, (WITH_TTL.without_ttl(),))]
+
+
+@pytest.mark.parametrize("group", [WaitForChange(9, ShardId(1), 1, 5_000, (CheckVersion(b"k", 1),)), WITH_TTL])
+def test_leader_with_unknown_protocol_is_greeted_before_it_gets_newer_requests(group) -> None:
     """An older node would refuse the whole frame."""
     passing = Passing(led_by(1, term=2))
-    newer = msgspec.structs.replace(ASKED, groups=(WaitForChange(9, ShardId(1), 1, 5_000, (CheckVersion(b"k", 1),)),))
+    newer = msgspec.structs.replace(ASKED, groups=(group,))
     passing.node.from_client(CLIENT, newer)
     ((_, reply),) = passing.node.take_ready_replies()
     assert isinstance(reply, ReplyFrame)

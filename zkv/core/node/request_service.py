@@ -231,8 +231,8 @@ class RequestService:
         forward: bool,
         missing: Sequence[NodeId] = (),
     ) -> None:
-        if isinstance(group, GetWithTtl) and self._protocol_of(leader) < TRANSACTIONS_SINCE:
-            group = group.without_ttl()
+        if isinstance(group, GetWithTtl) and 0 < self._protocol_of(leader) < TRANSACTIONS_SINCE:
+            group = group.without_ttl()  # the rows of an older node have no end
         if leader and leader != self.me and forward:
             if not self._is_unknown_to(group, leader):
                 self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)
@@ -246,7 +246,7 @@ class RequestService:
 
     def _is_unknown_to(self, group: Group, leader: NodeId) -> bool:
         """Whether the leader's node would refuse the whole frame because of this group."""
-        is_new = isinstance(group, AtomicGroup | WaitForChange | ReadChanges | PauseWrites)
+        is_new = isinstance(group, AtomicGroup | GetWithTtl | WaitForChange | ReadChanges | PauseWrites)
         return is_new and self._protocol_of(leader) < TRANSACTIONS_SINCE
 
     # The turn --------------------------------------------------------------------------------------------------------

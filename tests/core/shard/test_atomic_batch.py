@@ -130,6 +130,15 @@ def test_range_fingerprint_covers_rows_of_engine_and_turn(is_written: bool) -> N
     assert changed[1] == [Failed(ConditionError.RANGE, 2)]
 
 
+def test_failed_range_check_has_one_result_wherever_turns_end() -> None:
+    """The result is stored in the session, so it must be the same on every replica."""
+    rows = batch(1, *[Put(b"p/%d" % number, b"") for number in range(4)])
+    check = batch(5, CheckRange(b"p/", b"p0", 1, 1))
+    one_turn, two_turns = Shard(), Shard()
+    apply(two_turns, rows)
+    assert apply(two_turns, check) == apply_entry(one_turn, rows, check)[1] == [Failed(ConditionError.RANGE, 0)]
+
+
 def test_appended_rows_have_their_versions_as_keys() -> None:
     shard = Shard()
     assert apply(shard, batch(1, Append(b"log/", b"one"), Put(b"a", b""), Append(b"log/", b"two"))) == [1, 2, 3]

@@ -190,9 +190,10 @@ class AtomicApplier:
 def range_fingerprint(
     rows: KvReader, spaces: SpaceMap, overlay: Overlay, start: bytes, end: bytes, *, rows_max: int
 ) -> tuple[int, int]:
-    """(number of rows, highest version) of the partition keys [start, end). Stops above `rows_max` rows.
+    """(number of rows, highest version) of the partition keys [start, end). Above `rows_max` rows: (one more, 0).
 
-    The rows of the engine and the turn's changes are one state: which row is in which differs between replicas.
+    The rows of the engine and the turn's changes are one state: which row is in which differs between replicas. So the
+    result must not depend on where the scan stops.
     """
     ranges = spaces.ranges(start, end)
     changed = {
@@ -209,7 +210,7 @@ def range_fingerprint(
         if len(versions) > rows_max:
             break
     del stored  # closes the iterator
-    return len(versions), max(versions, default=0)
+    return (len(versions), max(versions, default=0)) if len(versions) <= rows_max else (rows_max + 1, 0)
 
 
 def _version(stored: bytes | None) -> int:

@@ -65,6 +65,7 @@ VIOLATIONS: dict[str, tuple[str, Record]] = {
     "b is missing": ("transfers", Statement(0, 60, 70, [{"a": 5}, {"a": -5}, {}])),  # the statement before had it
     "without effect": ("transfers", Statement(0, 60, 70, [{"a": 5, "b": -2}, {"a": -5, "d": 1}, {"b": 2, "d": -1}])),
     "two holders at a time": ("locks", Hold("hash", 5, 1_000, 20 * MS, 400 * MS)),
+    "is_abandoned=True": ("locks", Hold("range", 1, 1_000, 0, 5 * MS, is_abandoned=True)),
     "does not rise": ("locks", Hold("hash", 5, 1_000, 1_060 * MS, 1_070 * MS)),
     "one token": ("locks", Hold("range", 2, 1_000, 5 * MS, 15 * MS)),
     "later holder was replaced": ("locks", Hold("range", 4, 1_000, 20 * MS, 30 * MS, replaced=6)),

@@ -123,6 +123,8 @@ class ApplicationLoad:
             await self._pause(rng.random() * ttl_s)
         if rng.random() < 0.8:
             await _confirm(hold, lock.release())
+        else:
+            hold.is_abandoned = True
 
     async def _write_protected(self, hold: Hold) -> None:
         """Write the token to a row of the other table, in a transaction that requires the lock."""

@@ -19,6 +19,7 @@ class Hold(msgspec.Struct, tag=True):
 
     `confirmed_ns`: the start of its last successful renewal or release. `lost_ns`: when a reply said that the lock was
     lost. `replaced`: the token that it has replaced in the row that the lock protects. 0: none.
+    `is_abandoned`: the holder has sent no release, so the lock lasts for `ttl_ms` after the last renewal.
     """
 
     lock: str
@@ -29,6 +30,7 @@ class Hold(msgspec.Struct, tag=True):
     confirmed_ns: int = 0
     lost_ns: int = 0
     replaced: int = 0
+    is_abandoned: bool = False
 
 
 class RowRead(msgspec.Struct, frozen=True, array_like=True):
@@ -69,7 +71,8 @@ def lock_findings(holds: Sequence[Hold]) -> Iterator[Evidence]:
 
 def _held_until_ns(hold: Hold) -> int:
     """A time at which the client certainly had the lock, or had not yet asked for it."""
-    return max(hold.began_ns, hold.confirmed_ns)
+    renewed_ns = max(hold.began_ns, hold.confirmed_ns)
+    return renewed_ns + (max(0, hold.ttl_ms * 1_000_000 - _ROUNDING_NS) if hold.is_abandoned else 0)
 
 
 def row_findings(rows: Sequence[ExpiringRow]) -> Iterator[Evidence]:

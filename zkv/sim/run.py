@@ -21,6 +21,7 @@ from zkv.sim.changefeeds import check_changefeeds
 from zkv.sim.checkers.convergence import leaked_bytes, map_differences, replica_errors, unconverged
 from zkv.sim.checkers.raft_invariants import RaftInvariants
 from zkv.sim.environment.world import MS, SECOND, InvariantViolation, World, describe_error
+from zkv.sim.expiry import check_expiry
 from zkv.sim.faults.availability import STABLE_US, AvailabilityScenario, AvailabilityTest, draw_tests
 from zkv.sim.faults.bootstrap import kill_joining_node, kills_joining_node
 from zkv.sim.faults.bursts import alternate_bursts
@@ -258,7 +259,7 @@ class Run:
                 self._tables,
                 pause_us,
                 self._plan.operations,
-                self.swarm.kinds,
+                self.swarm,
             )
             self.loads.append(load)
 
@@ -325,6 +326,9 @@ class Run:
             self.report.fail(failure)
         mixed = [load.mixed for load in self.loads if load.mixed is not None]
         for failure in check_transactions(self.world, mixed, SETTLE_US) if mixed else ():
+            self.report.fail(failure)
+        expiring = [load.expiry for load in self.loads if load.expiry is not None]
+        for failure in check_expiry(self.world, self._admin_client(), expiring, SETTLE_US) if expiring else ():
             self.report.fail(failure)
         consumers = [load.consumer for load in self.loads if load.consumer is not None]
         for failure in check_changefeeds(self.world, self._usable_clients(), consumers, self.recorder.calls):

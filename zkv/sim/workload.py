@@ -7,7 +7,7 @@ has returned. Conditions use versions that a client has seen recently.
 Some seeds add further kinds of request (`ClientWorkload`), each with its own random generator.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import cast
 
@@ -18,6 +18,8 @@ from zkv.core.client.scan import Scan
 from zkv.core.shard.commands import ALL
 from zkv.sim.changefeeds import Consumer
 from zkv.sim.environment.world import MS, SECOND, World
+from zkv.sim.expiry import ExpiryLoad
+from zkv.sim.faults.swarm import Swarm
 from zkv.sim.mixed_transactions import MixedTransactions
 from zkv.sim.processes.client import PagedScan, RecordedCall, SimClient
 from zkv.sim.transfers import Transfers
@@ -41,10 +43,10 @@ _REST_US = 300 * SECOND
 class ClientWorkload:
     """Operations of one client on `tables`, which may grow. `operations_max`: their maximum number; 0: no limit.
 
-    `kinds` are the kinds of load that the seed draws. "batches" writes, deletes or reads several keys in one request.
+    `swarm` has the kinds of load that the seed draws. "batches" writes, deletes or reads several keys in one request.
     "levels" uses other `w` and `r` levels. "haste" sets short deadlines. "pages" scans a set in small pages.
     "transactions" transfers amounts between accounts, and reads and writes a few rows in many ways. "changefeeds" reads
-    the changes of a table.
+    the changes of a table. "expiry" takes locks, writes rows with an end, and waits for changes.
     """
 
     def __init__(
@@ -55,8 +57,9 @@ class ClientWorkload:
         tables: Sequence[str],
         pause_us: int,
         operations_max: int,
-        kinds: Collection[str],
+        swarm: Swarm,
     ) -> None:
+        kinds = swarm.kinds
         self.asked = 0
         self._tables = tables
         self._operations_max = operations_max
@@ -79,7 +82,8 @@ class ClientWorkload:
         ]
         self.transfers = Transfers(world, client, pause_us) if "transactions" in kinds else None
         self.mixed = MixedTransactions(world, client, pause_us) if "transactions" in kinds else None
-        self._schedules = [load.schedule for load in (self.transfers, self.mixed) if load is not None]
+        self.expiry = ExpiryLoad(world, client, swarm.clock_rate_max) if "expiry" in kinds else None
+        self._schedules = [load.schedule for load in (self.transfers, self.mixed, self.expiry) if load is not None]
         watched = world.rng(f"watched table {client.name}").choice(TABLES)
         self.consumer = Consumer(world, client, watched) if "changefeeds" in kinds else None
         self._added = 0

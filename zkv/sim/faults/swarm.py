@@ -53,6 +53,7 @@ CONDITIONS = (
     "pages",
     "transactions",
     "changefeeds",
+    "expiry",
 )
 FAULT_KINDS = TIMED_FAULTS + CONDITIONS
 _TIMINGS = ((limits.HEARTBEAT_MS, limits.ELECTION_MS_MIN, limits.LEASE_MS), (300, 1_800, 1_500))
@@ -87,6 +88,11 @@ class Swarm:
     timing: Timing  # of every replica
     limits: dict[str, int]  # lower values for names in `zkv.limits`, so that runs reach them
     every_us: dict[str, int]
+
+    @property
+    def clock_rate_max(self) -> float | None:
+        """How much faster than the simulated time a clock may run. None: clocks may jump."""
+        return None if {"clock jump", "clock leap"} & set(self.kinds) else 1 + self.drift
 
     def describe(self) -> str:
         """As one line of text."""

@@ -75,7 +75,7 @@ def test_all_operations_take_effect_together() -> None:
         (PutIf(b"a", b"x", 9), Failed(ConditionError.VERSION, 1)),
         (Delete(b"a", 9), Failed(ConditionError.VERSION, 1)),
         (Increment(b"text", 1), Failed(ConditionError.NOT_AN_INTEGER, 2)),
-        (CheckRange(b"a", b"b", 0, 0), Failed(ConditionError.RANGE, 1)),
+        (CheckRange(b"a", b"b", 0, 0), Failed(ConditionError.RANGE, 0)),
     ],
 )
 def test_failed_operation_undoes_the_others(condition: AtomicOperation, reason: Failed) -> None:

@@ -55,11 +55,17 @@ def test_failed_attempt_with_the_second_key_keeps_the_connection() -> None:
 def test_a_process_accepts_no_keys_if_its_secured_port_is_closed_twice() -> None:
     ports = h.SecuredPorts()
     assert ports.with_secured(["h:7401"]) == ("h:7401",)
-    ports.use("h:7400")
+    ports.use("h:7400", h.NO_KEYS)
     assert ports.with_secured(["h:7401"]) == ("h:7401", "h:7901")
     assert not ports.leave("h:7400", was_connected=False)
     assert ports.addresses == frozenset()
-    ports.use("h:7400")
-    assert ports.leave("h:7400", was_connected=False)
-    ports.use("h:7400")
+    ports.use("h:7400", h.NO_KEYS)
+    assert ports.leave("h:7400", was_connected=False) == h.NO_KEYS
+    ports.use("h:7400", h.NO_KEYS)
     assert not ports.leave("h:7400", was_connected=True)
+
+
+def test_other_keys_are_reported_once_the_secured_port_is_closed() -> None:
+    ports = h.SecuredPorts()
+    ports.use("h:7400", h.OTHER_KEYS)
+    assert ports.leave("h:7400", was_connected=False) == h.OTHER_KEYS

@@ -1,7 +1,9 @@
 """Moves a running cluster to keys under load: process by process, without a refused request."""
 
+import socketserver
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -60,6 +62,23 @@ def load(address: str, tag: str) -> CheckedLoad:
     started = CheckedLoad(address, outstanding=4, clients=2, readers=1, tag=tag, rest_s=0.2)
     started.start()
     return started
+
+
+def test_client_finds_the_secured_port_if_the_usual_one_closes_without_a_greeting() -> None:
+    """A process without keys does that if it reads the client's greeting before it has sent its own."""
+    with ClaimedPorts(1, beside=(500,)) as claimed:
+        usual = claimed.ports[0]
+        places = {"coordinator": Place(listen=f"127.0.0.1:{usual + 500}")}
+        with (
+            Cluster(nodes=1, places=places, secure=True) as running,
+            socketserver.TCPServer(("127.0.0.1", usual), socketserver.BaseRequestHandler) as closing,
+        ):
+            threading.Thread(target=closing.serve_forever).start()
+            try:
+                with zkv.connect(f"127.0.0.1:{usual}", keys=running.keys, timeout_s=30) as client:
+                    assert client.get("key") is None
+            finally:
+                closing.shutdown()
 
 
 def test_a_cluster_moves_to_keys_under_load(cluster: MovingCluster) -> None:

@@ -72,24 +72,31 @@ class SecuredPorts:
 
     def __init__(self) -> None:
         self.addresses: frozenset[str] = frozenset()
+        self._reasons: dict[str, str] = {}  # why the usual port has refused the client
         self._failed: set[str] = set()
 
-    def use(self, address: str) -> None:
-        """The usual port accepts no keys: connect to the secured one."""
+    def use(self, address: str, reason: str) -> None:
+        """The usual port has refused the keys: connect to the secured one.
+
+        OTHER_KEYS is a reason, too. A process without keys may close the connection before the client has its greeting.
+        """
         self.addresses |= {address}
+        self._reasons[address] = reason
 
-    def leave(self, address: str, *, was_connected: bool) -> bool:
-        """The secured port is closed: connect to the usual one. Returns whether the process accepts no keys at all.
+    def leave(self, address: str, *, was_connected: bool) -> str:
+        """The secured port is closed: connect to the usual one. Returns the reason if the process refuses the client.
 
-        That needs two failures in a row, because a process that stops may close its ports one after the other.
+        NO_KEYS needs two failures in a row, because a process that stops may close its ports one after the other.
         """
         self.addresses -= {address}
-        has_failed = address in self._failed
+        reason, has_failed = self._reasons.pop(address, ""), address in self._failed
         self._failed -= {address}
-        if was_connected or has_failed:
-            return not was_connected
+        if was_connected:
+            return ""
+        if has_failed or reason != NO_KEYS:
+            return reason
         self._failed.add(address)
-        return False
+        return ""
 
     def with_secured(self, publishers: Iterable[str]) -> tuple[str, ...]:
         """The addresses of broadcasts, with the secured ones if there may be any. A subscriber sees no refusal."""

@@ -14,7 +14,7 @@ import zmq
 
 from zkv.client.arguments import Given, parse_addresses
 from zkv.client.guards import Collected
-from zkv.client.handshakes import NO_KEYS, SecuredPorts
+from zkv.client.handshakes import NO_KEYS, OTHER_KEYS, SecuredPorts
 from zkv.client.links import Link, OpenSockets
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.request import Request
@@ -156,8 +156,8 @@ class SocketLoop:
 
     def _handshake_failed(self, link: Link, reason: str, now: int) -> None:
         """`reason`: why the process refuses this client; "" if it may accept it later."""
-        if reason == NO_KEYS and not link.is_secured:
-            self._ports.use(link.address)
+        if reason in (NO_KEYS, OTHER_KEYS) and not link.is_secured:
+            self._ports.use(link.address, reason)
             self._replace(link, now)
         elif reason:
             link.is_refused = True
@@ -165,8 +165,8 @@ class SocketLoop:
             self._retry_ms = min(self._retry_ms, now + _RETRY_MS)
 
     def _leave_secured_port(self, link: Link, now: int) -> None:
-        if self._ports.leave(link.address, was_connected=link.handshakes.was_connected):
-            self._handshake_failed(link, NO_KEYS, now)
+        if reason := self._ports.leave(link.address, was_connected=link.handshakes.was_connected):
+            self._handshake_failed(link, reason, now)
         else:
             self._replace(link, now)
 

@@ -16,6 +16,7 @@ from types import TracebackType
 from typing import Self
 
 import zkv
+from zkv.core.protocol.key_migration import SECURED_DISTANCE
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap
@@ -96,7 +97,7 @@ class Cluster:
         self._places = dict.fromkeys(self.names, Place()) | dict(places or {})
         given = [self._places[name].publish for name in self.coordinators]
         given += [self._places[name].listen for name in self.names]
-        self._claimed = ClaimedPorts(given.count(""))
+        self._claimed = ClaimedPorts(given.count(""), beside=(SECURED_DISTANCE,) if secure else ())
         free = iter(self._claimed.ports)
         addresses = [address or f"127.0.0.1:{next(free)}" for address in given]
         self._publish = dict(zip(self.coordinators, addresses, strict=False))

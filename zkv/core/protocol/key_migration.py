@@ -10,7 +10,7 @@ from typing import Final
 from zkv.core.message import Message
 from zkv.core.protocol.addresses import PORT_MAX
 
-_DISTANCE: Final = 500
+SECURED_DISTANCE: Final = 500
 
 
 class KeyStep(IntEnum):
@@ -54,4 +54,4 @@ def secured_address(address: str) -> str:
     """Return the address at which a process with `--accept-plain` accepts keys: 500 above its port."""
     host, _, port = address.rpartition(":")
     number = int(port)
-    return f"{host}:{number + _DISTANCE if number + _DISTANCE <= PORT_MAX else number - _DISTANCE}"
+    return f"{host}:{number + SECURED_DISTANCE if number + SECURED_DISTANCE <= PORT_MAX else number - SECURED_DISTANCE}"

@@ -8,7 +8,7 @@ import msgspec
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
-from zkv.core.node.change_waiters import ChangeWaiters, Waiter
+from zkv.core.node.change_waiters import ChangeWaiters
 from zkv.core.node.changefeeds.change_reads import ChangeReads
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
@@ -94,7 +94,7 @@ class ReadService:
             self.changefeeds.accept(hosted, machine, group, route)
             return
         if isinstance(group, WaitForChange):
-            if not self.waiters.add(machine, Waiter(route, group, self._host.now_ms + group.budget_ms)):
+            if not self.waiters.add(machine, route, group, self._host.now_ms + group.budget_ms):
                 self._reply(route, Changed(group.id, True))
             return
         if isinstance(group, ScanGroup):

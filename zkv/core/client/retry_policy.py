@@ -112,7 +112,8 @@ def deadline_error(part: SubRequest, waited_ms: int, unreachable: str) -> ZkvErr
     effect = effect_of(part)
     silent = part.in_flight > 0 or part.last_error is Timeout
     if effect == "unknown" or (silent and not unreachable):
-        detail = f": {part.detail}" if part.detail else ""
+        is_earlier = part.in_flight > 0 and part.last_error is not Timeout  # the part was sent again since
+        detail = f"{'; before the last attempt' if is_earlier else ''}: {part.detail}" if part.detail else ""
         return Timeout(f"no answer within {seconds}{detail}", effect=effect)
     if part.last_error is ProtocolError:
         return ProtocolError(f"no success within {seconds}: {part.detail}", effect=effect)

@@ -1,7 +1,7 @@
 """Compiles modules of zkv to C extensions with mypyc, for `setup.py`.
 
 Compiled code raises TypeError for a value that does not have its declared type. Compiled tuples have no identity, so
-`is` must not compare tuples.
+`is` must not compare tuples. A `Final` tuple of floats cannot be read.
 """
 
 import ast

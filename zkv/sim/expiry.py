@@ -34,7 +34,7 @@ _OUTSTANDING: Final = 3
 _LOCKS: Final = 0.4  # of the scripts
 _TRANSACTIONS: Final = 0.3  # of the rows
 _ENDLESS: Final = 0.1  # of the waits for the end of a row
-_READS_AT: Final = (0.5, 0.95, 1.05, 1.3)  # times the time to live
+_READS_AT = (0.5, 0.95, 1.05, 1.3)  # times the time to live
 
 # A script yields a request with its deadline and gets the result or a ZkvError. Without a request, it pauses.
 Step = tuple[object, int]

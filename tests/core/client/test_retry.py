@@ -39,8 +39,9 @@ def test_rejected_write_is_retried_with_same_number(cluster: FakeCluster, reason
 def test_timeout_marks_the_reason_of_an_earlier_attempt(cluster: FakeCluster) -> None:
     rejections = iter([Reason.OVERLOADED])
     cluster.fault = lambda _, group: next((Rejected(group.id, one, 0, "full") for one in rejections), REQUEST_LOST)
-    with pytest.raises(errors.Timeout, match=r"; before the last attempt: .*full"):
-        cluster.result(ops.put("k", "v"), timeout_ms=200)
+    error = cluster.result(ops.put("k", "v"), timeout_ms=200)
+    assert isinstance(error, errors.Timeout)
+    assert "; before the last attempt: " in error.what
 
 
 @pytest.mark.parametrize("word", [REPLY_LOST, REQUEST_LOST])

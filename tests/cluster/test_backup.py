@@ -158,6 +158,15 @@ def test_restore_replaces_a_table_that_a_gateway_creates_meanwhile(
     assert dict(client.scan(table="east")) == before
 
 
+def test_backup_into_a_directory_is_named_after_the_time(
+    zkv_cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["backup", str(tmp_path), "--json", "--address", zkv_cluster.address]) == 0
+    (written,) = tmp_path.glob("zkv-20*T*Z.zkv")
+    assert json.loads(capsys.readouterr().out)["file"] == str(written)
+    assert written.stat().st_mode & 0o077 == 0
+
+
 def test_wrong_use_of_a_snapshot_is_refused(client: zkv.Client) -> None:
     with pytest.raises(zkv.NoSuchTable), client.snapshot("missing"):
         pass

@@ -146,3 +146,34 @@ def test_the_audit_log_has_logins_refusals_and_commands_without_secrets(cluster:
         rules = client.access_rules()
     (verifier,) = [user.verifier for user in rules.policy.users]
     assert [secret for secret in (PASSWORD, str(verifier.salt), rules.token("ann").hex()) if secret in text] == []
+
+
+def test_a_backup_brings_users_and_roles_into_another_cluster(cluster: Cluster, tmp_path: Path) -> None:
+    path = str(tmp_path / "backup.zkv")
+    assert command(cluster, "backup", path).returncode == 0
+    with Cluster(nodes=1, secure=True) as other:
+        assert command(other, "role", "grant", "shop", "admin", "*").returncode == 0
+        refused = command(other, "restore", path)
+        assert refused.returncode != 0
+        assert "role shop" in refused.stderr
+        assert "orders" not in command(other, "tables").stdout
+        restored = command(other, "restore", path, "--replace")
+        assert restored.returncode == 0, restored.stderr
+        assert command(other, "role", "list").stdout == command(cluster, "role", "list").stdout
+        with zkv.connect(target(other), timeout_s=TIMEOUT_S) as client:
+            client.put("key", "value", table="orders")
+            with pytest.raises(zkv.AccessDeniedError):
+                client.get("key", table="secrets")
+
+
+def test_users_are_not_restored_into_a_cluster_without_keys(cluster: Cluster, tmp_path: Path) -> None:
+    path = str(tmp_path / "backup.zkv")
+    assert command(cluster, "backup", path).returncode == 0
+    with Cluster(nodes=1) as plain:
+        words = [sys.executable, "-m", "zkv", "restore", path, "--address", plain.address]
+        refused = subprocess.run(words, capture_output=True, text=True, check=False)
+        assert refused.returncode != 0
+        assert "--no-users" in refused.stderr
+        subprocess.run([*words, "--no-users"], check=True)
+        with plain.client() as client:
+            assert client.get("key", table="secrets") == b"value"

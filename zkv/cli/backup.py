@@ -7,12 +7,14 @@ from pathlib import Path
 from typing import Annotated, NamedTuple
 
 import typer
+from msgspec import structs
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.archive.format import ArchivedRow, ArchivedTable, ArchiveWriter, Header, Rows, read_archive
+from zkv.cli.archive.format import ArchivedAccess, ArchivedRow, ArchivedTable, ArchiveWriter, Header, Rows, read_archive
 from zkv.cli.archive.row_writer import RowWriter
 from zkv.cli.archive.tables import archived_table, create_table, raise_versions
+from zkv.cli.archive.users import archived_access, restore_access
 from zkv.cli.file_progress import ReportProgress, progress, writing
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import note, print_json
@@ -25,43 +27,62 @@ from zkv.errors import NoSuchTable, TableExists, ZkvError
 _TIMEOUT_S = 30.0
 _INCOMPLETE = "the tables are incomplete: repeat the command with --replace"
 
-FileArgument = Annotated[str, typer.Argument(metavar="FILE", help="The backup.")]
+_OWNER_ONLY = 0o600
+
+UsersOption = Annotated[bool, typer.Option("--users/--no-users", help="Include users and roles.")]
 
 
 def backup(
-    path: FileArgument,
+    path: Annotated[str, typer.Argument(metavar="FILE|DIR", help="The backup, or the directory for a new one.")],
+    users: UsersOption = True,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = _TIMEOUT_S,
     as_json: o.JsonOption = False,
 ) -> None:
-    """Save all tables as of one moment to FILE, while the cluster serves.
+    """Save all tables as of one moment, and the users and roles, while the cluster serves.
 
-    An existing file is replaced only after a complete backup. `-` writes to stdout.
+    An existing file is replaced only after a complete backup. In a directory, the file is named after the time. `-`
+    writes to stdout.
 
     Example: zkv backup monday.zkv
+    Example: zkv backup backups/
     """
-    with o.connected(address, timeout) as client, client.snapshot() as view:
-        contents = view.contents
-        tables = tuple([archived_table(info, pins) for info, pins in contents.tables.values()])
-        with writing(path) as file, progress("rows saved", None, None) as report:
-            writer = ArchiveWriter(file, Header(int(time.time()), contents.newest, tables))
-            for place, piece in _pieces(view, tables):
-                writer.write(place, piece)
-                report(writer.rows)
-            writer.close()
-    _report("saved", tables, writer.rows, as_json=as_json and path != "-")
+    created_s = int(time.time())
+    if path.endswith("/") or (path != "-" and Path(path).is_dir()):
+        path = str(Path(path, time.strftime("zkv-%Y%m%dT%H%M%SZ.zkv", time.gmtime(created_s))))
+    with o.connected(address, timeout) as client:
+        access = archived_access(client) if users else ArchivedAccess()
+        if access is None:
+            note("zkv: users and roles are not saved: only a client with admin.keys can read them")
+        with client.snapshot() as view:
+            tables = tuple([archived_table(info, pins) for info, pins in view.contents.tables.values()])
+            header = Header(created_s, view.contents.newest, tables, access or ArchivedAccess())
+            rows = _write_archive(path, header, view)
+    _report(f"saved to {path}" if path != "-" else "saved", path, header, rows, as_json=as_json and path != "-")
+
+
+def _write_archive(path: str, header: Header, view: Snapshot) -> int:
+    """Returns the number of rows."""
+    with writing(path, mode=_OWNER_ONLY) as file, progress("rows saved", None, None) as report:
+        writer = ArchiveWriter(file, header)
+        for place, piece in _pieces(view, header.tables):
+            writer.write(place, piece)
+            report(writer.rows)
+        writer.close()
+    return writer.rows
 
 
 def restore(
-    path: FileArgument,
+    path: Annotated[str, typer.Argument(metavar="FILE", help="The backup.")],
     replace: Annotated[
-        bool, typer.Option("--replace", help="Drop tables of the same names first, with all their rows.")
+        bool, typer.Option("--replace", help="Replace tables, users and roles of the same names, with all rows.")
     ] = False,
+    users: UsersOption = True,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = _TIMEOUT_S,
     as_json: o.JsonOption = False,
 ) -> None:
-    """Create the tables of a backup, with all their rows.
+    """Create the users, roles and tables of a backup, with all rows.
 
     The whole file is checked first. The cluster may serve other tables meanwhile. Tables that exist and have rows are
     refused without --replace. After an interruption, repeat the command with --replace.
@@ -73,20 +94,23 @@ def restore(
         with progress("rows checked", file, size) as report:
             header, pieces = read_archive(file)
             total = sum(len(piece.rows) for piece in _reported(pieces, report))
+        header = header if users else structs.replace(header, access=ArchivedAccess())
         with o.connected(address, timeout) as client:
-            _prepare_tables(client, header, timeout, replace=replace)
+            present = _present_tables(client, header.tables, replace=replace)
+            restore_access(client, header.access, replace=replace)  # first: gateways then require a login for the rows
+            _prepare_tables(client, header, present, timeout, replace=replace)
         file.seek(0)
         interruption = InterruptFlag()
         with _incomplete_after_failure(), CallbackClient(address, timeout_s=timeout) as driver, interruption:
             driver.ready()
             writer = RowWriter(driver, lambda: interruption.is_set)
             with progress("rows restored", file, size) as report:
-                header, pieces = read_archive(file)
+                _, pieces = read_archive(file)
                 _write_rows(writer, header, _reported(pieces, report))
     if interruption.is_set:
         note(f"zkv: interrupted; {_INCOMPLETE}")
         raise typer.Exit(o.INTERRUPTED)
-    _report("restored", header.tables, total, as_json=as_json)
+    _report("restored", path, header, total, as_json=as_json)
 
 
 def _write_rows(writer: RowWriter, header: Header, pieces: Iterator[Rows]) -> None:
@@ -128,9 +152,8 @@ def _present_tables(client: zkv.Client, tables: Sequence[ArchivedTable], *, repl
     return _Present(usable, refused)
 
 
-def _prepare_tables(client: zkv.Client, header: Header, timeout_s: float, *, replace: bool) -> None:
+def _prepare_tables(client: zkv.Client, header: Header, present: _Present, timeout_s: float, *, replace: bool) -> None:
     """Create the tables. Each version from now on is above all versions of the archive."""
-    present = _present_tables(client, header.tables, replace=replace)
     with _incomplete_after_failure():
         for table in header.tables:
             if table.name in present.dropped:
@@ -195,8 +218,9 @@ def _reported(pieces: Iterator[Rows], report: ReportProgress) -> Iterator[Rows]:
         report(count)
 
 
-def _report(what: str, tables: Sequence[ArchivedTable], rows: int, *, as_json: bool) -> None:
+def _report(what: str, path: str, header: Header, rows: int, *, as_json: bool) -> None:
+    tables, users = [table.name for table in header.tables], [user.name for user in header.access.users]
     if as_json:
-        print_json({"tables": [table.name for table in tables], "rows": rows})
+        print_json({"file": path, "tables": tables, "rows": rows, "users": users})
     else:
-        note(f"{rows:,} rows of {len(tables)} tables {what}")
+        note(f"{rows:,} rows of {len(tables)} tables{f' and {len(users):,} users' if users else ''} {what}")

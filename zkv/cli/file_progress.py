@@ -1,5 +1,6 @@
 """Output files that replace old ones only when they are complete, and progress bars for rows."""
 
+import os
 import sys
 import time
 from collections.abc import Iterable, Iterator
@@ -22,8 +23,11 @@ class ReportProgress(Protocol):
 
 
 @contextmanager
-def writing(path: str) -> Iterator[BinaryIO]:
-    """Open the target. A regular file is written beside its path and renamed, so a failed export keeps the old file."""
+def writing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
+    """Open the target. A regular file is written beside its path, flushed and renamed, so a failure keeps the old one.
+
+    `mode`: the permissions of a new file, before the umask.
+    """
     target = Path(path).resolve()
     if path == "-":
         yield data_output()
@@ -33,8 +37,10 @@ def writing(path: str) -> Iterator[BinaryIO]:
     else:
         part = target.with_name(f"{target.name}.{token_hex(4)}.part")  # unique, because another export can be running
         try:
-            with part.open("xb") as file:
+            with open(part, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
                 yield file
+                file.flush()
+                os.fsync(file.fileno())
             part.replace(target)
         except OSError as error:
             if error.filename == str(part):

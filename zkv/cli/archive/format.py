@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Meta
 
 from zkv import limits
+from zkv.core.access.rules import Role, User
 from zkv.core.message import Message
 from zkv.core.shard.commands import Bound, Count, Key, Value
 from zkv.core.shardmap.messages import Name, Partitioner
@@ -39,12 +40,20 @@ class ArchivedTable(Message, frozen=True, gc=False):
     splits: tuple[Bound, ...]
 
 
+class ArchivedAccess(Message, frozen=True, gc=False):
+    """The users, with the verifiers of their passwords, and the roles."""
+
+    users: tuple[User, ...] = ()
+    roles: tuple[Role, ...] = ()
+
+
 class Header(Message, tag=1, frozen=True, gc=False):
     """`created_s`: seconds since 1970. `newest`: no row of any table had a higher version."""
 
     created_s: int
     newest: Count
     tables: tuple[ArchivedTable, ...]
+    access: ArchivedAccess = ArchivedAccess()
 
 
 class ArchivedRow(Message, frozen=True, gc=False):

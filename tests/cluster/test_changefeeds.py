@@ -105,28 +105,29 @@ def test_asyncio_changefeed_survives_cancellation(client: zkv.Client, zkv_cluste
     assert asyncio.run(main()) == [b"a", b"b"]
 
 
-def test_changefeed_survives_splits_merges_and_failovers(client: zkv.Client, zkv_cluster: Cluster) -> None:
+@pytest.mark.parametrize("rounds", [4, pytest.param(28, marks=pytest.mark.release)])  # three changes in four rounds
+def test_changefeed_survives_splits_merges_and_failovers(client: zkv.Client, zkv_cluster: Cluster, rounds: int) -> None:
     """Each acknowledged write is returned once, and the writes of a key in their order."""
     changes = client.watch(table=TABLE)
     expected: dict[bytes, list[int]] = {}
     seen: dict[bytes, list[int]] = {}
-    for round_number in range(4):
+    for round_number in range(rounds):
         for number in range(30):
             key = b"k%02d" % (number % 10)
             expected.setdefault(key, []).append(client.put(key, b"%d" % round_number, table=TABLE))
-        if round_number == 0:
+        if round_number % 4 == 0:
             client.split_table(TABLE, "k05")
-        elif round_number == 1:
+        elif round_number % 4 == 1:
             leader = zkv_cluster.leader_of("k00", table=TABLE)
             zkv_cluster.kill(leader)
-        elif round_number == 2:
+        elif round_number % 4 == 2:
             zkv_cluster.start(leader)
             zkv_cluster.wait_until_whole()
             client.merge_shards(TABLE, "k05")
         for change in islice(changes, 15):
             seen.setdefault(change.key, []).append(change.version)
     changes = client.watch(table=TABLE, after=changes.cursor)
-    for change in islice(changes, 60):
+    for change in islice(changes, 15 * rounds):
         seen.setdefault(change.key, []).append(change.version)
     assert seen == expected
 

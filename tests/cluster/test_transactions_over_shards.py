@@ -2,10 +2,15 @@
 
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from random import Random
 
 import pytest
 
 import zkv
+from tests.cluster.waits import wait_until
 from zkv.client.transaction import Transaction
 from zkv.testing import Cluster
 
@@ -49,6 +54,42 @@ def test_concurrent_transfers_over_shards_keep_the_sum(client: zkv.Client) -> No
     for worker in workers:
         worker.join()
     assert sums == [800] * 24
+
+
+@pytest.mark.release
+def test_twenty_workers_keep_the_sum_while_processes_are_killed(client: zkv.Client, zkv_cluster: Cluster) -> None:
+    sums: list[int] = []
+    ended = threading.Event()
+
+    def transfer(txn: Transaction, source: tuple[str, str], target: tuple[str, str]) -> None:
+        if int(txn.get(source[1], table=source[0]) or 0) >= 7:
+            txn.increment(source[1], -7, table=source[0])
+            txn.increment(target[1], 7, table=target[0])
+
+    def work(rng: Random) -> None:
+        while not ended.is_set():
+            source, target = rng.sample(ACCOUNTS, 2)
+            with suppress(zkv.Timeout, zkv.Unavailable, zkv.Conflict):
+                client.transact(partial(transfer, source=source, target=target))
+                sums.append(client.transact(read_all))
+
+    def wait_for_progress() -> None:
+        wanted = len(sums) + 50
+        wait_until(lambda: len(sums) >= wanted, "the workers read further sums")
+
+    with ThreadPoolExecutor(20) as pool:
+        workers = [pool.submit(work, Random(seed)) for seed in range(20)]
+        try:
+            for name in ("node1", "coordinator", "node2", "node3") * 2:
+                wait_for_progress()
+                zkv_cluster.kill(name)
+                wait_for_progress()
+                zkv_cluster.start(name)
+                zkv_cluster.wait_until_whole(lag_max=1_000)
+        finally:
+            ended.set()
+    assert [worker.result() for worker in workers] == [None] * 20
+    assert {*sums, client.transact(read_all)} == {800}
 
 
 def test_failed_condition_in_one_shard_undoes_all(client: zkv.Client) -> None:

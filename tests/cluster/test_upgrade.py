@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 
 import zkv
+from tests.shared_data import SHARED
 from zkv.client.transaction import Transaction
 from zkv.testing import Cluster
 
-WHEEL = Path("/work/shared/released/zkv-0.1.0-py3-none-any.whl")
+WHEEL = SHARED / "released/zkv-0.1.0-py3-none-any.whl"
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
 
 pytestmark = [

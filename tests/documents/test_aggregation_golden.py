@@ -3,20 +3,20 @@
 import importlib.util
 import json
 from collections.abc import Callable
-from pathlib import Path
 from types import ModuleType
 from typing import Any
 
 import pytest
 from bson import Int64, ObjectId, decode, encode
 
+from tests.shared_data import SHARED
 from zkv.documents.aggregation import compile_pipeline
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
 from zkv.documents.query import compile_filter, compile_sort, equalities
 from zkv.documents.updates import compile_update
 
-GOLDEN = Path(__file__).parents[3] / "shared" / "mongo" / "golden"
+GOLDEN = SHARED / "mongo" / "golden"
 ENVIRONMENT = Environment(1_600_000_000_000, ObjectId, lambda: 0.5)
 ALIKE_MIN = 0.98
 ONE = {"$numberInt": "1"}

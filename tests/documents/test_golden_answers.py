@@ -3,17 +3,17 @@
 import importlib.util
 import json
 from collections import defaultdict
-from pathlib import Path
 from types import ModuleType
 from typing import Any
 
 import bson
 import pytest
 
+from tests.shared_data import SHARED
 from zkv.documents.errors import DocumentError
 from zkv.documents.query import compile_filter, compile_projection, compile_sort, distinct_values
 
-GOLDEN = Path("/work/shared/mongo/golden")
+GOLDEN = SHARED / "mongo/golden"
 PREPARATION = {"drop", "createIndexes", "create"}
 QUERIES = {"find", "count", "distinct"}
 OF_THE_SERVER = {"batchSize", "singleBatch", "hint", "collation", "min", "max", "returnKey"}

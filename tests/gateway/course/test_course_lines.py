@@ -6,18 +6,18 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
-from pathlib import Path
 
 import pytest
 
 from tests.cluster.waits import wait_until
 from tests.gateway.gateways import running_gateway
+from tests.shared_data import SHARED
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 
 pytestmark = [pytest.mark.cluster, pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")]
 
-COURSE = Path("/work/shared/seed.md")
+COURSE = SHARED / "seed.md"
 FIRST = 5001
 BEFORE = """\
 curl -X POST -H "Content-Type: application/json" -d '{"key":"user1", "value":"Alice"}' http://localhost:5001/put

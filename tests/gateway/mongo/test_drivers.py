@@ -11,11 +11,12 @@ import pytest
 from pymongo.errors import BulkWriteError, DuplicateKeyError, OperationFailure
 
 from tests.gateway.gateways import running_gateway
+from tests.shared_data import SHARED
 from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster
 BOOKSHOP = Path(__file__).parents[3] / "docs" / "bookshop.py"
-COURSE = Path(__file__).parents[4] / "shared" / "seed.md"
+COURSE = SHARED / "seed.md"
 
 
 @pytest.fixture(scope="module")

@@ -1,6 +1,8 @@
-"""mongorestore and mongodump, if they are on the PATH (conda-forge has them as `mongo-tools`)."""
+"""mongorestore, mongodump and mongosh, if they are on the PATH (conda-forge has `mongo-tools`, npm has `mongosh`)."""
 
 import datetime
+import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -15,6 +17,14 @@ from zkv.testing.ports import ClaimedPorts
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 
 DOCUMENTS = 30_000
+OFFLINE = '{"enableTelemetry":false,"snippetIndexSourceURLs":"","updateURL":""}'  # otherwise mongosh calls its makers
+SESSION = """\
+use shell
+db.people.insertMany([{name: "ada", born: 1815}, {name: "grace", born: 1906}])
+db.people.createIndex({born: -1})
+db.people.find({born: {$gt: 1900}}, {_id: 0})
+show dbs
+"""
 START = datetime.datetime(2024, 1, 1)
 
 
@@ -43,3 +53,22 @@ def test_a_restored_database_is_dumped_with_the_same_bytes(zkv_cluster: Cluster,
                 ["mongodump", uri, "--db=tools", "--out", tmp_path / "dumped"], check=True, capture_output=True
             )
     assert (tmp_path / "dumped" / "tools" / "people.bson").read_bytes() == given.read_bytes()
+
+
+@pytest.mark.skipif(shutil.which("mongosh") is None, reason="needs mongosh")
+def test_mongosh_writes_queries_and_lists_databases(zkv_cluster: Cluster, tmp_path: Path) -> None:
+    settings = tmp_path / ".mongodb" / "mongosh" / "config"
+    settings.parent.mkdir(parents=True)
+    settings.write_text(OFFLINE)
+    with ClaimedPorts(1) as claimed:
+        address = f"127.0.0.1:{claimed.ports[0]}"
+        with running_gateway(zkv_cluster, "--mongo", address):
+            words, environment = (
+                ["mongosh", f"mongodb://{address}/?replicaSet=rs0"],
+                os.environ | {"HOME": str(tmp_path)},
+            )
+            shown = subprocess.check_output(words, input=SESSION, text=True, env=environment, timeout=120)
+    assert "Error" not in shown
+    assert "born_-1" in shown
+    assert "[ { name: 'grace', born: 1906 } ]" in shown
+    assert re.search(r"shell +[\d.]+ \w*B", shown), shown

@@ -1,13 +1,13 @@
 import asyncio
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
+from tests.shared_data import SHARED
 from zkv.errors import Unavailable
 
-PUBLIC_CASES = Path(__file__).parents[4] / "shared" / "gateways"
+PUBLIC_CASES = SHARED / "gateways"
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 TYPES = [

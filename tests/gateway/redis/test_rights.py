@@ -1,13 +1,13 @@
 """What the users of a cluster may do as Redis clients."""
 
 import json
-from pathlib import Path
 
 import pytest
 
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
+from tests.shared_data import SHARED
 from zkv.core.access.rules import Right
 from zkv.gateway.access import logins
 from zkv.gateway.redis.commands.all import COMMANDS
@@ -17,7 +17,7 @@ from zkv.gateway.redis.rights import BEFORE_LOGIN, RULES, Rights
 from zkv.gateway.redis.service import COMMAND_MODULES, RedisServer
 from zkv.gateway.redis.sessions.registry import SESSION_COMMANDS
 
-REAL_COMMANDS = Path(__file__).parents[4] / "shared" / "gateways" / "commands.json"
+REAL_COMMANDS = SHARED / "gateways" / "commands.json"
 assert COMMAND_MODULES  # the table is complete
 USERS = {
     "reader": (Right.READ, "redis-0"),

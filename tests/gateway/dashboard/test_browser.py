@@ -1,0 +1,57 @@
+"""The dashboard of a real cluster in Chromium, where `chromedriver` is on the PATH and selenium is installed."""
+
+import os
+import shutil
+
+import pytest
+
+from tests.cluster.waits import wait_until
+from tests.gateway.gateways import running_gateway
+from zkv.testing.ports import ClaimedPorts
+
+pytestmark = [pytest.mark.cluster, pytest.mark.release]
+
+MARKUP = '<img src=x onerror="document.title=1">'
+OFFLINE = ("background-networking", "component-update", "sync", "quic", "gpu")
+
+
+@pytest.fixture
+def browser():
+    webdriver, driver = pytest.importorskip("selenium.webdriver"), shutil.which("chromedriver")
+    if driver is None:
+        pytest.skip("needs chromedriver")
+    options = webdriver.ChromeOptions()
+    for flag in ("--headless", *(f"--disable-{name}" for name in OFFLINE), *["--no-sandbox"][: os.geteuid() == 0]):
+        options.add_argument(flag)
+    options.add_argument("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+    options.set_capability("goog:loggingPrefs", {"browser": "SEVERE"})
+    with webdriver.Chrome(options, webdriver.ChromeService(driver)) as started:
+        yield started
+
+
+def test_page_shows_keys_changes_and_failures_as_text(zkv_cluster, browser):
+    def shows(place, text):
+        wait_until(lambda: text in browser.find_element("id", place).text, f"#{place} shows {text}")
+
+    with (
+        ClaimedPorts(1) as claimed,
+        running_gateway(zkv_cluster, "--http", f"127.0.0.1:{claimed.ports[0]}"),
+        zkv_cluster.client() as client,
+    ):
+        client.put(MARKUP, MARKUP)
+        browser.get(f"http://127.0.0.1:{claimed.ports[0]}/")
+        shows("nodes", "node3")
+        shows("shards", "default")
+        browser.find_element("tag name", "body").send_keys("/")
+        browser.switch_to.active_element.send_keys(MARKUP + "\n")
+        shows("found", zkv_cluster.leader_of(MARKUP))
+        wait_until(lambda: browser.find_element("css selector", "#found pre").text == MARKUP, "the value is shown")
+        browser.find_element("id", "prefix").send_keys("\n")
+        changes = browser.find_element("id", "changes")
+        wait_until(lambda: client.put("followed", MARKUP) and MARKUP in changes.text, "the change is shown")
+        zkv_cluster.kill("node2")
+        shows("warnings", "node2")
+        browser.set_window_size(375, 700)
+        assert browser.execute_script("return document.documentElement.scrollWidth <= innerWidth")
+        assert browser.find_elements("tag name", "img") == []
+        assert browser.get_log("browser") == []

@@ -17,11 +17,10 @@ from zkv.core.coordinator.schedulers.replicas import STABLE_MS
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.errors import NoSuchTable, ZkvError
-from zkv.sim.changefeeds import check_changefeeds
 from zkv.sim.checkers.convergence import leaked_bytes, map_differences, replica_errors, unconverged
+from zkv.sim.checkers.loads import check_loads
 from zkv.sim.checkers.raft_invariants import RaftInvariants
 from zkv.sim.environment.world import MS, SECOND, InvariantViolation, World, describe_error
-from zkv.sim.expiry import check_expiry
 from zkv.sim.faults.availability import STABLE_US, AvailabilityScenario, AvailabilityTest, draw_tests
 from zkv.sim.faults.bootstrap import kill_joining_node, kills_joining_node
 from zkv.sim.faults.bursts import alternate_bursts
@@ -38,7 +37,6 @@ from zkv.sim.faults.conflicting_admin import with_conflicting_admin
 from zkv.sim.faults.coordinator_group import coordinator_group_errors, with_coordinator_group
 from zkv.sim.faults.injector import FaultInjector
 from zkv.sim.faults.swarm import draw, small_limits
-from zkv.sim.mixed_transactions import check_transactions
 from zkv.sim.plan import Plan
 from zkv.sim.processes.client import SimClient
 from zkv.sim.processes.cluster import Cluster
@@ -46,7 +44,6 @@ from zkv.sim.processes.coordinator import SimCoordinator
 from zkv.sim.processes.node import SimNode
 from zkv.sim.processes.process import Process
 from zkv.sim.report import Report
-from zkv.sim.transfers import check_transfers
 from zkv.sim.workload import TABLES, TABLES_MAX, ClientWorkload, elements_of, final_reads, set_of
 
 SETTLE_US = 30 * SECOND  # recovery time after the last fault (stated in docs/testing.md)
@@ -321,17 +318,7 @@ class Run:
             self._admin_client().read_set(set_of(table), elements_of(table), 10_000)
         if not self.world.run(self.world.now_us + SETTLE_US, self._has_recovered):
             self._report_unrecovered()
-        transfers = [load.transfers for load in self.loads if load.transfers is not None]
-        for failure in check_transfers(self.world, self._admin_client(), transfers, SETTLE_US) if transfers else ():
-            self.report.fail(failure)
-        mixed = [load.mixed for load in self.loads if load.mixed is not None]
-        for failure in check_transactions(self.world, mixed, SETTLE_US) if mixed else ():
-            self.report.fail(failure)
-        expiring = [load.expiry for load in self.loads if load.expiry is not None]
-        for failure in check_expiry(self.world, self._admin_client(), expiring, SETTLE_US) if expiring else ():
-            self.report.fail(failure)
-        consumers = [load.consumer for load in self.loads if load.consumer is not None]
-        for failure in check_changefeeds(self.world, self._usable_clients(), consumers, self.recorder.calls):
+        for failure in check_loads(self.world, self.loads, self._usable_clients(), self.recorder.calls, SETTLE_US):
             self.report.fail(failure)
 
     def _recovers_when_awake(self) -> bool:

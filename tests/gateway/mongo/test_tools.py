@@ -63,10 +63,8 @@ def test_mongosh_writes_queries_and_lists_databases(zkv_cluster: Cluster, tmp_pa
     with ClaimedPorts(1) as claimed:
         address = f"127.0.0.1:{claimed.ports[0]}"
         with running_gateway(zkv_cluster, "--mongo", address):
-            words, environment = (
-                ["mongosh", f"mongodb://{address}/?replicaSet=rs0"],
-                os.environ | {"HOME": str(tmp_path)},
-            )
+            words = ["mongosh", f"mongodb://{address}/?replicaSet=rs0"]
+            environment = os.environ | {"HOME": str(tmp_path)}
             shown = subprocess.check_output(words, input=SESSION, text=True, env=environment, timeout=120)
     assert "Error" not in shown
     assert "born_-1" in shown

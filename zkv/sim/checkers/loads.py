@@ -1,0 +1,27 @@
+"""The final checks of those kinds of load that keep their own records."""
+
+from collections.abc import Sequence
+
+from zkv.checkers.history import Call
+from zkv.sim.changefeeds import check_changefeeds
+from zkv.sim.environment.world import World
+from zkv.sim.expiry import check_expiry
+from zkv.sim.mixed_transactions import check_transactions
+from zkv.sim.processes.client import SimClient
+from zkv.sim.transfers import check_transfers
+from zkv.sim.workload import ClientWorkload
+
+
+def check_loads(
+    world: World, loads: Sequence[ClientWorkload], clients: Sequence[SimClient], calls: Sequence[Call], wait_us: int
+) -> list[str]:
+    """The failures of transfers, transactions, locks and changefeeds. `clients` read the final state."""
+    failures: list[str] = []
+    if transfers := [load.transfers for load in loads if load.transfers is not None]:
+        failures += check_transfers(world, clients[0], transfers, wait_us)
+    if mixed := [load.mixed for load in loads if load.mixed is not None]:
+        failures += check_transactions(world, mixed, wait_us)
+    if expiring := [load.expiry for load in loads if load.expiry is not None]:
+        failures += check_expiry(world, clients[0], expiring, wait_us)
+    consumers = [load.consumer for load in loads if load.consumer is not None]
+    return failures + check_changefeeds(world, clients, consumers, calls)

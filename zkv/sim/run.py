@@ -18,7 +18,6 @@ from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.errors import NoSuchTable, ZkvError
 from zkv.sim.checkers.convergence import leaked_bytes, map_differences, replica_errors, unconverged
-from zkv.sim.checkers.loads import check_loads
 from zkv.sim.checkers.raft_invariants import RaftInvariants
 from zkv.sim.environment.world import MS, SECOND, InvariantViolation, World, describe_error
 from zkv.sim.faults.availability import STABLE_US, AvailabilityScenario, AvailabilityTest, draw_tests
@@ -37,6 +36,7 @@ from zkv.sim.faults.conflicting_admin import with_conflicting_admin
 from zkv.sim.faults.coordinator_group import coordinator_group_errors, with_coordinator_group
 from zkv.sim.faults.injector import FaultInjector
 from zkv.sim.faults.swarm import draw, small_limits
+from zkv.sim.load_checks import check_loads
 from zkv.sim.plan import Plan
 from zkv.sim.processes.client import SimClient
 from zkv.sim.processes.cluster import Cluster

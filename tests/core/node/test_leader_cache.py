@@ -5,6 +5,7 @@ import random
 import msgspec
 import pytest
 
+from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.node.leader_cache import SILENT_MS
 from zkv.core.node.node import Node
 from zkv.core.node.registration import NodeIdentity
@@ -14,7 +15,7 @@ from zkv.core.raft.messages import Member, Membership
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.change_messages import WaitForChange
-from zkv.core.shard.commands import EFFECT_NONE, GetWithTtl, ReadGroup, Reason, Rejected
+from zkv.core.shard.commands import EFFECT_NONE, GetWithTtl, ReadGroup, Reason, Rejected, Values
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import MapDelta, MapSnapshot, NodeInfo, TableInfo
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
@@ -98,6 +99,24 @@ def test_requests_for_silent_leader_go_to_other_voters() -> None:
 def test_requests_without_known_leader_rotate_over_voters() -> None:
     passing = Passing(msgspec.structs.replace(led_by(1, term=2), leader=ReplicaId(0)))
     assert {passing.ask() for _ in range(3)} == {"n1", "n2", "n3"}
+
+
+def test_removed_replica_that_has_missed_its_notice_forwards_by_the_map() -> None:
+    """Without a coordinator, the replica stays. No member replies to it, so it finds no leader by itself."""
+    trio = Trio()
+    leader = trio.leader()
+    removed = trio.others(leader)[0]
+    trio.lost = lambda source, target, message: target == removed and not isinstance(message, ForwardReply)
+    trio.pass_ms(2 * SILENT_MS)
+    replica = trio.machines[leader].node.host.hosted[SHARD].replica
+    voters = tuple(voter for voter in trio.info.membership.voters if voter.node != removed)
+    trio.info = msgspec.structs.replace(
+        trio.info, membership=Membership(2, voters), leader=replica.id, term=replica.term
+    )
+    trio.map_version += 1
+    trio.tell_map(trio.machines[removed])
+    (answer,) = trio.answer(removed, *ASKED.groups)
+    assert isinstance(answer, Values)
 
 
 WITH_TTL = GetWithTtl(9, ShardId(1), 1, 5_000, False, (b"k",))

@@ -16,10 +16,17 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.follower import MapFollower
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import is_newer
-from zkv.ids import NodeId, ShardId
+from zkv.ids import NodeId, ReplicaId, ShardId
 
 SILENT_MS: Final = 2_000  # a healthy node acknowledges a forwarded request sooner
 _REDIRECTS_MAX: Final = 1_000  # shards
+
+
+def is_removed(replica: ReplicaId, own: ShardDescriptor, shown: ShardDescriptor | None) -> bool:
+    """Whether the map is not older than this replica and lacks it. Such a replica gets no messages of any leader."""
+    if shown is None or shown.membership.version < own.membership.version:
+        return False
+    return all(member.replica != replica for member in (*shown.membership.voters, *shown.membership.learners))
 
 
 class LeaderCache:

@@ -17,7 +17,7 @@ from zkv.core.node.admission import (
     unsupported_reason,
 )
 from zkv.core.node.conditions import NodeConditions
-from zkv.core.node.leader_cache import LeaderCache
+from zkv.core.node.leader_cache import LeaderCache, is_removed
 from zkv.core.node.pending_requests import (
     PendingReplication,
     PendingWrite,
@@ -122,12 +122,13 @@ class RequestService:
             ):
                 return
             own = refusals.local_descriptor(hosted, hosted.machine)
-            leader = self._leaders.leader_by_replica(hosted, own, info)
-            missing = [] if leader else self._leaders.silent_voters(hosted, own)
-            self._forward_or_redirect(group, route, leader, own, forward=forward, missing=missing)
-        else:
-            leader = self._leaders.find_leader(info) if forward else self._leaders.shown_leader(info)
-            self._forward_or_redirect(group, route, leader, info, forward=forward)
+            if not is_removed(hosted.replica.id, own, info):
+                leader = self._leaders.leader_by_replica(hosted, own, info)
+                missing = [] if leader else self._leaders.silent_voters(hosted, own)
+                self._forward_or_redirect(group, route, leader, own, forward=forward, missing=missing)
+                return
+        leader = self._leaders.find_leader(info) if forward else self._leaders.shown_leader(info)
+        self._forward_or_redirect(group, route, leader, info, forward=forward)
 
     def refuse(self, group: Group, route: ReplyRoute, reason: Reason, detail: str, *, retry_ms: int = 0) -> None:
         """Reject a group that has had no effect."""

@@ -359,7 +359,9 @@ class Run:
 
     def _map_differences(self) -> list[str]:
         held = {node.name: node.node.follower.map for node in self.cluster.alive()}
-        held |= {client.name: client.router.map_cache.map for client in self.clients}
+        usable = self._usable_clients()  # another one finds no cluster after its restart
+        reachable = [client for client in self.clients if client in usable or client.router.map_cache.map is not None]
+        held |= {client.name: client.router.map_cache.map for client in reachable}
         return map_differences(self.cluster.coordinator.core.state.map, held)
 
     def _unfinished_changes(self) -> list[str]:

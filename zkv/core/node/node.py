@@ -25,7 +25,7 @@ from zkv.core.node.leader_drain import LeaderDrain
 from zkv.core.node.local_map import StoredMap, contains_node, local_map
 from zkv.core.node.machines import make_machine
 from zkv.core.node.merge.merge_driver import MergeDriver
-from zkv.core.node.pending_requests import ReplyRoute, add_to_peers, to_clients
+from zkv.core.node.pending_requests import ReplyRoute, add_to_peers, peer_address, to_clients
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.periodic.work import PeriodicWork
 from zkv.core.node.registration import CoordinatorSession, NodeIdentity
@@ -208,6 +208,8 @@ class Node:
                 self.host.step(message, frame.sender)
             elif isinstance(message, Forward):
                 self._frames.forwarded(message, frame.sender)
+                if not message.groups:  # the sender asks for the protocol version, which each frame states
+                    self.host.effects.messages.setdefault(peer_address(self.follower.map, frame.sender), [])
             elif isinstance(message, ForwardReply):
                 self._leader_cache.update(message.replies)
                 self.pending.answers.setdefault(ReplyRoute(_THIS_NODE, message.origin), []).extend(message.replies)

@@ -71,10 +71,15 @@ def add_to_peers(
     ]
     messages += to_leaders(forwards, shard_map.version if shard_map is not None else 0, users)
     for node, message in messages:
-        info = shard_map.nodes.get(node) if shard_map is not None else None
-        effects.messages.setdefault((node, info.incarnation if info else 0), []).append(message)
+        effects.messages.setdefault(peer_address(shard_map, node), []).append(message)
     replies.clear()
     forwards.clear()
+
+
+def peer_address(shard_map: ShardMap | None, node: NodeId) -> tuple[NodeId, int]:
+    """The node with its incarnation by the map; 0: the map lacks the node."""
+    info = shard_map.nodes.get(node) if shard_map is not None else None
+    return node, info.incarnation if info else 0
 
 
 class PendingWrite(NamedTuple):

@@ -28,6 +28,10 @@ class Connection:
         self._socket.sendall(hiredis.pack_command(tuple(map(str, words))))
         return self.next()
 
+    def pipeline(self, commands):
+        self._socket.sendall(b"".join(map(hiredis.pack_command, commands)))
+        return [self.next() for _ in commands]
+
     def next(self):
         while (reply := self._reader.gets()) is False:
             self._reader.feed(self._socket.recv(65_536))
@@ -56,6 +60,14 @@ def test_keys_of_one_gateway_are_seen_by_the_other(clients):
     assert other("INCR", "a") == 2
     assert one("GET", "a") == b"2"
     assert one("RPUSH", "a", "x").startswith("WRONGTYPE")
+
+
+def test_a_pipeline_sets_and_gets_many_keys(clients):
+    one, other = clients
+    keys = [b"piped %d" % number for number in range(50)]
+    one("SET", "a", "the table exists")
+    assert one.pipeline([("SET", key, key) for key in keys]) == [b"OK"] * 50
+    assert other.pipeline([("GET", key) for key in keys]) == keys
 
 
 def test_a_transaction_over_several_shards(clients):

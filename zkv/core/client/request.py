@@ -50,7 +50,7 @@ class ReplyInfo(NamedTuple):
 
 
 # Converts the result of one operation from the reply into the caller's result or a ZkvError. For a batch, it converts
-# a list of results into a list.
+# a sequence of results into a sequence.
 Convert = Callable[[Any, ReplyInfo], object]
 
 

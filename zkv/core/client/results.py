@@ -39,7 +39,7 @@ class Results:
             elif request.is_atomic:
                 self.complete(request.token, request.convert(results[start:position], reply))
             else:
-                converted = cast(list[object], request.convert(results[start:position], reply))
+                converted = cast(Sequence[object], request.convert(results[start:position], reply))
                 self._add(request, part, converted)
 
     def part_done(self, part: SubRequest, result: object) -> None:
@@ -62,7 +62,7 @@ class Results:
         self.awaited -= 1
         self.finished.append((token, result))
 
-    def _add(self, request: KeyRequest[object], part: SubRequest, results: list[object]) -> None:
+    def _add(self, request: KeyRequest[object], part: SubRequest, results: Sequence[object]) -> None:
         request.results.update(zip(keys_of(request.kind, part.items), results, strict=True))
         request.remaining -= len(results)
         if not request.remaining:

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from zkv.core.multiraft.multiraft import MultiRaft
+from zkv.core.node.pending_requests import peer_address
 from zkv.core.shard.merge_messages import MergeMessage
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.shard_map import ShardMap
@@ -36,10 +37,8 @@ class MergePeers:
         if node == self.me:
             self._deliver(message, node)
             return
-        shard_map = self.shard_map()
-        info = shard_map.nodes.get(node) if shard_map is not None else None
         sends = self._host.effects.bulk if bulk else self._host.effects.messages
-        sends.setdefault((node, info.incarnation if info is not None else 0), []).append(message)
+        sends.setdefault(peer_address(self.shard_map(), node), []).append(message)
 
     def take_events(self) -> list[str]:
         """The log lines since the last call."""

@@ -318,7 +318,7 @@ def fill(engine: Engine) -> None:
     with suppress(StorageError):
         for number in range(1, 1_000):
             engine.apply(bulk(number))
-            if number % 10 == 9:
+            if number % 40 == 9:  # the first flush fits, the second does not
                 engine.flush()
     with pytest.raises(StorageError):
         engine.apply({b"number": b"1000000"})

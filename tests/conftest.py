@@ -17,8 +17,23 @@ settings.register_profile("suite", deadline=None, suppress_health_check=[HealthC
 settings.load_profile("suite")
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for item in items:
+        if item.get_closest_marker("interpreted"):
+            item.add_marker(pytest.mark.skipif(is_compiled(), reason="needs the interpreted build"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup() -> Generator[None, None, None]:
+    return (yield from _skipped_if_compiled())
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call() -> Generator[None, None, None]:
+    return (yield from _skipped_if_compiled())
+
+
+def _skipped_if_compiled() -> Generator[None, None, None]:
     """Skip a test that replaces a method of a compiled class or inherits from one: that needs the interpreted build."""
     try:
         return (yield)

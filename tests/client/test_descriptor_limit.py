@@ -54,6 +54,7 @@ def shortage(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) ->
     return shortage
 
 
+@pytest.mark.interpreted
 def test_client_recovers_from_socket_shortage(server: FakeServer, shortage: Shortage) -> None:
     with zkv.connect(server.coordinator) as client:
         with shortage:
@@ -64,6 +65,7 @@ def test_client_recovers_from_socket_shortage(server: FakeServer, shortage: Shor
             client.get("k")
 
 
+@pytest.mark.interpreted
 def test_async_client_recovers_from_socket_shortage(server: FakeServer, shortage: Shortage) -> None:
     async def work() -> None:
         async with await zkv.connect_async(server.coordinator) as client:

@@ -14,6 +14,8 @@ from tests.client.fake_server import FakeServer
 from zkv.client import future, io_thread, pipeline
 from zkv.client.future import ResultFuture, WakeupChain
 
+pytestmark = pytest.mark.interpreted
+
 _FILES = {io_thread.__file__, pipeline.__file__, future.__file__}
 _SOON_S = 0.7  # less than the interval at which waiting threads check the outcome
 _DEADLINE_S = 10

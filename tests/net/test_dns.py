@@ -89,6 +89,7 @@ def test_system_resolver_returns_numeric_addresses() -> None:
     assert dns.RESOLVER.addresses("no.such.host.invalid") == ()
 
 
+@pytest.mark.interpreted
 def test_dealer_follows_a_host_to_its_new_address(
     server: NameServer, context: zmq.Context[zmq.Socket[bytes]], port: int
 ) -> None:
@@ -119,6 +120,7 @@ def test_dealer_follows_a_host_to_its_new_address(
     poller.close()
 
 
+@pytest.mark.interpreted
 def test_subscriber_follows_a_host_to_its_new_address(
     server: NameServer, context: zmq.Context[zmq.Socket[bytes]], port: int
 ) -> None:

@@ -33,6 +33,7 @@ def process(tmp_path: Path) -> Iterator[NodeProcess]:
     claimed.release()
 
 
+@pytest.mark.interpreted
 def test_clock_is_read_after_last_message_is_received(process: NodeProcess, monkeypatch: pytest.MonkeyPatch) -> None:
     steps: list[str] = []
 
@@ -62,6 +63,7 @@ def test_clock_is_read_after_last_message_is_received(process: NodeProcess, monk
 
 
 @pytest.mark.parametrize(("other", "shared"), [(StatsRequest(1), False), (RequestFrame(0, 0, ()), True)])
+@pytest.mark.interpreted
 def test_flusher_knows_whether_several_clients_are_active(
     process: NodeProcess, monkeypatch: pytest.MonkeyPatch, other: Message, shared: bool
 ) -> None:
@@ -83,6 +85,7 @@ def test_flusher_knows_whether_several_clients_are_active(
     context.term()
 
 
+@pytest.mark.interpreted
 def test_message_that_arrives_during_a_turn_is_received_next(
     process: NodeProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:

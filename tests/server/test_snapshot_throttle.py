@@ -15,7 +15,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.server import snapshot_throttle
 from zkv.server.snapshot_throttle import PAUSE_S_MAX, RunQueueDelay, SnapshotThrottle
 
-pytestmark = pytest.mark.timing
+pytestmark = [pytest.mark.timing, pytest.mark.interpreted]
 
 TIMEOUT_S = 60.0
 

@@ -102,6 +102,7 @@ def test_ranges_are_deleted_at_once_or_in_background(store: Store) -> None:
     store.close()
 
 
+@pytest.mark.interpreted
 def test_close_raises_failed_last_flush(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def failing(disk: Disk, file: int) -> None:
         raise FlushFailed("a flush failed: Input/output error")
@@ -176,6 +177,7 @@ def test_batch_is_retried_after_checkpoint_without_disk_space(tmp_path: Path) ->
     reopened.close()
 
 
+@pytest.mark.interpreted
 def test_checkpoints_without_disk_space_are_rare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail_without_space(disk: Disk, file: int, size: int) -> None:
         raise DiskFull("no room")

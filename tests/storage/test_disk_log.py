@@ -307,6 +307,7 @@ def test_file_system_without_fallocate_gets_zeros(number: int, tmp_path: Path, m
     assert (tmp_path / "file").read_bytes() == bytes(SEGMENT)
 
 
+@pytest.mark.interpreted
 def test_macos_flushes_the_cache_of_the_drive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """There, fsync leaves the data of files and directories in that cache."""
     commands = []

@@ -173,6 +173,7 @@ def chunks_in(machine: Machine) -> list[SnapshotChunk]:
     return [one for one in messages if isinstance(one, SnapshotChunk)]
 
 
+@pytest.mark.interpreted
 def test_sender_without_resume_support_starts_over(broken: Broken, monkeypatch: pytest.MonkeyPatch) -> None:
     old = broken.rows_here()
     monkeypatch.setattr(snapshots, "RESUME_SINCE", 3)

@@ -180,6 +180,7 @@ def test_leadership_with_all_disks_stalled_stays() -> None:
 
 
 @pytest.mark.parametrize("disk", [{"full": True}, {"full": False, "hangs": True}], ids=["full", "hangs"])
+@pytest.mark.interpreted
 def test_led_shards_with_disk_fault_are_scanned_periodically(
     disk: dict[str, bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:

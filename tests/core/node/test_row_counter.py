@@ -65,6 +65,7 @@ def test_busy_node_counts_in_small_slices() -> None:
     assert slices >= 4
 
 
+@pytest.mark.interpreted
 def test_one_scan_finds_all_due_shards() -> None:
     """One scan of 4,000 shards takes 25 ms. One scan for each count would keep an idle node busy for minutes."""
 
@@ -201,6 +202,7 @@ def test_split_divides_known_size_between_halves() -> None:
     assert filled.sizes()[ShardId(2)].bytes == 6_000 * ROW_BYTES
 
 
+@pytest.mark.interpreted
 def test_shards_are_counted_in_turn_under_load() -> None:
     """All shards are written constantly. The first is so large that all are due again before its count ends."""
     rows, shards = MemoryEngine(), (1, 2, 3)

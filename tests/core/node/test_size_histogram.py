@@ -27,6 +27,7 @@ def test_middle_key_is_independent_of_row_order(rows: int) -> None:
     assert int(spread.middle()) == pytest.approx(rows / 2, abs=rows / 16 + 1)
 
 
+@pytest.mark.interpreted
 def test_middle_key_is_cached_until_change(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node reports the middle keys every 2 s. Without the cache, that takes 0.3 s for 4,000 shards."""
     filled_one, looked = filled(even(100), seed=1), list[object]()

@@ -3,6 +3,8 @@
 import random
 from collections.abc import Mapping, Sequence
 
+import pytest
+
 from zkv.core.message import Message
 from zkv.core.multiraft.link_monitor import BULK_LANE
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
@@ -108,6 +110,7 @@ def test_clock_is_read_after_receive_and_sends_precede_write() -> None:
     ]
 
 
+@pytest.mark.interpreted
 def test_flush_that_ends_in_its_turn_is_handled_in_that_turn() -> None:
     node, io = new_node(), RecordingIo(False, True)
     persisted: list[int] = []

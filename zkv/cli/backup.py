@@ -223,4 +223,9 @@ def _report(what: str, path: str, header: Header, rows: int, *, as_json: bool) -
     if as_json:
         print_json({"file": path, "tables": tables, "rows": rows, "users": users})
     else:
-        note(f"{rows:,} rows of {len(tables)} tables{f' and {len(users):,} users' if users else ''} {what}")
+        also = f" and {_counted(len(users), 'user')}" if users else ""
+        note(f"{_counted(rows, 'row')} of {_counted(len(tables), 'table')}{also} {what}")
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"

@@ -3,9 +3,32 @@
 from tests.mutants.mutant import Edit, Mutant
 
 _ROW_ENDS = "zkv/core/shard/expiry/row_ends.py"
-_NO_ENDS_IN_SIMULATION = "the simulated clients write no rows with an end"
+_CLOCKS = "zkv/core/node/shard_clocks.py"
+_LATE = "the simulator does not bound the time for which a row stays after its end"
 
 FAULTS = (
+    Mutant(
+        "renewal leaves the end of a lock",
+        "34",
+        "a client gets a lock that its holder has renewed",
+        (
+            Edit(
+                _ROW_ENDS,
+                "if type(result) is Failed or",
+                "if type(result) is Failed or type(operation) is ExtendTtl or",
+            ),
+        ),
+        seeds=10,
+        include=("expiry", "quiet"),
+    ),
+    Mutant(
+        "clock is not advanced before an end is set",
+        "34",
+        "a row ends early",
+        (Edit(_CLOCKS, "if not machine.ends.by_key and hosted.shard not in self._setting_ends:", "if True:"),),
+        seeds=10,
+        include=("expiry", "quiet"),
+    ),
     Mutant(
         "shard clock goes back",
         "34",
@@ -13,7 +36,7 @@ FAULTS = (
         (Edit(_ROW_ENDS, "if clock_ms <= self.clock_ms:", "if clock_ms == self.clock_ms:"),),
         seeds=0,
         tests=("tests/core/shard/test_expiry.py",),
-        why=_NO_ENDS_IN_SIMULATION,
+        why=_LATE,
     ),
     Mutant(
         "read does not wait for the shard clock",
@@ -28,7 +51,7 @@ FAULTS = (
         ),
         seeds=0,
         tests=("tests/core/node/test_shard_clocks.py",),
-        why=_NO_ENDS_IN_SIMULATION,
+        why=_LATE,
     ),
     Mutant(
         "leader continues its own old clock",
@@ -36,13 +59,13 @@ FAULTS = (
         "two clients hold a lock",
         (
             Edit(
-                "zkv/core/node/shard_clocks.py",
+                _CLOCKS,
                 "if is_last and clock_ms >= applied_ms:",
                 "if clock_ms >= applied_ms:",
             ),
         ),
         seeds=0,
         tests=("tests/core/node/test_lock_faults.py",),
-        why=_NO_ENDS_IN_SIMULATION,
+        why="too rare for a few seeds",
     ),
 )

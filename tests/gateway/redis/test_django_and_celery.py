@@ -38,6 +38,7 @@ def test_no_session_and_no_job_is_lost(zkv_cluster: Cluster, tmp_path: Path, mon
     """The site and one worker use the same gateway. The gateway of the other worker is killed."""
     pytest.importorskip("django")
     pytest.importorskip("celery")
+    pytest.importorskip("redis", minversion="6.1")  # for kombu; arq installs an older one
     with ClaimedPorts(2) as claimed:
         port, other_port = claimed.ports
         monkeypatch.setitem(os.environ, "REDIS_PORT", str(port))

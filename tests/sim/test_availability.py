@@ -50,6 +50,7 @@ def forget_leader_staleness(monkeypatch: pytest.MonkeyPatch) -> None:
         (forget_leader_staleness, 1, "a stale read of"),
     ],
 )
+@pytest.mark.interpreted
 def test_planted_bug_fails_availability_test(
     plant: Plant, coordinators: int, expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -60,6 +61,7 @@ def test_planted_bug_fails_availability_test(
 
 
 @pytest.mark.release  # takes 20 s, and a test of the pending writes counts the same bytes
+@pytest.mark.interpreted
 def test_leaked_bytes_of_pending_writes_fail_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """A write is answered before its commit, and then exceeds its deadline."""
     expired = ShardRequestQueue.expired

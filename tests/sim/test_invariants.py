@@ -99,6 +99,7 @@ FIRST_SEED: dict[Plant, int] = {vote_for_every_candidate: 49, skip_flush: 15, ke
 
 
 @pytest.mark.parametrize(("plant", "expected"), PLANTED, ids=[plant.__name__ for plant, _ in PLANTED])
+@pytest.mark.interpreted
 def test_planted_bug_violates_invariant(plant: Plant, expected: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)
     failures: list[str] = []

@@ -25,7 +25,11 @@ VALUES = st.recursive(
 MESSAGES = st.builds(lambda tag, fields: [tag, *fields], TAGS, st.lists(VALUES, max_size=12))
 
 
-@pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
+@pytest.mark.parametrize(
+    "target",  # those of the log inherit from its disk
+    [pytest.param(one, marks=[pytest.mark.interpreted] if one.name.startswith("log ") else []) for one in TARGETS],
+    ids=lambda target: target.name,
+)
 def test_decoder_raises_only_typed_errors_in_bounded_memory(target: Target) -> None:
     result = fuzz(target, FRAME_COUNT, seed=0)
     assert result.failures == []

@@ -368,6 +368,7 @@ except DiskFull:
 """
 
 
+@pytest.mark.interpreted
 def test_file_size_limit_counts_as_full_disk(tmp_path: Path) -> None:
     command = [sys.executable, "-c", FULL, str(tmp_path)]
     root = Path(__file__).parents[2]

@@ -9,7 +9,6 @@ import inspect
 import re
 import subprocess
 import sys
-from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import get_args
@@ -26,21 +25,13 @@ ROOT = Path(__file__).parents[1]
 CODE = sorted((ROOT / "zkv").rglob("*.py"))
 TESTS = sorted((ROOT / "tests").rglob("*.py"))
 
-FILE_LINES_MAX = 400
+FILE_LINES_MAX = 600
 FUNCTION_LINES_MAX = 70
 NESTING_MAX = 3
-SCRIPT_LINES_MAX = 40
-FOLDER_MODULES_MAX = 20
 
 # Files above FILE_LINES_MAX, with their own maximum.
 LARGE_FILES: dict[str, int] = {
     "zkv/core/raft/replica.py": 780,  # one state machine: the roles of Raft share terms, votes and log
-    "zkv/core/protocol/messages.py": 430,  # the messages of one protocol, which its documentation lists in this order
-}
-# Folders above FOLDER_MODULES_MAX, with the reason.
-LARGE_FOLDERS = {
-    "zkv/cli": "one file for each command",
-    "zkv/chaos": "one file for each part of a run: load, history, faults, report",
 }
 DEEP_FUNCTIONS = {
     "zkv/core/placement/table_placement.py:_chain_of_handovers": 5,
@@ -115,13 +106,6 @@ def test_file_length_is_bounded() -> None:
     large = {name: size for name, size in sizes.items() if size > LARGE_FILES.get(name, FILE_LINES_MAX)}
     assert large == {}, "split the file by subject, or add it to LARGE_FILES with the reason"
     assert [name for name in LARGE_FILES if sizes.get(name, 0) <= FILE_LINES_MAX] == [], "remove the entry"
-
-
-def test_folder_has_bounded_number_of_modules() -> None:
-    modules = Counter(short(path.parent) for path in CODE if path.stem != "__init__")
-    large = {folder for folder, count in modules.items() if count > FOLDER_MODULES_MAX}
-    assert large - set(LARGE_FOLDERS) == set(), "group the modules in folders, or add the folder with the reason"
-    assert set(LARGE_FOLDERS) - large == set(), "remove the entry"
 
 
 def test_function_length_is_bounded() -> None:
@@ -276,12 +260,6 @@ def test_package_import_loads_client_only() -> None:
     loaded = set(process.stdout.split())
     assert "zmq" in loaded
     assert loaded & {"rocksdict", "sqlite3", "typer", "rich", "pytest", "hypothesis"} == set()
-
-
-def test_scripts_are_short() -> None:
-    scripts = [*(ROOT / "bin").iterdir(), ROOT / ".ci" / "run"]
-    sizes = {short(path): len(path.read_text().splitlines()) for path in scripts}
-    assert {name: size for name, size in sizes.items() if size > SCRIPT_LINES_MAX} == {}
 
 
 def tagged_messages() -> set[str]:

@@ -41,7 +41,7 @@ _INTERPRETED: Final = re.compile(
     re.MULTILINE,
 )
 # Not compiled: instances of these classes are weakly referenced, or the modules take values from callers and report a
-# wrong type as InvalidRequest.
+# wrong type as InvalidRequest, or the simulator replaces their functions.
 _CALLED: Final = (
     "client/aio.py",
     "client/arguments.py",
@@ -52,6 +52,7 @@ _CALLED: Final = (
     "core/client/scan.py",
     "core/client/transactions/open_snapshot.py",
     "net/keys.py",
+    "net/machine.py",
 )
 
 

@@ -1,10 +1,8 @@
 """The asyncio client."""
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
 from contextlib import nullcontext, suppress
-from secrets import randbits
 from types import TracebackType
 from typing import TYPE_CHECKING, Generic, TypeVar
 
@@ -31,6 +29,7 @@ from zkv.core.client.transactions.transaction import scan_range
 from zkv.core.client.transactions.waiting import wait_for_range, wait_for_row
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.errors import InvalidRequest, TableExists, ZkvError
+from zkv.net import machine
 from zkv.net.clock import now_ms
 
 if TYPE_CHECKING:  # bson is loaded at the first use
@@ -279,7 +278,7 @@ class AsyncClient:
         """See Client.create_table."""
         request = admin.create_table(
             name,
-            randbits(62),
+            machine.random_id(),
             partitioner=partitioner,
             replicas=replicas,
             shards=shards,
@@ -320,7 +319,7 @@ class AsyncClient:
     async def access_rules(self, *, timeout_s: float | None = None) -> AccessRules:
         """See Client.access_rules."""
         rules = await self.ask(admin.access_rules(), timeout_s=timeout_s)
-        rules.wall_s = time.time
+        rules.wall_s = machine.wall_s
         return rules
 
     def ask(self, request: Request[T], *, timeout_s: float | None = None) -> "asyncio.Future[T]":

@@ -1,7 +1,6 @@
 """Documents for asyncio: `await client.documents("shop").users.insert_one({"name": "ada"})`."""
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -26,6 +25,7 @@ from zkv.documents.store.parallel import Computation, Together
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.errors import ZkvError
+from zkv.net import machine
 
 if TYPE_CHECKING:
     from zkv.client.aio import AsyncClient
@@ -91,9 +91,9 @@ class AsyncDatabase:
         """See Database.transact."""
         if isinstance(self._client, Within):
             raise DocumentError("a transaction cannot have another one within it", Code.IllegalOperation)
-        end_s = time.monotonic() + timeout_s
+        end_s = machine.monotonic_s() + timeout_s
         conflict = DocumentError("other writes interfered until the timeout", Code.WriteConflict)
-        for pause_s in pauses(lambda: end_s - time.monotonic()):
+        for pause_s in pauses(lambda: end_s - machine.monotonic_s()):
             await asyncio.sleep(pause_s)
             transaction = self._store.begin_transaction()
             try:

@@ -1,7 +1,6 @@
 """Locks of the asyncio client. See `locks`."""
 
 import asyncio
-import time
 from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING
@@ -17,6 +16,7 @@ from zkv.core.client.lock_rules import (
 )
 from zkv.core.client.operations import Bytes
 from zkv.errors import ConditionFailed, Timeout, ZkvError
+from zkv.net import machine
 
 if TYPE_CHECKING:
     from zkv.client.aio import AsyncClient
@@ -37,14 +37,14 @@ class AsyncLock:
     async def acquire(self, *, wait_s: float | None = None) -> bool:
         """Take the lock. Returns False if it is not free within `wait_s` (default: that of `client.lock`)."""
         wait_s = self._wait_s if wait_s is None else wait_s
-        deadline = None if wait_s is None else time.monotonic() + wait_s
+        deadline = None if wait_s is None else machine.monotonic_s() + wait_s
         while True:
             try:
                 self.token = await self._client.put(
                     self.name, lock_owner(), table=self._table, if_absent=True, ttl_s=self._ttl_s
                 )
             except ConditionFailed as taken:
-                left_s = WAIT_S_MAX if deadline is None else min(deadline - time.monotonic(), WAIT_S_MAX)
+                left_s = WAIT_S_MAX if deadline is None else min(deadline - machine.monotonic_s(), WAIT_S_MAX)
                 if left_s <= 0:
                     return False
                 with suppress(Timeout):  # too little time is left for a reply

@@ -1,6 +1,5 @@
 """Documents in Python, without a gateway: `client.documents("shop").users.insert_one({"name": "ada"})`."""
 
-import random
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
@@ -29,6 +28,7 @@ from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.errors import ZkvError
+from zkv.net import machine
 
 if TYPE_CHECKING:
     from zkv.client.client import Client
@@ -43,7 +43,7 @@ def new_store(*, computes_apart: bool = False) -> DocumentStore:
     """The document store of one client. `computes_apart`: see DocumentStore."""
 
     def environment() -> Environment:
-        return Environment(time.time_ns() // 1_000_000, ObjectId, random.random)
+        return Environment(int(machine.wall_s() * 1_000), ObjectId, machine.random)
 
     return DocumentStore(environment, runs_together=True, computes_apart=computes_apart)
 

@@ -1,6 +1,5 @@
 """Transactions of the synchronous client."""
 
-import random
 import time
 from collections.abc import Callable, Iterable, Iterator
 from types import TracebackType
@@ -17,6 +16,7 @@ from zkv.core.client.transactions.transaction import (
 )
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import Conflict, ZkvError
+from zkv.net import machine
 
 if TYPE_CHECKING:
     from zkv.client.client import Client
@@ -120,5 +120,5 @@ def pauses(left_s: Callable[[], float]) -> Iterator[float]:
     yield 0.0
     pause_s = PAUSE_S
     while left_s() > pause_s:
-        yield pause_s * (0.5 + random.random() / 2)
+        yield pause_s * (0.5 + machine.random() / 2)
         pause_s = min(2 * pause_s, PAUSE_S_MAX)

@@ -1,7 +1,6 @@
 """What the handler of a command gets: the command, its connection, and the state that all connections share."""
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -27,6 +26,7 @@ from zkv.gateway.mongo.frames import OPTIONS, Request
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.steps import run_steps
 from zkv.gateway.mongo.transactions import Transactions
+from zkv.net import machine
 
 T = TypeVar("T")
 _NO_FIELDS: Final[Mapping[str, Any]] = {}
@@ -53,7 +53,7 @@ def session_bytes(session: object) -> bytes:
 class Counters:
     """What `serverStatus` reports."""
 
-    started: float = field(default_factory=time.time)
+    started: float = field(default_factory=lambda: machine.wall_s())
     connections: int = 0
     connections_created: int = 0
     commands: dict[str, int] = field(default_factory=dict)

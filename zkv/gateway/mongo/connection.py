@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Final, cast
@@ -26,6 +25,7 @@ from zkv.gateway.mongo.frames import (
 )
 from zkv.gateway.mongo.limits import CONNECTIONS_MAX, MESSAGE_BYTES_MAX, PIPELINED_MAX, UNSENT_BYTES_MAX
 from zkv.gateway.request_metrics import request_metrics
+from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
@@ -180,7 +180,7 @@ class Connection(asyncio.Protocol):
         return bool(is_wanted) and "topologyVersion" in reply and not self._transport.is_closing()
 
     async def _reply_to(self, request: Request) -> Reply:
-        began_s = time.monotonic()
+        began_s = machine.monotonic_s()
         try:
             reply = await reply_to(self._gateway, self._peer, request)
         except Exception as error:
@@ -190,7 +190,7 @@ class Connection(asyncio.Protocol):
             raise
         if "maxAwaitTimeMS" not in request.body:  # its time is that of the wait
             name, outcome = request.name if request.name in COMMANDS else "unknown", "ok" if reply["ok"] else "error"
-            self._metrics.add(name, outcome, time.monotonic() - began_s)
+            self._metrics.add(name, outcome, machine.monotonic_s() - began_s)
         return reply
 
     def _send(self, reply: Reply, request: int, *, flags: int = 0) -> int:

@@ -1,13 +1,12 @@
 """Open cursors: what is left of a result, until the client asks for it."""
 
-import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from secrets import randbits
 from typing import Generic, TypeVar
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.gateway.mongo.limits import CURSOR_IDLE_S, CURSORS_MAX
+from zkv.net import machine
 
 C = TypeVar("C")
 
@@ -26,7 +25,7 @@ class OpenCursor(Generic[C]):
 class Cursors(Generic[C]):
     """The cursors of all connections, by id. A cursor that is idle for 10 minutes is deleted."""
 
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
         self._clock = clock
         self._open: dict[int, OpenCursor[C]] = {}  # the least recently used first
 
@@ -38,7 +37,7 @@ class Cursors(Generic[C]):
         self._delete_idle()
         if len(self._open) >= CURSORS_MAX:
             raise DocumentError(f"the gateway has {CURSORS_MAX} open cursors", Code.ExceededMemoryLimit)
-        cursor_id = randbits(62) + 1
+        cursor_id = machine.random_id() + 1
         self.put_back(cursor_id, cursor)
         return cursor_id
 

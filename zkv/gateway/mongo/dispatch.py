@@ -1,7 +1,6 @@
 """Runs one command: checks its fields, calls its handler, and turns errors into replies."""
 
 import asyncio
-import time
 from collections.abc import Mapping
 from functools import lru_cache
 from itertools import chain
@@ -32,6 +31,7 @@ from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.rights import check_rights
 from zkv.gateway.mongo.splicing import RawDocument
 from zkv.gateway.mongo.write_concern import concern_error
+from zkv.net import machine
 
 _MODULES: Final = (
     *(handshake, logins, diagnostics, sessions, reads, analysis, writes),
@@ -58,7 +58,7 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         if "writeConcernError" in failure:
             reply["writeConcernError"] = failure["writeConcernError"]
             reply |= {"errorLabels": failure["errorLabels"]} if "errorLabels" in failure else {}
-    reply.update(_times(int(time.time())))
+    reply.update(_times(int(machine.wall_s())))
     return reply
 
 

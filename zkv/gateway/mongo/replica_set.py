@@ -9,8 +9,6 @@ import asyncio
 import logging
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from random import random
-from secrets import token_hex
 from typing import Final, NamedTuple
 
 from bson import ObjectId
@@ -22,6 +20,7 @@ from zkv.core.client.transactions.waiting import wait_for_range
 from zkv.documents.store.keys import TABLE
 from zkv.documents.store.requests import create_table
 from zkv.errors import ConditionFailed, TableExists, Timeout, ZkvError
+from zkv.net import machine
 
 NAME: Final = "rs0"
 _PREFIX: Final = b"gateways/"
@@ -69,7 +68,7 @@ class ReplicaSet:
         self.changes = 0  # of the view
         self._client = client
         self._addresses = addresses
-        self._member = _MEMBERS + token_hex(8).encode()
+        self._member = _MEMBERS + machine.token_bytes(8).hex().encode()
         self._election = 0  # of this gateway's own row as the primary; 0: it has none
         self._changed = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
@@ -82,7 +81,7 @@ class ReplicaSet:
     async def start(self) -> None:
         """Join the set, and follow it until `stop`."""
         with suppress(TableExists):
-            await self._client.ask(create_table(random))
+            await self._client.ask(create_table(machine.random))
         await self._announce()
         rows = await self._read()
         view = view_of(rows, self._addresses)

@@ -1,7 +1,6 @@
 """Transactions in progress, by session. Their writes are in memory until the commit."""
 
 import asyncio
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -10,6 +9,7 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.gateway.mongo.limits import TRANSACTION_IDLE_S, TRANSACTIONS_MAX
+from zkv.net import machine
 
 
 @dataclass(slots=True)
@@ -28,7 +28,7 @@ class OpenTransaction:
 class Transactions:
     """The transactions of all connections. One that is idle for 60 seconds is aborted."""
 
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
         self._clock = clock
         self._open: dict[bytes, OpenTransaction] = {}  # the least recently used first
 

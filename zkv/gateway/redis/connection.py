@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
@@ -14,6 +13,7 @@ from zkv.gateway.redis.plain_strings import PlainBatch, outcome_of
 from zkv.gateway.redis.replies import RedisError, encode
 from zkv.gateway.redis.sessions.session import Session, Wire, command_names
 from zkv.gateway.request_metrics import RequestMetrics
+from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
@@ -122,7 +122,7 @@ class RedisConnection(asyncio.Protocol):
         if batch is None:
             return False
         self._is_waiting = True
-        batch.when_done(partial(self._plain_ended, batch, time.monotonic()))
+        batch.when_done(partial(self._plain_ended, batch, machine.monotonic_s()))
         return True
 
     def _plain_ended(self, batch: PlainBatch, began_s: float, request: "asyncio.Future[Any]") -> None:
@@ -135,7 +135,7 @@ class RedisConnection(asyncio.Protocol):
             self._to_execute = len(batch)
         else:
             self._transport.write(b"".join(replies))
-            seconds = time.monotonic() - began_s
+            seconds = machine.monotonic_s() - began_s
             for (name, outcome), count in batch.counts(replies).items():
                 self._metrics.add(name, outcome, seconds, count)
             if len(replies) == len(self._pending):
@@ -191,10 +191,10 @@ class RedisConnection(asyncio.Protocol):
                 await self._can_write.wait()
                 if not self._to_execute and self._start_plain():
                     return
-                began_s = time.monotonic()
+                began_s = machine.monotonic_s()
                 replies = await self._execute_next()
                 self._transport.write(b"".join(replies))
-                self._count([self._pending.popleft() for _ in replies], replies, time.monotonic() - began_s)
+                self._count([self._pending.popleft() for _ in replies], replies, machine.monotonic_s() - began_s)
                 if self._session.is_closing:
                     self._transport.close()
                     return

@@ -7,8 +7,6 @@ many clients use costs one commit for a round trip, not one for each client.
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from secrets import token_bytes
-from time import time
 from typing import Final, NamedTuple, Protocol
 
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
@@ -20,6 +18,7 @@ from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.data.view import Changed, Missing, MissingNames, RowAddress, StoredRow, View
 from zkv.gateway.redis.replies import NULL_ARRAY, RedisError, Reply
+from zkv.net import machine
 
 _LIMIT_S: Final = 4.0  # clients give up after 5 s and send the command again
 _TOGETHER_MAX: Final = 200  # commands in one commit
@@ -245,7 +244,8 @@ class Executor:
         while True:
             if used.wanted:
                 used.add(await self.rows.load(used.wanted))
-            view = View(used.loaded, int(time() * 1_000), token_bytes(8), used.names, used.recent, used.assumed)
+            now_ms = int(machine.wall_s() * 1_000)
+            view = View(used.loaded, now_ms, machine.token_bytes(8), used.names, used.recent, used.assumed)
             try:
                 replies = [self._replies(view, group) for group in groups]
                 checks, writes = view.changes()

@@ -4,7 +4,6 @@ from collections.abc import Callable, Sequence
 from hashlib import sha1
 from importlib import import_module
 from pathlib import Path
-from time import monotonic
 from typing import Any, Final
 
 from zkv.gateway.redis.commands.registry import COMMANDS, Blocked, Context
@@ -15,6 +14,7 @@ from zkv.gateway.redis.lua_libraries.message_pack_library import MessagePackLibr
 from zkv.gateway.redis.lua_libraries.state import LuaState
 from zkv.gateway.redis.lua_libraries.struct_library import StructLibrary
 from zkv.gateway.redis.replies import Members, NullArray, Pairs, RedisError, Reply, format_float
+from zkv.net import machine
 
 _LIMIT_S: Final = 2.0
 _MEMORY_BYTES: Final = 256 * 1024 * 1024
@@ -51,7 +51,7 @@ class LuaEngine:
             Path(__file__).with_name("prelude.lua").read_bytes(),
             self._ask,
             lambda text: sha1(_argument(text)).hexdigest().encode(),
-            lambda: monotonic() > self._deadline,
+            lambda: machine.monotonic_s() > self._deadline,
             self._set_version,
             self._register,
             state.null,
@@ -134,7 +134,7 @@ class LuaEngine:
     ) -> Reply:
         self._context, self._is_read_only, self._interruption = c, read_only, None
         self._set_version(2)
-        self._deadline = monotonic() + _LIMIT_S
+        self._deadline = machine.monotonic_s() + _LIMIT_S
         try:
             results = self._run(run, self._lua.table(*keys), self._lua.table(*arguments))
             is_done, result, *_ = (*results, None) if isinstance(results, tuple) else (results, None)

@@ -9,7 +9,6 @@ import logging
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
-from secrets import token_hex
 from typing import Final
 
 import msgspec
@@ -18,6 +17,7 @@ from zkv.client.aio import AsyncClient
 from zkv.errors import HistoryGone, NoSuchTable, ZkvError
 from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.pubsub import Channels
+from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
@@ -42,7 +42,7 @@ class Peers:
     def __init__(self, client: AsyncClient, channels: Channels) -> None:
         self._client = client
         self._channels = channels
-        self._name = token_hex(8)
+        self._name = machine.token_bytes(8).hex()
         self._has_others = False
         self._looked_s = -_KNOWN_S
         self._unsent: deque[Message] = deque()

@@ -2,13 +2,13 @@
 
 import os
 from collections.abc import Callable, Sequence
-from time import time
 from typing import Final
 
 import zkv
 from zkv.gateway.redis.commands.registry import COMMANDS, Command
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import Reply, Verbatim
+from zkv.net import machine
 
 VERSION: Final = "7.2.4"  # of Redis, whose commands the gateway has
 SETTINGS: Final = {
@@ -29,11 +29,11 @@ class ServerInfo:
     def __init__(self, port: int, connections: Callable[[], int]) -> None:
         self._port = port
         self._connections = connections
-        self._began_s = time()
+        self._began_s = machine.wall_s()
 
     def text(self, wanted: Sequence[str], keys: int) -> Verbatim:
         """The sections by name; none: all."""
-        uptime_s = int(time() - self._began_s)
+        uptime_s = int(machine.wall_s() - self._began_s)
         sections: dict[str, dict[str, object]] = {
             "server": {
                 "redis_version": VERSION,

@@ -1,7 +1,6 @@
 """The Redis protocol of the gateway."""
 
 import asyncio
-import random
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, cast
 
@@ -21,6 +20,7 @@ from zkv.gateway.redis.sessions.session import Session, Sessions, Wire
 from zkv.gateway.redis.sweeper import Sweeper
 from zkv.gateway.request_metrics import request_metrics
 from zkv.gateway.service import Listener
+from zkv.net import machine
 
 COMMAND_MODULES = (connection, server, subscriptions, transactions)  # each adds its commands to the table
 CONNECTIONS_MAX: Final = 10_000
@@ -47,7 +47,7 @@ class RedisServer:
         self._access.on_change.append(self._review_rights)
         self._channels = channels
         self._forward = forward
-        self._executor = Executor(rows, random.random, self._publish, self._channels.count)
+        self._executor = Executor(rows, machine.random, self._publish, self._channels.count)
         self._start = start
         self._metrics = request_metrics("redis")
         self._connections: set[RedisConnection] = set()

@@ -4,7 +4,6 @@ import os
 import platform
 import resource
 import socket
-import time
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -17,6 +16,7 @@ from zkv.documents.store.bson_codec import DOCUMENT_BYTES_MAX
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Command, Reply
 from zkv.gateway.mongo.commands.logins import MECHANISM
+from zkv.net import machine
 
 VERSION: Final = "7.0.0"  # of the MongoDB whose commands and errors the gateway has
 _VERSION_ARRAY: Final = [7, 0, 0, 0]
@@ -78,7 +78,7 @@ async def get_log(call: Call) -> Reply:
 async def server_status(call: Call) -> Reply:
     """Connections, commands and memory of the gateway."""
     counters = call.gateway.counters
-    uptime = int(time.time() - counters.started)
+    uptime = int(machine.wall_s() - counters.started)
     usage = resource.getrusage(resource.RUSAGE_SELF)
     operations = {name: Int64(counters.commands.get(command, 0)) for command, name in _OPERATIONS.items()}
     total = sum(counters.commands.values())

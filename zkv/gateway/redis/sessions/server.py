@@ -1,6 +1,5 @@
 """Commands on the server and on whole databases."""
 
-from time import time
 from typing import Final
 
 from zkv.gateway.redis import numbers as n
@@ -13,6 +12,7 @@ from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.sessions.registry import SESSION_COMMANDS, Words, session_command
 from zkv.gateway.redis.sessions.session import Session
+from zkv.net import machine
 
 _SCAN_KEYS: Final = 10
 
@@ -156,7 +156,7 @@ async def _role(session: Session, words: Words) -> Reply:
 
 @session_command("lastsave", 1)
 async def _lastsave(session: Session, words: Words) -> Reply:
-    return int(time())
+    return int(machine.wall_s())
 
 
 @session_command("save", 1)

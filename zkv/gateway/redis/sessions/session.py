@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 from itertools import islice
-from time import time
 from typing import Final, NamedTuple
 
 from zkv.gateway.redis.commands.all import COMMANDS
@@ -17,6 +16,7 @@ from zkv.gateway.redis.replies import Push, RedisError, Reply, encode
 from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions.registry import NO_REPLY, SESSION_COMMANDS, Words
+from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
 _QUEUE_MAX: Final = 10_000  # commands of one transaction
@@ -55,7 +55,7 @@ class Sessions:
     def show(self, session: "Session", words: Words) -> None:
         """Send a command to the sessions that monitor."""
         shown = " ".join([f'"{escape(word)}"' for word in _without_passwords(words)])
-        line = f"{time():.6f} [{session.database} {session.wire.address}] {shown}"
+        line = f"{machine.wall_s():.6f} [{session.database} {session.wire.address}] {shown}"
         for monitor in [*self.monitors.values()]:
             monitor.wire.write(encode(line, 2))
 

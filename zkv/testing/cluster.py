@@ -23,6 +23,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NoSuchTable, StartError, Timeout, ZkvError
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, PROCESS_KEYS, make_key_files
 from zkv.server.settings import without_settings
+from zkv.testing.gateway import HOST, Gateway
 from zkv.testing.health import serves, unhealthy_reason
 from zkv.testing.ports import ClaimedPorts
 from zkv.testing.process_reaper import ProcessReaper
@@ -40,6 +41,7 @@ def is_coordinator(name: str) -> bool:
     return name.startswith(COORDINATOR)
 
 
+_GATEWAY = re.compile(r"gateway[1-9][0-9]*")
 _SERVE_S = 60.0
 _START_S = 30.0
 _STOP_S = 15.0
@@ -65,13 +67,15 @@ class Place:
 
 
 class Cluster:
-    """Starts `coordinators` and `nodes` on free ports of 127.0.0.1. The constructor returns when the cluster serves.
+    """Starts `coordinators`, `nodes` and `gateways` on free ports of 127.0.0.1, and returns when all serve.
 
-    The coordinators are named "coordinator", "coordinator2" and so on, the nodes "node1", "node2" and so on.
+    The coordinators are named "coordinator", "coordinator2" and so on, the nodes "node1", "node2" and so on, the
+    gateways "gateway1", "gateway2" and so on. `names` has the coordinators and nodes, `gateways` the gateways.
 
     `data`: the directory for all data directories and logs. None: a temporary one, which `stop` deletes. `options`:
-    extra command line arguments, by node name. `places`: other settings, by process name, also for nodes that are added
-    later. All processes end when Python exits or is killed. `secure`: accept only clients with the key file `keys`.
+    extra command line arguments, by process name. `places`: other settings, by process name, also for nodes that are
+    added later. All processes end when Python exits or is killed. `secure`: accept only clients with the key file
+    `keys`.
     """
 
     def __init__(
@@ -80,6 +84,7 @@ class Cluster:
         data: str | Path | None = None,
         *,
         coordinators: int = 1,
+        gateways: int = 0,
         options: Mapping[str, list[str]] | None = None,
         places: Mapping[str, Place] | None = None,
         secure: bool = False,
@@ -103,7 +108,9 @@ class Cluster:
         self._publish = dict(zip(self.coordinators, addresses, strict=False))
         self._address = dict(zip(self.names, addresses[len(self.coordinators) :], strict=True))
         self._options = options or {}
-        self._added: list[ClaimedPorts] = []  # ports of nodes that were added later
+        self._added: list[ClaimedPorts] = []  # ports of gateways, and of nodes that were added later
+        self._gateways: dict[str, Gateway] = {}
+        self._log_starts: dict[str, int] = {}  # where the output of the last start begins in each log
         self._running: dict[str, subprocess.Popen[bytes]] = {}
         self._paused: set[str] = set()
         self._is_new = not any((self.folder_of(name) / "identity.json").exists() for name in self.names)
@@ -116,6 +123,7 @@ class Cluster:
             for name in self.names:
                 self._wait_until_running(name)
             self.wait_until_serving()
+            self.start(*(f"gateway{number}" for number in range(1, gateways + 1)))
         except BaseException:
             self.stop()
             raise
@@ -129,6 +137,35 @@ class Cluster:
     def publish_address(self) -> str:
         """HOST:PORT at which the first coordinator broadcasts."""
         return self._publish[COORDINATOR]
+
+    @property
+    def gateways(self) -> list[Gateway]:
+        """All gateways, also those that do not run now."""
+        return [*self._gateways.values()]
+
+    def gateway(self, name: str = "gateway1") -> Gateway:
+        """The gateway with this name. It is added and started if the cluster does not have it yet."""
+        if name not in self._gateways:
+            if not _GATEWAY.fullmatch(name):
+                raise StartError(f"there is no gateway {name}", advice='a gateway is named "gateway" and a number')
+            self.start(name)
+        return self._gateways[name]
+
+    @property
+    def redis_url(self) -> str:
+        """The Redis address of "gateway1". See `gateway`."""
+        return self.gateway().redis_url
+
+    @property
+    def http_url(self) -> str:
+        """The HTTP address of "gateway1". See `gateway`."""
+        return self.gateway().http_url
+
+    @property
+    def mongo_uri(self) -> str:
+        """All gateways as a replica set, so that a driver fails over. Starts "gateway1" if there is none."""
+        hosts = ",".join(f"{HOST}:{gateway.mongo_port}" for gateway in self.gateways or [self.gateway()])
+        return f"mongodb://{hosts}/?replicaSet=rs0"
 
     def address_of(self, name: str) -> str:
         """HOST:PORT of one process."""
@@ -152,7 +189,8 @@ class Cluster:
 
     def running(self) -> list[str]:
         """The names of all started processes that have not ended, including paused ones."""
-        return [name for name in self.names if name in self._running and self._running[name].poll() is None]
+        names = [*self.names, *self._gateways]
+        return [name for name in names if name in self._running and self._running[name].poll() is None]
 
     def died(self) -> dict[str, int]:
         """The processes that ended unexpectedly, with their exit statuses. A signal number is negative."""
@@ -197,13 +235,18 @@ class Cluster:
         """Start processes that are not running, with their old data directories and ports. Returns when all serve.
 
         An unknown node name ("node4") adds a node with an empty data directory. It has joined when the call returns.
+        An unknown gateway name ("gateway3") adds a gateway.
         """
         for name in names:
             if name in self.running():
                 raise StartError(f"{name} is running", advice="kill it first")
-        added = [name for name in names if name not in self.names]
+        added = [name for name in names if name not in self.names and not _GATEWAY.fullmatch(name)]
         for name in added:
             self._add(name)
+        for name in names:
+            if name not in self.names and name not in self._gateways:
+                self._added.append(ClaimedPorts(3))
+                self._gateways[name] = Gateway(name, *self._added[-1].ports)
         for name in names:
             self._spawn(name)
         for name in names:
@@ -214,7 +257,7 @@ class Cluster:
 
     def _add(self, name: str) -> None:
         if not re.fullmatch(r"node[1-9][0-9]*", name):
-            raise StartError(f"there is no process {name}", advice='a new node is named "node" and a number')
+            raise StartError(f"there is no process {name}", advice='name a new one "node" or "gateway" and a number')
         self.names.append(name)
         place = self._places.setdefault(name, Place())
         if not place.listen:
@@ -281,15 +324,8 @@ class Cluster:
         atexit.unregister(self.stop)
         for name in list(self._paused):
             self.resume(name)
-        for process in self._running.values():
-            # Temporary data is not needed any more, so a clean stop with leader transfers is unnecessary.
-            process.kill() if self._temporary else process.terminate()
-        for process in self._running.values():
-            try:
-                process.wait(_STOP_S)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
+        self._end([self._running.pop(name) for name in self._gateways if name in self._running])  # they need the nodes
+        self._end([*self._running.values()])
         self._running.clear()
         self._reaper.dismiss()
         for claimed in (self._claimed, *self._added):
@@ -307,8 +343,20 @@ class Cluster:
 
     # Processes ------------------------------------------------------------------------------------------------------
 
+    def _end(self, processes: list[subprocess.Popen[bytes]]) -> None:
+        for process in processes:
+            # Temporary data is not needed any more, so a clean stop with leader transfers is unnecessary.
+            process.kill() if self._temporary else process.terminate()
+        for process in processes:
+            try:
+                process.wait(_STOP_S)
+            except subprocess.TimeoutExpired:
+                process.kill()
+                process.wait()
+
     def _spawn(self, name: str) -> None:
         with self._log_file(name).open("ab") as log:
+            self._log_starts[name] = log.tell()
             self._running[name] = subprocess.Popen(
                 self.command(name),
                 stdin=subprocess.DEVNULL,
@@ -320,6 +368,8 @@ class Cluster:
 
     def command(self, name: str) -> list[str]:
         """The command line of the process, for callers that start it themselves."""
+        if name in self._gateways:
+            return self._gateway_command(self._gateways[name])
         role = COORDINATOR if name in self.coordinators else "node"
         place = self._places[name]
         arguments = [*place.within, sys.executable, "-m", "zkv", role, "--id", name]
@@ -334,6 +384,12 @@ class Cluster:
         arguments += ["--advertise", place.advertise] if place.advertise else []
         arguments += ["--keys", str(self.data / NODE_FILE)] if self.keys is not None else []
         return arguments + self._options.get(name, [])
+
+    def _gateway_command(self, gateway: Gateway) -> list[str]:
+        arguments = [*self._places.get(gateway.name, Place()).within, sys.executable, "-m", "zkv", "gateway"]
+        arguments += ["--address", ",".join(self.addresses()), *gateway.listen_options()]
+        arguments += ["--keys", str(self.keys)] if self.keys is not None else []
+        return arguments + self._options.get(gateway.name, [])
 
     def member(self, name: str) -> str:
         """The coordinator in the syntax of `--group` and `zkv coordinators add`."""
@@ -354,7 +410,9 @@ class Cluster:
         self._wait(is_running, _START_S, f"{name} did not start")
 
     def _is_ready(self, name: str) -> bool:
-        """Whether the process is ready: it writes its id after it has its port and has read its directory."""
+        """Whether the process has its ports. A coordinator or node writes its id after it has read its directory."""
+        if name in self._gateways:
+            return b" ready\n" in self._log_file(name).read_bytes()[self._log_starts[name] :]
         pid_file = self.folder_of(name) / "pid"
         return pid_file.exists() and pid_file.read_text().strip() == str(self._running[name].pid)
 
@@ -362,7 +420,7 @@ class Cluster:
         end = time.monotonic() + within_s
         while not condition():
             if time.monotonic() > end:
-                logs = "\n".join(f"--- {name}\n{self._tail(name)}" for name in self.names)
+                logs = "\n".join(f"--- {name}\n{self._tail(name)}" for name in self._log_starts)
                 raise Timeout(f"{problem} within {within_s:g} s\n{logs}\n")
             time.sleep(_POLL_S)
 

@@ -11,7 +11,10 @@ if TYPE_CHECKING:  # pytest loads this file in every project where zkv is instal
 
 @pytest.fixture(scope="module")
 def zkv_cluster() -> Iterator["Cluster"]:
-    """A cluster of a coordinator and three nodes, shared by the tests of a module."""
+    """A cluster of a coordinator and three nodes, shared by the tests of a module.
+
+    A gateway starts at the first use of `redis_url`, `mongo_uri`, `http_url` or `gateway(name)`.
+    """
     from zkv.testing.cluster import Cluster
 
     with Cluster() as cluster:

@@ -1,0 +1,35 @@
+"""The addresses of one gateway of a test cluster."""
+
+from dataclasses import dataclass
+
+HOST = "127.0.0.1"
+
+
+@dataclass(frozen=True, slots=True)
+class Gateway:
+    """A gateway on 127.0.0.1. `name` is for `Cluster.kill`, `pause` and `start`; the ports stay the same."""
+
+    name: str
+    redis_port: int
+    mongo_port: int
+    http_port: int
+
+    @property
+    def redis_url(self) -> str:
+        """For `redis.from_url`, and as the broker of Celery."""
+        return f"redis://{HOST}:{self.redis_port}"
+
+    @property
+    def mongo_uri(self) -> str:
+        """For a MongoDB driver that uses only this gateway. `Cluster.mongo_uri` is for all gateways."""
+        return f"mongodb://{HOST}:{self.mongo_port}/?directConnection=true"
+
+    @property
+    def http_url(self) -> str:
+        """The base of the HTTP routes, without a slash at its end."""
+        return f"http://{HOST}:{self.http_port}"
+
+    def listen_options(self) -> list[str]:
+        """The options of `zkv gateway` for these ports."""
+        ports = {"--redis": self.redis_port, "--mongo": self.mongo_port, "--http": self.http_port}
+        return [word for option, port in ports.items() for word in (option, f"{HOST}:{port}")]

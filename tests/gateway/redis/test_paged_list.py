@@ -2,9 +2,9 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.collections import HashValue, ListValue, SortedSet, new
-from zkv.gateway.redis.data.paged_list import PAGE_BYTES
 
 CHANGES = st.lists(st.tuples(st.sampled_from("iiiips"), st.integers(0, 10_000), st.integers(0, 1_500)), max_size=60)
 
@@ -63,7 +63,7 @@ def test_a_push_to_a_long_list_changes_one_page():
     value = new(ListValue, [b"x" * 100] * 1_000)
     head, pages = store(value)
     assert len(pages) > 20
-    assert len(head) < PAGE_BYTES
+    assert len(head) < limits.PAGE_BYTES
     loaded = []
 
     def fetch(part, number):

@@ -7,6 +7,7 @@ from hypothesis import example, given, settings
 
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.recent_rows import RecentRows
 from zkv.gateway.redis.data.view import RowAddress, StoredRow
 from zkv.gateway.redis.pubsub import Channels
@@ -77,8 +78,9 @@ def test_keys_of_new_jobs_are_not_loaded_by_a_script_that_often_creates_some(red
     assert redis("EVAL", script, 1, "id") == 0  # the guess was wrong
 
 
-def test_the_rows_have_a_limit():
-    recent = RecentRows(bytes_max=10_000)
+def test_the_rows_have_a_limit(monkeypatch):
+    monkeypatch.setattr(limits, "CACHE_BYTES", 10_000)
+    recent = RecentRows()
     addresses = [RowAddress(0, b"%d" % number) for number in range(100)]
     recent.loaded({address: StoredRow(b"x" * 700, 1) for address in addresses})
     assert [address in recent for address in addresses] == [False] * 90 + [True] * 10

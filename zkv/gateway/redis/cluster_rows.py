@@ -3,7 +3,7 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
@@ -13,12 +13,10 @@ from zkv.core.client.transactions.waiting import wait_for_row
 from zkv.core.shard.commands import OPERATION_BYTES, Put
 from zkv.core.shard.key_layout import unpack_row
 from zkv.errors import Conflict, NoSuchTable
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.rows import key_of, type_name
 from zkv.gateway.redis.data.view import RowAddress, StoredRow
 from zkv.gateway.redis.execution import Placed
-
-_SMALL: Final = 10_000  # a database with fewer rows is cleared row by row
-_LOAD_MAX: Final = 1_000  # keys in one request
 
 
 class ClusterRows:
@@ -33,9 +31,9 @@ class ClusterRows:
         for address in addresses:
             by_database[address.database].append(address.key)
         parts = [
-            (database, keys[start : start + _LOAD_MAX])
+            (database, keys[start : start + limits.LOAD_ROWS_MAX])
             for database, keys in by_database.items()
-            for start in range(0, len(keys), _LOAD_MAX)
+            for start in range(0, len(keys), limits.LOAD_ROWS_MAX)
         ]
         loaded = await asyncio.gather(*[self._load(database, keys) for database, keys in parts])
         return {
@@ -116,9 +114,9 @@ class ClusterRows:
         table = table_name(database)
         try:
             count = 0
-            async for _ in self._client.scan(table=table, limit=_SMALL):
+            async for _ in self._client.scan(table=table, limit=limits.FLUSH_ROWS_MAX):
                 count += 1
-            if 0 < count < _SMALL:
+            if 0 < count < limits.FLUSH_ROWS_MAX:
                 await self._client.delete_range(start=b"0", table=table)
             elif count:
                 await self._client.drop_table(table)

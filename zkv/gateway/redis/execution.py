@@ -12,6 +12,7 @@ from typing import Final, NamedTuple, Protocol
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import Overloaded, StorageError, TooLarge, ZkvError
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Command, Context, Message, Rights
 from zkv.gateway.redis.data.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.data.rows import head_key
@@ -21,7 +22,6 @@ from zkv.gateway.redis.replies import NULL_ARRAY, RedisError, Reply
 from zkv.net import machine
 
 _LIMIT_S: Final = 4.0  # clients give up after 5 s and send the command again
-_TOGETHER_MAX: Final = 200  # commands in one commit
 _PAUSE_S: Final = 0.002  # after a conflict
 
 Placed = tuple[int, AtomicOperation]  # number of the database, operation
@@ -186,7 +186,7 @@ class Executor:
         """The key is free: let the next ones have it."""
         waiting = self._waiting[key]
         together: list[tuple[Group, Waiter]] = []
-        while waiting and len(together) < _TOGETHER_MAX:
+        while waiting and len(together) < limits.COMMANDS_OF_KEY_MAX:
             group, result = waiting[0]
             if group is None and together:
                 break

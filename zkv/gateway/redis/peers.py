@@ -15,6 +15,7 @@ import msgspec
 
 from zkv.client.aio import AsyncClient
 from zkv.errors import HistoryGone, NoSuchTable, ZkvError
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.pubsub import Channels
 from zkv.net import machine
@@ -29,7 +30,6 @@ _RENEW_S: Final = 20.0
 _KNOWN_S: Final = 1.0  # how long the list of gateways is used without another look
 _RETRY_S: Final = 1.0
 _SEND_S: Final = 1.0
-_SENT_TOGETHER_BYTES: Final = 256 * 1024  # of messages in one row, unless one message is larger
 _UNSENT_BYTES_MAX: Final = 8 * 1024 * 1024  # commands that publish wait while there are more
 _KEEP_S: Final = 60.0
 _pack = msgspec.msgpack.Encoder().encode
@@ -79,7 +79,7 @@ class Peers:
         """Those of one row, and their size."""
         messages = [self._unsent.popleft()]
         size = len(messages[0].text)
-        while self._unsent and size + len(self._unsent[0].text) <= _SENT_TOGETHER_BYTES:
+        while self._unsent and size + len(self._unsent[0].text) <= limits.MESSAGE_ROW_BYTES:
             messages.append(self._unsent.popleft())
             size += len(messages[-1].text)
         return messages, size

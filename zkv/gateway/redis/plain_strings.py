@@ -6,22 +6,23 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, cast
 
-from zkv import limits
 from zkv.client.aio import AsyncClient
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, Convert, KeyRequest, ReplyInfo
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.errors import NoSuchTable, ZkvError
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import table_name
 from zkv.gateway.redis.data.rows import HEADER_BYTES, KEY_BYTES_MAX, encode_string, head_key, is_string
 from zkv.gateway.redis.data.view import VALUE_BYTES_MAX
 from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.replies import OK, WRONG_TYPE, RedisError, bulk, encode
+from zkv.limits import BATCH_BYTES_MAX
 
 _LIMIT_S: Final = 4.0
 _GET: Final = frozenset((b"GET", b"get"))  # in other letters, it is executed like all commands
 _SET: Final = frozenset((b"SET", b"set"))
-_BATCH_BYTES_MAX: Final = limits.BATCH_BYTES_MAX // 2
+_BATCH_BYTES_MAX: Final = BATCH_BYTES_MAX // 2
 _VALUE_AT: Final = ROW_HEADER_BYTES + HEADER_BYTES  # in a row as it is in a reply
 _OK: Final = encode(OK, 2)
 _NULLS: Final = {version: encode(None, version) for version in (2, 3)}
@@ -112,7 +113,7 @@ class PlainStrings:
         commands: list[tuple[bytes, bytes | None]] = []
         size = 0
         for words in pipeline:
-            if type(words) is not list or size > _BATCH_BYTES_MAX or len(commands) == limits.BATCH_OPERATIONS_MAX:
+            if type(words) is not list or size > _BATCH_BYTES_MAX or len(commands) == limits.PLAIN_COMMANDS_MAX:
                 break
             if len(words) == 2 and words[0] in _GET and len(words[1]) <= KEY_BYTES_MAX:
                 key = head_key(words[1])

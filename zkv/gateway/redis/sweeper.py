@@ -12,14 +12,13 @@ from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.errors import NoSuchTable, ZkvError
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import table_name
 from zkv.gateway.redis.commands.names import SYSTEM_DATABASE
 from zkv.gateway.redis.data.rows import generation_of, generation_of_page
 
 log = logging.getLogger("zkv")
 
-_PAUSE_S: Final = 300.0  # between two passes
-_DELETE_MAX: Final = 500  # rows in one request
 _LOCK: Final = b"sweeper"
 
 
@@ -33,7 +32,7 @@ class Sweeper:
     async def run(self) -> None:
         """Sweep until the task is cancelled. Other gateways wait for the lock."""
         while True:
-            await asyncio.sleep(_PAUSE_S)
+            await asyncio.sleep(limits.SWEEP_INTERVAL_S)
             with suppress(ZkvError):  # without its table or its leader, a later pass will do
                 async with self._client.lock(_LOCK, wait_s=0, table=table_name(SYSTEM_DATABASE)):
                     await self.sweep()
@@ -46,8 +45,8 @@ class Sweeper:
                 before, now = self._found.get(database, set()), await self._abandoned(database)
                 self._found[database] = now
                 pages = sorted(before & now)
-                for start in range(0, len(pages), _DELETE_MAX):
-                    await self._client.mdelete(pages[start : start + _DELETE_MAX], table=table_name(database))
+                for start in range(0, len(pages), limits.SWEEP_ROWS_MAX):
+                    await self._client.mdelete(pages[start : start + limits.SWEEP_ROWS_MAX], table=table_name(database))
                 deleted += len(pages)
         if deleted:
             log.info("redis: deleted %d pages of keys that have ended", deleted)

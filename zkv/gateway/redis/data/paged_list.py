@@ -6,11 +6,11 @@ raise to ask for the row. A list with a single small page is stored in the head 
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Generic, TypeVar
+
+from zkv.gateway.redis import limits
 
 T = TypeVar("T")
-
-PAGE_BYTES: Final = 4_096  # a page with more is split
 
 
 class Page(Generic[T]):
@@ -77,7 +77,7 @@ class PagedList(Generic[T]):
         page = self.pages[at]
         self.items(page).insert(offset, item)
         self._changed(page, 1, item_bytes(item))
-        if page.size > PAGE_BYTES and page.count > 1:
+        if page.size > limits.PAGE_BYTES and page.count > 1:
             self._split(at, offset)
 
     def extend(self, items: Iterable[T]) -> None:
@@ -91,7 +91,7 @@ class PagedList(Generic[T]):
         items = self.items(page)
         old, items[offset] = items[offset], item
         self._changed(page, 0, item_bytes(item) - item_bytes(old))
-        if page.size > PAGE_BYTES and page.count > 1:
+        if page.size > limits.PAGE_BYTES and page.count > 1:
             self._split(at, offset)
 
     def pop(self, index: int) -> T:
@@ -102,7 +102,9 @@ class PagedList(Generic[T]):
         self._changed(page, -1, -item_bytes(item))
         if not page.count:
             self._drop(at)
-        elif at and page.size + self.pages[at - 1].size < PAGE_BYTES // 2 and self.pages[at - 1].items is not None:
+        elif (
+            at and page.size + self.pages[at - 1].size < limits.PAGE_BYTES // 2 and self.pages[at - 1].items is not None
+        ):
             before = self.pages[at - 1]
             self.items(before).extend(self.items(page))
             self._changed(before, page.count, page.size)

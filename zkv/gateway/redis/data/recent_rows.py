@@ -8,9 +8,9 @@ from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.view import RowAddress, StoredRow
 
-_ROW_BYTES_MAX: Final = 64 * 1024
 _OVERHEAD_BYTES: Final = 300  # of an entry without its row
 _ABSENT_MIN: Final = 3  # loads in a row without a result
 _COMMANDS_MAX: Final = 10_000
@@ -35,10 +35,9 @@ class _Entry:
 
 
 class RecentRows:
-    """Rows by address; None: there is no such row. The least recently used ones are dropped above `bytes_max`."""
+    """Rows by address; None: there is no such row. The least recently used ones are dropped above CACHE_BYTES."""
 
-    def __init__(self, bytes_max: int = 32 * 1024 * 1024) -> None:
-        self._bytes_max = bytes_max
+    def __init__(self) -> None:
         self._bytes = 0
         self._entries: OrderedDict[RowAddress, _Entry] = OrderedDict()
 
@@ -84,12 +83,12 @@ class RecentRows:
 
     def _keep(self, address: RowAddress, row: StoredRow | None, *, is_changed_elsewhere: bool) -> None:
         self._drop(address)
-        if row is not None and len(row.value) > _ROW_BYTES_MAX:
+        if row is not None and len(row.value) > limits.CACHED_ROW_BYTES_MAX:
             return
         entry = self._entries[address] = _Entry(row)
         entry.is_changed_elsewhere = is_changed_elsewhere
         self._bytes += entry.size
-        while self._bytes > self._bytes_max:
+        while self._bytes > limits.CACHE_BYTES:
             self._bytes -= self._entries.popitem(last=False)[1].size
 
     def _drop(self, address: RowAddress) -> None:

@@ -11,14 +11,15 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from zkv import limits
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import KINDS, Collection, Fetch, Value
-from zkv.gateway.redis.data.paged_list import PAGE_BYTES, Page, PagedList
+from zkv.gateway.redis.data.paged_list import Page, PagedList
 from zkv.gateway.redis.replies import RedisError
+from zkv.limits import KEY_BYTES_MAX as ROW_KEY_BYTES_MAX
 
 SLOTS: Final = 16_384
 SLOT_BYTES: Final = 5  # four hexadecimal digits and the delimiter
-KEY_BYTES_MAX: Final = limits.KEY_BYTES_MAX - SLOT_BYTES - 1
+KEY_BYTES_MAX: Final = ROW_KEY_BYTES_MAX - SLOT_BYTES - 1
 HEADER_BYTES: Final = 9
 _RECENT_KEYS: Final = 2_000  # whose row keys are not computed again; at most 16 MiB
 _STRING: Final = ord("s")
@@ -110,7 +111,7 @@ def encode_collection(value: Collection, expires_ms: int, generation: bytes) -> 
 
 def is_inline(value: PagedList[Any]) -> bool:
     """Whether the head row has all items: there is at most one page, and it is small."""
-    return not value.pages or (len(value.pages) == 1 and value.pages[0].size <= PAGE_BYTES)
+    return not value.pages or (len(value.pages) == 1 and value.pages[0].size <= limits.PAGE_BYTES)
 
 
 def encode_page(items: list[Any]) -> bytes:

@@ -9,17 +9,17 @@ from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
-from zkv import limits
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.collections import Collection, Value, new
 from zkv.gateway.redis.replies import WRONG_TYPE, RedisError
+from zkv.limits import TTL_MS_MAX
 
 C = TypeVar("C", bound=Collection)
 
 VALUE_BYTES_MAX: Final = 1_000_000
-_DELETED_PAGES_MAX: Final = 500  # in the batch that deletes a key
 
 
 class RowAddress(NamedTuple):
@@ -211,7 +211,10 @@ class View:
         """The page, and the pages after it: a command that reads one often reads more."""
         pages = [page.number for page in cast(Collection, entry.value).lists[part].pages] if entry.value else [number]
         at = pages.index(number) if number in pages else 0
-        addresses = [RowAddress(database, r.page_key(key, entry.generation, part, one)) for one in pages[at : at + 64]]
+        addresses = [
+            RowAddress(database, r.page_key(key, entry.generation, part, one))
+            for one in pages[at : at + limits.PAGES_AHEAD]
+        ]
         return [address for address in addresses if not self._is_known(address)]
 
     def _write(self, key: bytes, entry: Entry) -> list[AtomicOperation]:
@@ -242,7 +245,7 @@ class View:
         if len(row) > VALUE_BYTES_MAX + r.HEADER_BYTES:
             raise RedisError(f"ERR the value is larger than {VALUE_BYTES_MAX} bytes, the maximum of zkv")
         if entry.expires_ms:
-            ttl_ms = min(max(entry.expires_ms - self.now_ms, 1), limits.TTL_MS_MAX)
+            ttl_ms = min(max(entry.expires_ms - self.now_ms, 1), TTL_MS_MAX)
             return PutWithTtl(entry.address.key, row, ttl_ms)
         return Put(entry.address.key, row)
 
@@ -254,7 +257,7 @@ def _stored_pages(key: bytes, generation: bytes, value: Collection) -> list[byte
         for part, one in enumerate(value.lists)
         for number in [*one.removed, *(page.number for page in one.pages if page.is_stored)]
     ]
-    return rows[:_DELETED_PAGES_MAX]
+    return rows[: limits.DELETED_PAGES_MAX]
 
 
 def _version(row: StoredRow | None) -> int:

@@ -6,6 +6,7 @@ from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.registry import Blocked, Command, wrong_arity
 from zkv.gateway.redis.data.rows import head_key
@@ -20,8 +21,6 @@ from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
 _QUEUE_MAX: Final = 10_000  # commands of one transaction
-_TOGETHER_MAX: Final = 100  # commands of a pipeline with one commit
-_TOGETHER_BYTES_MAX: Final = 256 * 1024
 
 
 class Wire(NamedTuple):
@@ -141,8 +140,8 @@ class Session:
         calls: list[Call] = []
         if self.queue is not None or self.sessions.monitors:
             return calls
-        left = _TOGETHER_BYTES_MAX
-        for words in islice(pipeline, _TOGETHER_MAX):
+        left = limits.PIPELINE_BYTES_MAX
+        for words in islice(pipeline, limits.PIPELINE_COMMANDS_MAX):
             left -= 0 if isinstance(words, RedisError) else sum(map(len, words))
             if isinstance(words, RedisError) or left < 0:
                 break

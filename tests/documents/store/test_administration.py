@@ -111,7 +111,7 @@ def test_many_values_are_found_by_an_index() -> None:
 
 def test_sort_beyond_memory_needs_an_index(monkeypatch: pytest.MonkeyPatch) -> None:
     shop = Shop()
-    monkeypatch.setattr("zkv.documents.store.reading.sorting.SORT_BYTES_MAX", 100_000)
+    monkeypatch.setattr("zkv.documents.store.limits.SORT_BYTES_MAX", 100_000)
     shop.insert(*({"_id": number, "name": "x" * 1_000, "place": -number} for number in range(200)))
     with pytest.raises(DocumentError) as error:
         shop.find(sort={"place": 1})

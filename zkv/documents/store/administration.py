@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import ID_INDEX, Collection, Namespace
 from zkv.documents.store.garbage import delete_rows
@@ -14,7 +15,6 @@ from zkv.documents.store.state import StoreState
 from zkv.documents.store.validation import IMAGES, OPTIONS, check_options
 
 # Of a drop. What it leaves is deleted by `collect_garbage`.
-_DROP_REQUESTS: Final = 20
 _UNSUPPORTED: Final = ("capped", "viewOn", "timeseries", "clusteredIndex", "encryptedFields")
 
 
@@ -59,7 +59,7 @@ def drop_collection(state: StoreState, namespace: Namespace) -> Steps[Document]:
     dropped = yield from state.catalogue.drop(namespace)
     if dropped is None:
         return {}
-    yield from delete_rows(dropped.id, _DROP_REQUESTS)
+    yield from delete_rows(dropped.id, limits.DROP_REQUESTS)
     return {"nIndexesWas": len(dropped.indexes) + 1, "ns": str(namespace)}
 
 
@@ -71,7 +71,7 @@ def drop_database(state: StoreState, database: str) -> Steps[Document]:
         dropped += [found] if found is not None else []
     yield from state.catalogue.mark_dropped(database, dropped)
     for one in dropped:
-        yield from delete_rows(one.id, _DROP_REQUESTS)
+        yield from delete_rows(one.id, limits.DROP_REQUESTS)
     return {"dropped": database} if dropped else {}
 
 

@@ -9,6 +9,7 @@ from zkv.documents.aggregation.pipeline import Pipeline, check_collated_stages, 
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
+from zkv.documents.store import limits
 from zkv.documents.store.administration import list_indexes
 from zkv.documents.store.bson_codec import Document, decode
 from zkv.documents.store.collection import ID_INDEX, Namespace
@@ -27,8 +28,6 @@ from zkv.documents.store.writing.modifications import Effect, Modification
 from zkv.documents.store.writing.single_modifications import modify
 from zkv.documents.values import lookup
 
-_READ_BYTES_MAX: Final = 100 * 1024 * 1024  # of the documents that a pipeline has in memory
-_PAGE_ROWS: Final = 1_000
 _NO_UNIQUE_INDEX: Final = 51183
 
 
@@ -62,8 +61,8 @@ def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping
 def _run_by_pages(state: StoreState, namespace: Namespace, pipeline: Pipeline, matches: Matches) -> Steps[Cursor]:
     """Run a pipeline page by page. If it joins few documents, only what belongs to them is read."""
     first: list[Stored] = []
-    while pipeline.foreign and not matches.is_finished and len(first) < _PAGE_ROWS:
-        first += yield from matches.next_page(_PAGE_ROWS)
+    while pipeline.foreign and not matches.is_finished and len(first) < limits.PAGE_ROWS:
+        first += yield from matches.next_page(limits.PAGE_ROWS)
     documents = [stored.document for stored in first] if matches.is_finished else None
     foreign = yield from _read_foreign(state, namespace, pipeline, documents)
     return PipelineCursor(matches, pipeline.start(foreign, state.environment()), state.compute, first)
@@ -103,11 +102,11 @@ def _read(state: StoreState, namespace: Namespace, query: Query) -> Steps[Iterat
     found: list[bytes] = []
     size = 0
     while not matches.is_finished:
-        page = yield from matches.next_page(_PAGE_ROWS)
+        page = yield from matches.next_page(limits.PAGE_ROWS)
         found += [stored.row.value for stored in page]
         size += sum(len(stored.row.value) for stored in page)
-        if size > _READ_BYTES_MAX:
-            what = f"the pipeline needs more than {_READ_BYTES_MAX} bytes of documents from {namespace}"
+        if size > limits.PIPELINE_BYTES_MAX:
+            what = f"the pipeline needs more than {limits.PIPELINE_BYTES_MAX} bytes of documents from {namespace}"
             raise DocumentError(f"{what}; begin with a $match", Code.ExceededMemoryLimit)
     return map(decode, found)
 
@@ -121,7 +120,7 @@ def _replace_collection(state: StoreState, target: Namespace, results: Iterator[
         specs = [index for index in (yield from list_indexes(state, target)) if index["name"] != ID_INDEX]
         yield from create_indexes(state, new, specs)
     try:
-        while batch := list(islice(results, _PAGE_ROWS)):
+        while batch := list(islice(results, limits.PAGE_ROWS)):
             _, errors = yield from insert(state, new, batch, ordered=True, retry=None)
             if errors:
                 raise errors[min(errors)]
@@ -129,7 +128,7 @@ def _replace_collection(state: StoreState, target: Namespace, results: Iterator[
         yield from state.catalogue.drop(new)
         raise
     yield from state.catalogue.rename(new, target, replaces=True)
-    yield from collect_garbage(_PAGE_ROWS)
+    yield from collect_garbage(limits.PAGE_ROWS)
 
 
 def _merge(state: StoreState, target: Namespace, output: Output, results: Iterable[Document]) -> Steps[None]:

@@ -2,12 +2,10 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
 
-from zkv import limits
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.catalogue import is_current
 from zkv.documents.store.collection import Collection, Namespace
@@ -19,8 +17,6 @@ from zkv.documents.store.reading.sources import ChangedCollection, IndexSource, 
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState, attempts
 from zkv.errors import NoSuchTable
-
-_SAMPLE_ROWS: Final = 100
 
 
 def count(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
@@ -36,7 +32,7 @@ def count(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
     matches = Matches(state, namespace, query)
     found = 0
     while not matches.is_finished:
-        found += len((yield from matches.next_page(limits.SCAN_PAGE_ROWS_MAX)))
+        found += len((yield from matches.next_page(limits.PAGE_ROWS)))
     return found
 
 
@@ -82,7 +78,7 @@ def _count_entries(state: StoreState, namespace: Namespace, query: Query) -> Ste
 def _entries_in(source: IndexSource) -> Steps[int]:
     found = 0
     while not source.is_finished:
-        found += len((yield from source.next_ids(limits.SCAN_PAGE_ROWS_MAX)))
+        found += len((yield from source.next_ids(limits.PAGE_ROWS)))
     return found
 
 
@@ -109,7 +105,7 @@ def _total(state: StoreState, namespace: Namespace) -> Steps[int]:
 def _average_size(collection: Collection) -> Steps[int]:
     for prefix in collection.prefixes:
         start = prefix + DOCUMENT
-        page = yield requests.scan_page(start, after_prefix(start), limit=_SAMPLE_ROWS)
+        page = yield requests.scan_page(start, after_prefix(start), limit=limits.SAMPLE_ROWS)
         if page.rows:
             return sum(size_of(value) for _, _, value in page.rows) // len(page.rows)
     return 0

@@ -5,9 +5,8 @@ from typing import Any
 
 from bson.datetime_ms import DatetimeMS
 
-from zkv import limits
 from zkv.core.shard.key_layout import Row
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Collection, Index, index_row_keys, with_indexes
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.requests import Steps
@@ -20,8 +19,8 @@ def expire(state: StoreState) -> Steps[int]:
     deleted = 0
     collections: list[Collection] = []
     names = yield from state.catalogue.all_names()
-    for start in range(0, len(names), limits.BATCH_OPERATIONS_MAX):
-        collections += yield from _with_indexes(names[start : start + limits.BATCH_OPERATIONS_MAX])
+    for start in range(0, len(names), limits.READ_ROWS):
+        collections += yield from _with_indexes(names[start : start + limits.READ_ROWS])
     for collection in collections:
         for index in collection.indexes:
             if index.is_ready and "expireAfterSeconds" in index.options:

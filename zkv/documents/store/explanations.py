@@ -1,9 +1,10 @@
 """Explains how a command reads its documents."""
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.reading.bounds import hint_of
@@ -11,8 +12,6 @@ from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.plans import Plan, make_plan
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
-
-_PAGE_ROWS: Final = 1_000
 
 
 def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
@@ -55,7 +54,7 @@ def _execute(state: StoreState, namespace: Namespace, query: Query) -> Steps[Doc
     matches = Matches(state, namespace, query)
     returned = 0
     while not matches.is_finished:
-        returned += len((yield from matches.next_page(_PAGE_ROWS)))
+        returned += len((yield from matches.next_page(limits.PAGE_ROWS)))
     by_index = matches.plan is not None and matches.plan.by_index is not None
     return {
         "executionSuccess": True,

@@ -6,7 +6,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.range_delete import RangeDelete
 from zkv.core.client.request import Request
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.keys import CATALOGUE_DROPPED, CATALOGUE_GARBAGE, KEEP_CHANGES_S, SLASH, TABLE
 from zkv.documents.store.requests import Steps
 from zkv.errors import NoSuchTable
@@ -18,7 +18,7 @@ def collect_garbage(requests_max: int = 2**62) -> Steps[bool]:
     """Delete rows of what was dropped, with about `requests_max` requests. The result: whether all are deleted."""
     while True:
         try:
-            page = yield requests.scan_page(CATALOGUE_GARBAGE, _END, limit=100)
+            page = yield requests.scan_page(CATALOGUE_GARBAGE, _END, limit=limits.GARBAGE_PAGE_ROWS)
         except NoSuchTable:
             return True
         if not page.rows:

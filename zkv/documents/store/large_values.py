@@ -7,15 +7,12 @@ names them, and in the same log entry they lose their end.
 from collections.abc import Callable
 from typing import Final
 
-from zkv import limits
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import PutIf
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.keys import PIECE
 from zkv.documents.store.requests import Steps
 
-ROW_BYTES_MAX: Final = limits.VALUE_BYTES_MAX - 64 * 1024  # larger values are written in pieces
-_PIECES_AT_ONCE: Final = limits.BATCH_BYTES_MAX // limits.VALUE_BYTES_MAX
 WRITE_MS: Final = 600_000  # a write that takes longer begins again
 _MARK: Final = bytes(4)  # BSON begins with its length, which is at least 5
 _NAME_BYTES: Final = 8
@@ -34,7 +31,7 @@ def size_of(value: bytes) -> int:
 def piece_keys(prefix: bytes, header: bytes) -> list[bytes]:
     """The keys of the pieces. They begin with the prefix of their bucket."""
     name = header[len(_MARK) : len(_MARK) + _NAME_BYTES]
-    count = -(-size_of(header) // ROW_BYTES_MAX)
+    count = -(-size_of(header) // limits.ROW_BYTES)
     return [prefix + PIECE + name + place.to_bytes(1, "big") for place in range(count)]
 
 
@@ -45,13 +42,13 @@ def write_pieces(
     name = bytes(int(random() * 256) for _ in range(_NAME_BYTES))
     header = _MARK + name + len(content).to_bytes(4, "big")
     keys = piece_keys(prefix, header)
-    pieces = [content[start : start + ROW_BYTES_MAX] for start in range(0, len(content), ROW_BYTES_MAX)]
+    pieces = [content[start : start + limits.ROW_BYTES] for start in range(0, len(content), limits.ROW_BYTES)]
     operations = [
         PutIf(key, piece, 0) if ttl_ms is None else PutWithTtl(key, piece, ttl_ms)
         for key, piece in zip(keys, pieces, strict=True)
     ]
-    for start in range(0, len(operations), _PIECES_AT_ONCE):
-        yield requests.write(operations[start : start + _PIECES_AT_ONCE])
+    for start in range(0, len(operations), limits.PIECES_AT_ONCE):
+        yield requests.write(operations[start : start + limits.PIECES_AT_ONCE])
     return header
 
 
@@ -59,8 +56,8 @@ def read_pieces(prefix: bytes, header: bytes) -> Steps[bytes | None]:
     """The value in pieces; None: it was replaced or deleted meanwhile."""
     keys = piece_keys(prefix, header)
     content = bytearray()
-    for start in range(0, len(keys), _PIECES_AT_ONCE):
-        rows = yield requests.read_rows(keys[start : start + _PIECES_AT_ONCE])
+    for start in range(0, len(keys), limits.PIECES_AT_ONCE):
+        rows = yield requests.read_rows(keys[start : start + limits.PIECES_AT_ONCE])
         for row in rows.values():
             if row is None:
                 return None

@@ -3,15 +3,12 @@
 A document here can be old. So it only serves a write that requires its version, and never an answer to a reader.
 """
 
-from typing import Final
-
 from zkv.core.shard.key_layout import Row
-
-_BYTES_MAX: Final = 16 * 1024 * 1024
+from zkv.documents.store import limits
 
 
 class RecentDocuments:
-    """Rows of documents by their keys, at most _BYTES_MAX together."""
+    """Rows of documents by their keys, at most limits.CACHED_DOCUMENT_BYTES together."""
 
     def __init__(self) -> None:
         self._rows: dict[bytes, Row] = {}
@@ -29,5 +26,5 @@ class RecentDocuments:
         self.take(key)
         self._rows[key] = row
         self._bytes += len(row.value) + len(key)
-        while self._bytes > _BYTES_MAX:
+        while self._bytes > limits.CACHED_DOCUMENT_BYTES:
             self.take(next(iter(self._rows)))

@@ -4,14 +4,12 @@ What is here can be old. So the index is always read too, and only if it names t
 """
 
 from collections.abc import Sequence
-from typing import Final
 
-_LOOKUPS_MAX: Final = 20_000
-_IDS_MAX: Final = 3
+from zkv.documents.store import limits
 
 
 class RecentEntries:
-    """The encoded `_id`s by the range of keys that was read, at most _LOOKUPS_MAX times _IDS_MAX."""
+    """The encoded `_id`s by the range of keys that was read."""
 
     def __init__(self) -> None:
         self._found: dict[tuple[bytes, bytes], tuple[bytes, ...]] = {}
@@ -23,7 +21,7 @@ class RecentEntries:
     def learn(self, lookup: tuple[bytes, bytes], ids: Sequence[bytes]) -> None:
         """Keep what a lookup has found, if it is little."""
         self._found.pop(lookup, None)
-        if 0 < len(ids) <= _IDS_MAX:
+        if 0 < len(ids) <= limits.CACHED_LOOKUP_IDS:
             self._found[lookup] = tuple(ids)
-            if len(self._found) > _LOOKUPS_MAX:
+            if len(self._found) > limits.CACHED_LOOKUPS:
                 del self._found[next(iter(self._found))]

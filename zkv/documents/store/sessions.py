@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import decode, encode
 from zkv.documents.store.keys import SESSION
 from zkv.documents.store.large_values import is_header, read_pieces
@@ -19,7 +19,6 @@ from zkv.documents.store.requests import Steps
 Answer = Mapping[str, Any]
 
 TTL_S: Final = 1_800  # drivers end a session that was not used for this time
-_CACHED_MAX: Final = 10_000
 
 # Frequent answers have one byte, so that the answers to 1,000 statements stay small.
 _OPEN: Final = 0
@@ -100,7 +99,7 @@ class Sessions:
         """Keep the row for the next write of the session."""
         self._rows.pop(key, None)
         self._rows[key] = row
-        if len(self._rows) > _CACHED_MAX:
+        if len(self._rows) > limits.CACHED_SESSIONS:
             del self._rows[next(iter(self._rows))]
 
 

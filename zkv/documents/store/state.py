@@ -1,19 +1,18 @@
 """What all operations of one client share: its caches and its environment."""
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from zkv.documents.collation import Collation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.parallel import Compute, RunAll
 from zkv.documents.store.recent_documents import RecentDocuments
 from zkv.documents.store.recent_entries import RecentEntries
 from zkv.documents.store.sessions import Sessions
-
-_ATTEMPTS_MAX: Final = 1_000
 
 
 class StoreState(NamedTuple):
@@ -36,5 +35,5 @@ class StoreState(NamedTuple):
 
 def attempts() -> Iterator[int]:
     """Count the attempts of an operation that other writes interfere with. Raises DocumentError after too many."""
-    yield from range(_ATTEMPTS_MAX)
+    yield from range(limits.ATTEMPTS_MAX)
     raise DocumentError("other writes of the same documents interfered too often", Code.WriteConflict)

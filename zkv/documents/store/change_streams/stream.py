@@ -12,7 +12,7 @@ from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefe
 from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.change_streams.options import Scope, StreamOptions
 from zkv.documents.store.change_streams.progress import Progress
@@ -31,7 +31,6 @@ from zkv.errors import HistoryGone, NoSuchTable, TableExists
 _FINAL: Final = {"errorLabels": ["NonResumableChangeStreamError"]}
 _QUERY_PLAN_KILLED: Final = 175
 _INVALIDATE: Final = "invalidate"
-_CHANGES_AT_ONCE: Final = 25  # between these, other operations of the process go on
 
 
 class ChangeStream:
@@ -95,7 +94,7 @@ class ChangeStream:
                 raise DocumentError(f"{what}: {error.what}", Code.ChangeStreamHistoryLost, details=_FINAL) from error
             self._changes.extend(batch.changes)
             self._behind = batch.cursor
-        for _ in range(min(_CHANGES_AT_ONCE, len(self._changes))):
+        for _ in range(min(limits.CHANGES_AT_ONCE, len(self._changes))):
             yield from self._add_change(self._changes.popleft())
         if self._changes:
             yield from self._state.compute(_pause)

@@ -6,13 +6,12 @@ document has not changed. Only then do queries use the index.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
-from zkv import limits
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Put, PutIf
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.indexes.entries import entries_of
@@ -25,9 +24,6 @@ from zkv.documents.store.state import StoreState, attempts
 from zkv.documents.store.stored_documents import Stored, document_key
 from zkv.documents.store.writing.changes import NewMultikey, duplicate, entry_key, put_entry
 from zkv.documents.store.writing.commits import commit, mark_multikey
-
-_PAGE_ROWS: Final = 450
-_OPERATIONS_MAX: Final = limits.BATCH_OPERATIONS_MAX - 40
 
 
 def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
@@ -125,7 +121,7 @@ def _build_bucket(state: StoreState, namespace: Namespace, number: int, bucket: 
             return
         source = BucketSource(collection, bucket, KeyRange(after), reverse=False)
         try:
-            page, unread = yield from complete_some(collection, (yield from source.next_page(_PAGE_ROWS)))
+            page, unread = yield from complete_some(collection, (yield from source.next_page(limits.BUILD_PAGE_ROWS)))
             done = yield from _add_entries(state, collection, index, page)
         except NewMultikey as found:
             yield from mark_multikey(state, collection, found)
@@ -157,7 +153,7 @@ def _add_entries(state: StoreState, collection: Collection, index: Index, page: 
                 part.append(entry)
             elif present[entry.key] != stored.encoded_id:
                 raise duplicate(collection, entry.key, stored.document)
-        if operations and len(operations) + len(part) > _OPERATIONS_MAX:
+        if operations and len(operations) + len(part) > limits.WRITE_OPERATIONS:
             break
         operations += part
         present |= {entry.key: stored.encoded_id for entry in part[1:] if isinstance(entry, PutIf)}
@@ -176,7 +172,7 @@ def _unique_entries(collection: Collection, index: Index, page: Sequence[Stored]
         for values in entries_of(index, stored.document).values
     ]
     present: dict[bytes, bytes] = {}
-    for start in range(0, len(keys), limits.BATCH_OPERATIONS_MAX):
-        rows = yield requests.read_rows(keys[start : start + limits.BATCH_OPERATIONS_MAX])
+    for start in range(0, len(keys), limits.READ_ROWS):
+        rows = yield requests.read_rows(keys[start : start + limits.READ_ROWS])
         present |= {key: row.value for key, row in rows.items() if row is not None}
     return present

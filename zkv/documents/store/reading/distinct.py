@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from zkv import limits
 from zkv.documents.collation import Collation, fold
 from zkv.documents.query import distinct_values
+from zkv.documents.store import limits
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.requests import Steps
 from zkv.documents.values import sort_key
@@ -15,7 +15,7 @@ def distinct(matches: Matches, path: str, collation: Collation | None) -> Steps[
     """The values at the path in all documents that match, each once, in their order."""
     found: dict[SortKey, Any] = {}
     while not matches.is_finished:
-        page = yield from matches.next_page(limits.SCAN_PAGE_ROWS_MAX)
+        page = yield from matches.next_page(limits.PAGE_ROWS)
         for value in distinct_values([stored.document for stored in page], path):
             key = value if collation is None else fold(value, collation)
             found.setdefault(sort_key(key), value)

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 from bson import ObjectId
 
 from zkv.documents.query import Interval, intervals
+from zkv.documents.store import limits
 from zkv.documents.store.collection import Index
 from zkv.documents.store.indexes.entries import HASH_BYTES, VALUES_BYTES_MAX
 from zkv.documents.store.reading.sources import KeyRange
@@ -16,7 +17,6 @@ from zkv.documents.values import sort_key
 Ranges = Mapping[str, Sequence[Interval]]
 
 _AFTER: Final = b"\xff"  # more than the first byte of an encoded value
-_RANGES_MAX: Final = 2_000
 _KEPT_BYTES: Final = VALUES_BYTES_MAX - HASH_BYTES
 _PLAIN_LENGTH_MAX: Final = _KEPT_BYTES // 4
 _COMPARISONS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in"))
@@ -52,7 +52,7 @@ def use_index(index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any]) ->
             last = found
             break
         points.append(found)
-        if _count(points) > _RANGES_MAX:
+        if _count(points) > limits.RANGES_MAX:
             points.pop()
             break
     key_ranges = _key_ranges(index, points, last)

@@ -1,9 +1,8 @@
 """Reads the pieces of large documents."""
 
 from collections.abc import Sequence
-from typing import Final
 
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Collection
 from zkv.documents.store.keys import SLASH, group_of
 from zkv.documents.store.large_values import is_header, read_pieces, size_of
@@ -12,19 +11,16 @@ from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import Stored, document_key
 from zkv.errors import TooLarge
 
-PAGE_BYTES: Final = 16 * 1024 * 1024  # of the documents of one page in memory
-_BYTES_MAX: Final = 4 * PAGE_BYTES
-
 
 def complete_some(collection: Collection, page: Sequence[Stored]) -> Steps[tuple[list[Stored], Sequence[Stored]]]:
-    """Read the pieces of the first documents. Returns those with PAGE_BYTES, or one larger, and the others."""
+    """Read the pieces of the first documents. Returns those with limits.PAGE_BYTES, or one larger, and the others."""
     if all(stored.is_complete for stored in page):
         return list(page), ()
     found: list[Stored] = []
     size = 0
     for place, stored in enumerate(page):
         size += size_of(stored.row.value)
-        if place and size > PAGE_BYTES:
+        if place and size > limits.PAGE_BYTES:
             return found, page[place:]
         complete = yield from _complete(collection, stored)
         found += [complete] if complete is not None else []
@@ -54,8 +50,8 @@ class CompleteSource:
 def read_documents(collection: Collection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:
     """The documents with these buckets and encoded `_id`s, in this order, without those that do not exist."""
     found = yield from read_stored(collection, wanted)
-    if len(found) > 1 and sum(size_of(stored.row.value) for stored in found) > _BYTES_MAX:
-        raise TooLarge(f"the documents have more than {_BYTES_MAX} bytes")
+    if len(found) > 1 and sum(size_of(stored.row.value) for stored in found) > 4 * limits.PAGE_BYTES:
+        raise TooLarge(f"the documents have more than {4 * limits.PAGE_BYTES} bytes")
     complete: list[Stored] = []
     for stored in found:
         one = stored if stored.is_complete else (yield from _complete(collection, stored))

@@ -7,11 +7,11 @@ are written meanwhile may be found or not, as in MongoDB.
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from zkv import limits
 from zkv.documents.collation import Collation, compile_collated_filter, fold
 from zkv.documents.errors import DocumentError
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.variables import NO_VARIABLES
+from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.plans import Plan, make_plan
@@ -22,7 +22,6 @@ from zkv.documents.store.state import StoreState, attempts
 from zkv.documents.store.stored_documents import Stored
 from zkv.errors import NoSuchTable
 
-_FILTERED_ROWS_MIN: Final = 100  # of a page, if it is unknown how many match
 _QUERY_PLAN_KILLED: Final = 175
 
 Matcher = Callable[[Mapping[str, Any]], bool]
@@ -70,7 +69,7 @@ class Matches:
         self._left = query.limit or None
         self._source: Source | None = None
         self._sorted: SortedDocuments | None = None
-        self._page_rows = _FILTERED_ROWS_MIN
+        self._page_rows = limits.FIRST_PAGE_ROWS
 
     @property
     def filter(self) -> Filter:
@@ -137,7 +136,7 @@ class Matches:
         assert self.plan is not None
         if not self.plan.is_exact:
             wanted = max(wanted, self._page_rows)
-            self._page_rows = min(2 * self._page_rows, limits.SCAN_PAGE_ROWS_MAX)
+            self._page_rows = min(2 * self._page_rows, limits.PAGE_ROWS)
         found = yield from self._source.next_page(wanted)
         self.examined += len(found)
         if self.plan.needs_filter:
@@ -150,5 +149,5 @@ class Matches:
         """Read all matching documents and sort them."""
         found = SortedDocuments(sort_key, self._left + self._skip if self._left is not None else None)
         while not self.is_finished:
-            found.add((yield from self._filtered_page(limits.SCAN_PAGE_ROWS_MAX)))
+            found.add((yield from self._filtered_page(limits.PAGE_ROWS)))
         return found

@@ -3,17 +3,15 @@
 from collections import deque
 from functools import partial
 from itertools import islice
-from typing import Final
 
 from zkv.documents.aggregation.stage import Chain
+from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import encode
 from zkv.documents.store.parallel import Compute
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import Stored
-
-_PAGE_ROWS: Final = 1_000
 
 
 class PipelineCursor:
@@ -52,10 +50,10 @@ class PipelineCursor:
 
     def _compute_more(self) -> Steps[None]:
         if self._first or not (self._matches.is_finished or self._run.is_full):
-            page, self._first = self._first or (yield from self._matches.next_page(_PAGE_ROWS)), []
+            page, self._first = self._first or (yield from self._matches.next_page(limits.PAGE_ROWS)), []
             self._ready.extend((yield from self._compute(partial(self._feed, page))))
             return
-        last = yield from self._compute(lambda: list(map(encode, islice(self._last, _PAGE_ROWS))))
+        last = yield from self._compute(lambda: list(map(encode, islice(self._last, limits.PAGE_ROWS))))
         self._is_finished = not last
         self._ready.extend(last)
 

@@ -3,13 +3,11 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from heapq import merge
 from itertools import count, islice
-from typing import Any, Final
+from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
 from zkv.documents.store.stored_documents import Stored
-
-SORT_BYTES_MAX: Final = 100 * 1024 * 1024
-_TRIM_ROWS: Final = 1_000
 
 Entry = tuple[Any, int, Stored]  # the sort key, and a number that no other entry has
 
@@ -35,12 +33,14 @@ class SortedDocuments:
         self._pages.append(entries)
         self._bytes += sum(len(stored.row.value) for stored in page)
         self.left += len(page)
-        if self._most is not None and (self.left > 2 * self._most + _TRIM_ROWS or self._bytes > SORT_BYTES_MAX):
+        if self._most is not None and (
+            self.left > 2 * self._most + limits.SORT_TRIM_ROWS or self._bytes > limits.SORT_BYTES_MAX
+        ):
             kept = list(islice(merge(*self._pages), self._most))
             self._pages, self.left = [kept], len(kept)
             self._bytes = sum(len(stored.row.value) for _, _, stored in kept)
-        if self._bytes > SORT_BYTES_MAX:
-            what = f"Sort exceeded memory limit of {SORT_BYTES_MAX} bytes; create an index in this order"
+        if self._bytes > limits.SORT_BYTES_MAX:
+            what = f"Sort exceeded memory limit of {limits.SORT_BYTES_MAX} bytes; create an index in this order"
             raise DocumentError(what, Code.QueryExceededMemoryLimitNoDiskUseAllowed)
 
     def take(self, wanted: int) -> list[Stored]:

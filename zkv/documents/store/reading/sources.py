@@ -4,13 +4,12 @@ Each first page checks the index row, so that a query never uses what another cl
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
-from zkv import limits
 from zkv.core.client.scan import ScanPage
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import is_current
 from zkv.documents.store.collection import Collection, Index, index_row_keys
 from zkv.documents.store.keys import BUCKETS, DOCUMENT, INDEXES
@@ -18,9 +17,6 @@ from zkv.documents.store.parallel import RunAll
 from zkv.documents.store.recent_entries import RecentEntries
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import Stored, document_key
-
-_RANGES_AT_ONCE: Final = 16
-_READ_BYTES: Final = 1024 * 1024  # what a read of several documents should return
 
 
 class KeyRange(NamedTuple):
@@ -162,7 +158,7 @@ class IndexSource:
         """
         reads = [
             self._read_range(one, self._position if place == 0 else None, limit)
-            for place, one in enumerate(self._ranges[:_RANGES_AT_ONCE])
+            for place, one in enumerate(self._ranges[: limits.RANGES_AT_ONCE])
         ]
         pages = yield from self.run_all(reads)
         ids: list[bytes] = []
@@ -259,10 +255,10 @@ class _ReadSize:
     """How many documents to read at once, by the sizes of those before."""
 
     def __init__(self) -> None:
-        self.count = 100
+        self.count = limits.FIRST_PAGE_ROWS
 
     def learn(self, found: Sequence[Stored]) -> None:
-        """Aim at _READ_BYTES, and at most double the number."""
+        """Aim at limits.READ_BYTES, and at most double the number."""
         if found:
             average = sum(len(one.row.value) for one in found) // len(found) + 1
-            self.count = max(1, min(_READ_BYTES // average, 2 * self.count, limits.BATCH_OPERATIONS_MAX - BUCKETS))
+            self.count = max(1, min(limits.READ_BYTES // average, 2 * self.count, limits.READ_ROWS - BUCKETS))

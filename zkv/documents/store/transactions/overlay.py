@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from zkv import limits
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
 from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import (
@@ -19,10 +18,11 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
 from zkv.documents.store.change_streams.records import only_of, shortened
 from zkv.documents.store.keys import DESCRIPTION, DOCUMENT, group_of, kind_of
-from zkv.documents.store.large_values import ROW_BYTES_MAX
 from zkv.documents.store.stored_documents import encoded_id
+from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX
 
 _OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
 _NOT_APPLIED: Final = Failed(ConditionError.NOT_APPLIED, 0)
@@ -87,8 +87,8 @@ class Overlay:
     def _check_size(self) -> None:
         """Refuse what no commit can have, before it fills the memory."""
         rows, size = len(self._written), sum([len(row.value) for row in self._written.values() if row is not None])
-        if rows > limits.BATCH_OPERATIONS_MAX or size > limits.BATCH_BYTES_MAX:
-            what = f"a transaction writes at most {limits.BATCH_OPERATIONS_MAX} rows and {limits.BATCH_BYTES_MAX} bytes"
+        if rows > BATCH_OPERATIONS_MAX or size > BATCH_BYTES_MAX:
+            what = f"a transaction writes at most {BATCH_OPERATIONS_MAX} rows and {BATCH_BYTES_MAX} bytes"
             raise DocumentError(what, Code.OperationNotSupportedInTransaction)
 
     def commit_operations(self) -> list[AtomicOperation]:
@@ -114,7 +114,7 @@ class Overlay:
         """What change streams get. A document that is new with the transaction has no history."""
         prefix = group_of(key) + b"/" + DOCUMENT
         found = only_of(value, lambda identity: self._read.get(prefix + encoded_id(identity)) is not None)
-        return found if len(found) <= ROW_BYTES_MAX else shortened(found)
+        return found if len(found) <= limits.ROW_BYTES else shortened(found)
 
     def _apply(self, operation: AtomicOperation) -> Result:
         if isinstance(operation, Increment):

@@ -5,12 +5,13 @@ from collections.abc import Iterable
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.change_streams.records import DocumentChange, describe
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.indexes.entries import ENTRIES_MAX, NO_ENTRIES, entries_of, has_same_entries, key_value
 from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, index_number_of, kind_of
-from zkv.documents.store.large_values import ROW_BYTES_MAX, piece_keys
+from zkv.documents.store.large_values import piece_keys
 from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
 from zkv.documents.store.validation import keeps_before
 from zkv.documents.store.writing.modifications import Effect
@@ -77,7 +78,7 @@ def description(collection: Collection, bucket: int, effects: Iterable[Effect]) 
     if not changes:
         return []
     value = describe(changes, keeps_before=keeps_before(collection.validation))
-    if len(value) > ROW_BYTES_MAX:
+    if len(value) > limits.ROW_BYTES:
         raise TooLarge(f"the description of {len(changes)} changes has {len(value)} bytes")
     return [Put(collection.prefixes[bucket] + DESCRIPTION, value)]
 

@@ -7,11 +7,11 @@ from zkv.core.client import operations as ops
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import PutIf
 from zkv.core.shard.key_layout import Row
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import check
 from zkv.documents.store.collection import Collection
 from zkv.documents.store.keys import DOCUMENT, INDEXES, PIECE, SESSION, TABLE, group_of, kind_of
-from zkv.documents.store.large_values import ROW_BYTES_MAX, WRITE_MS, piece_keys, write_pieces
+from zkv.documents.store.large_values import WRITE_MS, piece_keys, write_pieces
 from zkv.documents.store.requests import LOCKED, Steps
 from zkv.documents.store.sessions import TTL_S, Answer, RetryId, SessionRow, put_session, session_key
 from zkv.documents.store.state import StoreState
@@ -19,9 +19,7 @@ from zkv.documents.store.writing.changes import NewMultikey
 from zkv.errors import NoSuchTable, ZkvError
 
 _WITH_VALUE: Final = (PutIf, PutWithTtl)
-_REMEMBERED_MAX: Final = 20  # operations of a write whose documents can be changed again soon
 _LOCKED_READ: Final = 20  # rows
-_SESSION_BYTES_MAX: Final = 64 * 1024  # of a session's row in memory
 AGAIN: Final = b""  # instead of a key: something else has changed, so read and compute again
 
 
@@ -57,7 +55,7 @@ def commit(
     conditions = [check(collection, bucket) for bucket in buckets]
     puts = [put_session(key, row) for key, row in rows.items()]
     batch = [*conditions, *puts, *operations]
-    if any(isinstance(one, _WITH_VALUE) and len(one.value) > ROW_BYTES_MAX for one in batch):
+    if any(isinstance(one, _WITH_VALUE) and len(one.value) > limits.ROW_BYTES for one in batch):
         batch = yield from _in_pieces(state, batch)
     try:
         outcome: requests.Outcome = yield requests.write(batch)
@@ -71,7 +69,7 @@ def commit(
     if outcome.failed is None:
         versions = outcome.results[len(conditions) :]
         yield from _sessions_written(state, rows, puts, versions)
-        if len(operations) <= _REMEMBERED_MAX:
+        if len(operations) <= limits.CACHED_WRITE_OPERATIONS:
             _remember(state, operations, versions[len(rows) :])
         return None
     if outcome.failed == LOCKED:
@@ -106,7 +104,7 @@ def _in_pieces(state: StoreState, batch: Sequence[AtomicOperation]) -> Steps[lis
     changed: list[AtomicOperation] = []
     kept: list[AtomicOperation] = []
     for operation in batch:
-        if not isinstance(operation, _WITH_VALUE) or len(operation.value) <= ROW_BYTES_MAX:
+        if not isinstance(operation, _WITH_VALUE) or len(operation.value) <= limits.ROW_BYTES:
             changed.append(operation)
             continue
         prefix = group_of(operation.key) + b"/"
@@ -130,7 +128,7 @@ def _remember(state: StoreState, operations: Sequence[AtomicOperation], results:
     for operation, version in zip(operations, results, strict=False):
         if not isinstance(operation, PutIf) or not isinstance(version, int) or not version:
             continue
-        if kind_of(operation.key) == DOCUMENT and len(operation.value) <= ROW_BYTES_MAX:
+        if kind_of(operation.key) == DOCUMENT and len(operation.value) <= limits.ROW_BYTES:
             state.recent.add(operation.key, Row(version, operation.value))
 
 
@@ -142,7 +140,7 @@ def _sessions_written(
     A transaction over several shards returns no version, and sets no end.
     """
     for (key, row), put, version in zip(rows.items(), puts, versions, strict=False):
-        if isinstance(version, int) and version and len(put.value) <= _SESSION_BYTES_MAX:
+        if isinstance(version, int) and version and len(put.value) <= limits.CACHED_SESSION_BYTES:
             state.sessions.learn(key, SessionRow(row.number, row.codes, row.answers, version))
         else:
             state.sessions.forget(key)

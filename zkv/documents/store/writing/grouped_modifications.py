@@ -1,7 +1,6 @@
 """Runs several statements in one log entry, such as those of pymongo's `bulk_write`."""
 
 from collections.abc import Sequence
-from typing import Final
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.collection import Namespace
@@ -13,8 +12,6 @@ from zkv.documents.store.writing.changes import NewMultikey
 from zkv.documents.store.writing.jobs import Job, run_jobs
 from zkv.documents.store.writing.modifications import Modification
 from zkv.errors import TooLarge
-
-GROUP_MAX: Final = 300
 
 
 def modify_together(

@@ -2,18 +2,16 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
-from zkv import limits
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Put, PutIf
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.change_streams.records import describe_inserts
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.keys import DESCRIPTION
-from zkv.documents.store.large_values import ROW_BYTES_MAX
 from zkv.documents.store.reading.sources import ChangedCollection, check_indexes
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId
@@ -23,9 +21,6 @@ from zkv.documents.store.validation import require_valid
 from zkv.documents.store.writing.changes import NewMultikey, change, count_change, duplicate
 from zkv.documents.store.writing.commits import AGAIN, Recorded, commit, known_answer, mark_multikey
 from zkv.errors import NoSuchTable
-
-_BYTES_MAX: Final = limits.BATCH_BYTES_MAX - 64 * 1024  # of the documents and index entries in one batch
-_OPERATIONS_MAX: Final = limits.BATCH_OPERATIONS_MAX - 40  # the others: conditions, counts, the session
 
 Change = tuple[NewDocument, list[AtomicOperation]]
 Errors = dict[int, DocumentError]  # by the place of the document
@@ -76,7 +71,7 @@ def _batches(collection: Collection, documents: Iterable[NewDocument], *, ordere
         size = 0
         for document in group:
             size += len(document.content)
-            if batch and (size > _BYTES_MAX or len(batch) >= _OPERATIONS_MAX):
+            if batch and (size > limits.WRITE_BYTES or len(batch) >= limits.WRITE_OPERATIONS):
                 yield batch
                 batch, size = [], len(document.content)
             batch.append(document)
@@ -168,7 +163,7 @@ def _changes(
             continue
         count += len(operations)
         size += sum(map(operation_bytes, operations))
-        if changes and (count > _OPERATIONS_MAX or size > _BYTES_MAX):
+        if changes and (count > limits.WRITE_OPERATIONS or size > limits.WRITE_BYTES):
             break
         changes.append((document, operations))
     return changes
@@ -179,7 +174,7 @@ def _batch(collection: Collection, changes: Sequence[Change]) -> tuple[list[int]
     numbers = Counter(collection.bucket(document.encoded_id) for document, _ in changes)
     operations: list[AtomicOperation] = []
     for document, part in changes:
-        if len(document.content) > ROW_BYTES_MAX:
+        if len(document.content) > limits.ROW_BYTES:
             key = collection.prefixes[collection.bucket(document.encoded_id)] + DESCRIPTION
             operations.append(Put(key, describe_inserts([document.document["_id"]])))
         operations += part
@@ -191,8 +186,8 @@ def _find_duplicates(collection: Collection, changes: Sequence[Change], errors: 
     """Find the documents whose `_id` or other unique value another document has."""
     keys = [operation.key for _, part in changes for operation in part if isinstance(operation, PutIf)]
     taken = set()
-    for start in range(0, len(keys), limits.BATCH_OPERATIONS_MAX):
-        rows = yield requests.read_rows(keys[start : start + limits.BATCH_OPERATIONS_MAX])
+    for start in range(0, len(keys), limits.READ_ROWS):
+        rows = yield requests.read_rows(keys[start : start + limits.READ_ROWS])
         taken |= {key for key, row in rows.items() if row is not None}
     for document, operations in changes:
         own = [operation.key for operation in operations if isinstance(operation, PutIf)]

@@ -6,9 +6,9 @@ Documents of one page are written together. If another client has changed one of
 from collections.abc import Sequence
 from itertools import takewhile
 
-from zkv import limits
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.documents.errors import DocumentError
+from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.keys import DOCUMENT, kind_of
 from zkv.documents.store.reading.large_documents import read_documents
@@ -22,8 +22,6 @@ from zkv.documents.store.writing.commits import AGAIN, commit, mark_multikey
 from zkv.documents.store.writing.modifications import Effect, Updating, updated, validation_error
 from zkv.errors import NoSuchTable, TooLarge
 
-_PAGE_ROWS = limits.BATCH_OPERATIONS_MAX - 10  # a log entry has some other operations
-
 
 def modify_all(
     state: StoreState, namespace: Namespace, query: Query, update: Updating | None
@@ -36,7 +34,7 @@ def modify_all(
     seen: set[bytes] = set()
     matched = changed = 0
     while not matches.is_finished:
-        page = yield from matches.next_page(_PAGE_ROWS)
+        page = yield from matches.next_page(limits.MODIFY_PAGE_ROWS)
         pending = [stored for stored in page if stored.encoded_id not in seen]
         seen.update(stored.encoded_id for stored in pending)
         while pending:

@@ -4,9 +4,8 @@ The first job in the queue of a document does the jobs behind it, too. The other
 """
 
 from collections.abc import Sequence
-from typing import Final
 
-from zkv.documents.store import requests
+from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.keys import DOCUMENT, INDEXES, kind_of
 from zkv.documents.store.reading.sources import ChangedCollection
@@ -18,8 +17,6 @@ from zkv.documents.store.writing.commits import AGAIN, mark_multikey
 from zkv.documents.store.writing.jobs import Job, run_jobs
 from zkv.documents.store.writing.modifications import Effect, Modification
 from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
-
-_TOGETHER_MAX: Final = 100
 
 
 def modify_by_id(
@@ -59,7 +56,7 @@ def _wait(state: StoreState, namespace: Namespace, job: Job) -> Steps[None]:
 
 def _run_queue(state: StoreState, namespace: Namespace, queue: Sequence[Job]) -> Steps[None]:
     """Do the first job of the queue, and those behind it that fit into the same log entry."""
-    most = _TOGETHER_MAX
+    most = limits.QUEUE_JOBS
     for _ in attempts():
         jobs = _next_jobs(queue, most)
         collection = yield from _collection(state, namespace, jobs)

@@ -9,6 +9,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables
 from zkv.documents.query import compile_projection
 from zkv.documents.query.variables import NO_VARIABLES
+from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.reading.matches import Matches, Query
@@ -16,7 +17,7 @@ from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, RetryId
 from zkv.documents.store.state import StoreState
-from zkv.documents.store.writing.grouped_modifications import GROUP_MAX, modify_together
+from zkv.documents.store.writing.grouped_modifications import modify_together
 from zkv.documents.store.writing.modifications import Effect, Modification
 from zkv.documents.store.writing.multi_modifications import modify_all
 from zkv.documents.store.writing.single_modifications import modify
@@ -127,7 +128,7 @@ def _run(
 def _group(parse: Parse, statements: Sequence[Mapping[str, Any]], start: int) -> list[tuple[int, bytes, Modification]]:
     """The statements from `start` on that name a single document by its `_id`."""
     group: list[tuple[int, bytes, Modification]] = []
-    for place in range(start, min(len(statements), start + GROUP_MAX)):
+    for place in range(start, min(len(statements), start + limits.GROUP_STATEMENTS)):
         try:
             modification, is_multi = parse(statements[place])
         except DocumentError:

@@ -1,0 +1,45 @@
+"""The sizes of the store's pages, pieces, batches and caches.
+
+Read them at the time of use, as `limits.PAGE_ROWS`: tests and the simulator make them small. None of them changes a
+result, except the first three, which refuse a command.
+"""
+
+from zkv import limits
+
+SORT_BYTES_MAX = 100 * 1024 * 1024  # of the documents that are sorted in memory
+PIPELINE_BYTES_MAX = 100 * 1024 * 1024  # of the documents of one collection that a pipeline has in memory
+ATTEMPTS_MAX = 1_000  # of an operation that other writes interfere with
+
+# Reading
+PAGE_ROWS = limits.SCAN_PAGE_ROWS_MAX  # of one page of a scan or of a pipeline
+FIRST_PAGE_ROWS = 100  # while it is unknown how many documents match, or how large they are
+PAGE_BYTES = 16 * 1024 * 1024  # of the documents of one page in memory
+READ_ROWS = limits.BATCH_OPERATIONS_MAX  # keys of one read
+READ_BYTES = 1024 * 1024  # what a read of several documents should return
+RANGES_AT_ONCE = 16  # of an index, in one round trip
+RANGES_MAX = 2_000  # of an index, for one query
+SORT_TRIM_ROWS = 1_000  # a sort with a limit keeps this many documents more than it needs
+SAMPLE_ROWS = 100  # from which the size of a collection is estimated
+CHANGES_AT_ONCE = 25  # of a change stream; between these, other operations of the process go on
+
+# Writing. A log entry also has conditions, counts and the rows of sessions.
+WRITE_OPERATIONS = limits.BATCH_OPERATIONS_MAX - 40  # on documents and index entries in one log entry
+WRITE_BYTES = limits.BATCH_BYTES_MAX - 64 * 1024  # of these operations
+MODIFY_PAGE_ROWS = limits.BATCH_OPERATIONS_MAX - 10  # documents that `update_many` reads and writes together
+GROUP_STATEMENTS = 300  # of one command in one log entry
+QUEUE_JOBS = 100  # changes of one document by several callers in one log entry
+BUILD_PAGE_ROWS = 450  # documents whose index entries are built together
+GARBAGE_PAGE_ROWS = 100  # dropped collections and indexes that are listed at once
+DROP_REQUESTS = 20  # with which a drop deletes rows; garbage collection deletes the others
+
+# Large values. Stored headers depend on ROW_BYTES: it must not change while a table exists.
+ROW_BYTES = limits.VALUE_BYTES_MAX - 64 * 1024  # larger values are written in pieces of this size, at most 256
+PIECES_AT_ONCE = limits.BATCH_BYTES_MAX // limits.VALUE_BYTES_MAX
+
+# Caches
+CACHED_DOCUMENT_BYTES = 16 * 1024 * 1024  # of all recently written documents
+CACHED_WRITE_OPERATIONS = 20  # the documents of a write with more operations are not cached
+CACHED_LOOKUPS = 20_000  # in indexes
+CACHED_LOOKUP_IDS = 3  # a lookup that finds more documents is not cached
+CACHED_SESSIONS = 10_000
+CACHED_SESSION_BYTES = 64 * 1024  # a larger row of a session is not cached

@@ -41,6 +41,13 @@ def test_documents_in_the_body_of_an_insert_stay_as_they_were_sent():
     assert "documents" not in request.body
 
 
+@pytest.mark.parametrize("size", [4_000, 4_100, 100_000])
+def test_large_documents_in_the_body_of_an_insert_are_bytes(size):
+    document = {"_id": 1, "text": "x" * size}
+    request = frames.parse_request(message(section({"insert": "people", "documents": [document], "$db": "shop"})))
+    assert [(type(one), one) for one in request.sequences["documents"]] == [(bytes, bson.encode(document))]
+
+
 def test_a_checksum_is_no_section_and_an_unacknowledged_write_has_no_reply():
     flags = frames.CHECKSUM_PRESENT | frames.MORE_TO_COME
     request = frames.parse_request(message(section({"ping": 1, "$db": "x"}), flags=flags, trailer=b"\1\2\3\4"))

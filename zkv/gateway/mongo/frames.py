@@ -136,7 +136,7 @@ def _raw_documents(raw: bytes) -> list[bytes]:
     documents = bson.decode(raw, _RAW_OPTIONS)["documents"]
     if not isinstance(documents, list) or not all(isinstance(document, RawBSONDocument) for document in documents):
         raise DocumentError("the field 'insert.documents' must be an array of documents", Code.TypeMismatch)
-    return [document.raw for document in documents]
+    return [bytes(document.raw) for document in documents]  # from 4 KiB on, `raw` can be a memoryview
 
 
 def _parse_query(frame: bytes, request_id: int) -> Request:

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from zkv.core.client.spread import spread, spread_splits
     from zkv.documents.errors import DocumentError
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 __all__ = [
     "AccessDeniedError",

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from zkv.server.exit_codes import Exit
+from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -30,12 +31,12 @@ def test_process_refuses_a_newer_format_unchanged(cluster: Cluster, name: str) -
     cluster.terminate(name)
     data_dir = cluster.folder_of(name)
     identity = (data_dir / "identity.json").read_bytes()
-    (data_dir / "identity.json").write_text(json.dumps(json.loads(identity) | {"format": 4, "new": []}))
+    (data_dir / "identity.json").write_text(json.dumps(json.loads(identity) | {"format": FORMAT + 1, "new": []}))
     before = contents(data_dir)
     completed = subprocess.run(cluster.command(name), capture_output=True, text=True, timeout=_START_S, check=False)
     assert completed.returncode == Exit.STORAGE
     [line] = [line for line in completed.stderr.splitlines() if "format" in line]
-    assert "identity.json is of format 4, written by a newer zkv; this version reads up to 3" in line
+    assert f"identity.json is of format {FORMAT + 1}, written by a newer zkv; this version reads up to {FORMAT}" in line
     assert "start it with the version that wrote it" in line
     assert contents(data_dir) == before
     (data_dir / "identity.json").write_bytes(identity)

@@ -1,28 +1,29 @@
-"""A cluster of the last release is upgraded process by process, and serves all the while."""
+"""A cluster of the last release is upgraded process by process, with its gateways, and serves all the while."""
 
+import io
 import subprocess
 import sys
+import tarfile
 import threading
-import zipfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
+import pymongo
 import pytest
+import redis
 
 import zkv
-from tests.shared_data import SHARED
+from tests.cluster.waits import wait_until
 from zkv.client.transaction import Transaction
 from zkv.testing import Cluster
 
-WHEEL = SHARED / "released/zkv-0.1.0-py3-none-any.whl"
+LAST_RELEASE = "2a8a7f40"  # 0.2.0
+ROOT = Path(__file__).parents[2]
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
+GATEWAYS = ("gateway1", "gateway2")
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.release,
-    pytest.mark.skipif(not WHEEL.exists(), reason="needs the package of the last release"),
-    pytest.mark.skipif(sys.version_info >= (3, 14), reason="the last release needs an older Python"),
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.release]
 
 
 class ReleasedCluster(Cluster):
@@ -30,15 +31,13 @@ class ReleasedCluster(Cluster):
 
     def __init__(self, code: Path) -> None:
         self.code = code
-        self.old = {"coordinator", "node1", "node2", "node3"}
-        super().__init__(nodes=3)
+        self.old = {"coordinator", "node1", "node2", "node3", *GATEWAYS}
+        super().__init__(nodes=3, gateways=len(GATEWAYS))
 
     def command(self, name: str) -> list[str]:
         """The command line of the process."""
         python, _, _, *arguments = super().command(name)
-        if name not in self.old:
-            return [python, "-m", "zkv", *arguments]
-        return self.released(*[one for one in arguments if one != "--new-cluster"])
+        return self.released(*arguments) if name in self.old else [python, "-m", "zkv", *arguments]
 
     def released(self, *arguments: str) -> list[str]:
         """A command of the last release."""
@@ -53,12 +52,12 @@ class ReleasedCluster(Cluster):
 
 
 class Load:
-    """Increments counters until `stop`. Each call must succeed."""
+    """Repeats a call until `stop`. Each call must succeed."""
 
-    def __init__(self, client: zkv.Client) -> None:
+    def __init__(self, call: Callable[[], object]) -> None:
         self.done = 0
         self.errors: list[Exception] = []
-        self._client = client
+        self._call = call
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
@@ -68,19 +67,29 @@ class Load:
         self._stopped.set()
         self._thread.join()
 
+    def wait_for_progress(self) -> None:
+        """Return after some more calls, unless the load is stopped."""
+        wanted = self.done + 5
+        wait_until(lambda: self.done >= wanted or not self._thread.is_alive(), "the load continues")
+        assert self.errors == []
+
     def _run(self) -> None:
-        while not self._stopped.wait(0.005) and not self.errors:
+        while not self._stopped.wait(0.02) and not self.errors:
             try:
-                self._client.increment(f"counter{self.done % 20}")
+                self._call()
                 self.done += 1
-            except zkv.ZkvError as error:
+            except (zkv.ZkvError, redis.RedisError, pymongo.errors.PyMongoError) as error:
                 self.errors.append(error)
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ReleasedCluster]:
-    zipfile.ZipFile(WHEEL).extractall(tmp_path / "code")
-    with ReleasedCluster(tmp_path / "code") as cluster:
+    archive = subprocess.run(["git", "archive", LAST_RELEASE, "zkv"], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip("needs the git history")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(tmp_path, filter="data")
+    with ReleasedCluster(tmp_path) as cluster:
         yield cluster
 
 
@@ -89,23 +98,50 @@ def transfer(txn: Transaction) -> None:
     txn.increment("grace", 1)
 
 
+def gateway_load(cluster: Cluster, name: str, stack: ExitStack) -> Load:
+    """Each call adds 1 to a Redis counter, a Redis list and a document, which all gateways share."""
+    database = stack.enter_context(redis.from_url(cluster.gateway(name).redis_url))
+    mongo = stack.enter_context(pymongo.MongoClient(cluster.gateway(name).mongo_uri))
+
+    def call() -> None:
+        database.incr("count")
+        database.rpush("list", "x" * 100)
+        mongo.shop.counts.update_one({"_id": 1}, {"$inc": {"count": 1}})
+
+    load = Load(call)
+    stack.callback(load.stop)
+    return load
+
+
 def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
-    """New features work as soon as the last member of a shard knows them, and have no effect before."""
-    with cluster.client(timeout_s=30) as client:
-        load = Load(client)
-        try:
-            for name in ("node1", "coordinator", "node2", "node3"):
-                with pytest.raises((zkv.Unavailable, zkv.Timeout)) as refused:
-                    client.transact(transfer, timeout_s=0.5)
-                assert refused.value.effect == "none"
-                cluster.upgrade(name)
-            client.transact(transfer)
-        finally:
+    with ExitStack() as stack:
+        client = stack.enter_context(cluster.client(timeout_s=30))
+        database = stack.enter_context(redis.from_url(cluster.redis_url))
+        counts = stack.enter_context(pymongo.MongoClient(cluster.mongo_uri)).shop.counts
+        counts.insert_one({"_id": 1, "count": 0})
+        assert database.info()["zkv_version"] == "0.2.0"
+        transfers = Load(lambda: client.transact(transfer))
+        stack.callback(transfers.stop)
+        running = {name: gateway_load(cluster, name, stack) for name in GATEWAYS}
+        loads = [*running.values()]
+        for name in ("node1", "gateway1", "coordinator", "node2", "node3", "gateway2"):
+            if name in running:
+                running[name].stop()
+            cluster.upgrade(name)
+            if name in running:
+                loads.append(gateway_load(cluster, name, stack))
+            client.create_table("scratch", shards=2)
+            client.mput({"a": name, "b": name}, table="scratch")
+            client.drop_table("scratch")
+            for load in (transfers, *loads):
+                load.wait_for_progress()
+        for load in (transfers, *loads):
             load.stop()
-        assert load.errors == []
-        assert (client.get("ada"), client.get("grace")) == (b"-1", b"1")
-        assert sum(int(client.get(f"counter{number}") or 0) for number in range(20)) == load.done
-    found = subprocess.run(
-        cluster.released("get", "grace", "--address", cluster.address), capture_output=True, text=True, check=False
-    )
-    assert (found.returncode, found.stdout) == (0, "1\n"), "a client of the last release works with the new cluster"
+            assert load.errors == []
+        calls = sum(load.done for load in loads)
+        assert (int(database.get("count")), database.llen("list"), counts.find_one()["count"]) == (calls, calls, calls)
+        assert database.info()["zkv_version"] == zkv.__version__
+        assert (int(client.get("ada")), int(client.get("grace"))) == (-transfers.done, transfers.done)
+    command = cluster.released("get", "grace", "--address", cluster.address)
+    found = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (found.returncode, found.stdout) == (0, f"{transfers.done}\n"), "a client of the last release works"

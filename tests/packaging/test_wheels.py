@@ -21,9 +21,9 @@ def test_wheel_of_other_sources_is_ignored(tmp_path):
     platform = sysconfig.get_platform().replace("-", "_").replace(".", "_")
     version = "cp" + sysconfig.get_config_var("py_version_nodot")
     tail = f"{version}-{version}-{platform}.whl"
-    (tmp_path / f"zkv-0.2.0-123-{tail}").touch()
+    (tmp_path / f"zkv-0.3.0-123-{tail}").touch()
     assert wheels.matching_wheel(tmp_path) is None
-    own = tmp_path / f"zkv-0.2.0-{wheels.build_number()}-{tail}"
+    own = tmp_path / f"zkv-0.3.0-{wheels.build_number()}-{tail}"
     own.touch()
     assert wheels.matching_wheel(tmp_path) == own
 

@@ -1,4 +1,4 @@
-"""Programs, commands and data of release 0.1.0 (commit 04d6348) keep working."""
+"""Programs, commands and data of the releases 0.1.0 (commit 04d6348) and 0.2.0 (2a8a7f40) keep working."""
 
 import hashlib
 import json
@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.released.stored import AFTER_THE_CURSOR, command, connected, describe
 from tests.released.surface import missing, surface
+from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
 HERE = Path(__file__).parent
@@ -17,9 +19,19 @@ HERE = Path(__file__).parent
 pytestmark = pytest.mark.cluster
 
 
-def test_no_released_name_argument_command_or_option_is_missing() -> None:
-    released = json.loads((HERE / "surface-04d6348.json").read_text())
+def extract(name: str, directory: Path) -> None:
+    with tarfile.open(HERE / name) as archive:
+        archive.extractall(directory, filter="data")
+
+
+@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40"])
+def test_no_released_name_argument_command_or_option_is_missing(commit: str) -> None:
+    released = json.loads((HERE / f"surface-{commit}.json").read_text())
     assert list(missing(released, surface())) == []
+
+
+def formats(cluster: Cluster) -> set[int]:
+    return {json.loads((cluster.folder_of(name) / "identity.json").read_text())["format"] for name in cluster.names}
 
 
 def test_program_written_for_the_release_runs(zkv_cluster: Cluster) -> None:
@@ -29,9 +41,8 @@ def test_program_written_for_the_release_runs(zkv_cluster: Cluster) -> None:
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
-def test_data_of_the_release_opens_whole(tmp_path: Path) -> None:
-    with tarfile.open(HERE / "format2-04d6348.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+def test_data_of_format_2_opens_whole(tmp_path: Path) -> None:
+    extract("format2-04d6348.tar.xz", tmp_path)
     stored = json.loads((HERE / "format2-04d6348.json").read_text())
     with Cluster(nodes=3, data=tmp_path / "data") as cluster, cluster.client(timeout_s=20) as client:
         late = client.mget(list(stored["late"]))
@@ -43,3 +54,24 @@ def test_data_of_the_release_opens_whole(tmp_path: Path) -> None:
             assert set(hashes) - set(rows) - set(stored["late"]) == set()
             some = [key for key in sorted(rows) if key not in stored["late"]][::50]
             assert [client.get_entry(key, table=table).version for key in some] == [rows[key][1] for key in some]
+        assert formats(cluster) == {FORMAT}
+
+
+def test_data_of_format_3_opens_whole(tmp_path: Path) -> None:
+    extract("format3-2a8a7f40.tar.xz", tmp_path)
+    expected = json.loads((tmp_path / "expected.json").read_text())
+    with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster, connected(cluster) as clients:
+        assert describe(clients) == expected["found"]
+        changes = clients.native.watch("feed/", table="shop", after=expected["cursor"], timeout_s=20)
+        assert next(changes).value == AFTER_THE_CURSOR
+        assert formats(cluster) == {FORMAT}
+
+
+@pytest.mark.release
+def test_backup_of_the_last_release_is_restored_whole(tmp_path: Path) -> None:
+    extract("format3-2a8a7f40.tar.xz", tmp_path)
+    expected = json.loads((tmp_path / "expected.json").read_text())
+    with Cluster(nodes=3, secure=True) as cluster:
+        command(cluster, "restore", str(tmp_path / "backup.zkv"))
+        with connected(cluster) as clients:
+            assert describe(clients) == expected["found"]

@@ -126,7 +126,7 @@ class Script:
             self._send_command(leader, m.TransferLeader(SHARD, ReplicaId(11)))
             cluster.run(lambda: cluster.leads("n1"))
         for machine in cluster.machines.values():
-            machine.node.from_coordinator(m.Registered(CLUSTER, cluster.map(), 2))
+            machine.node.from_coordinator(m.Registered(CLUSTER, cluster.map(), 4))
         cluster.pass_ms(190)  # to the middle between two heartbeats
         self._origin_ms = cluster.now_ms
         self._last_leaders = self._leaders()

@@ -28,7 +28,7 @@ from zkv.storage.errors import REJOIN_ADVICE, CorruptionError, DiskFull
 from zkv.storage.open_engine import stored_kind
 from zkv.storage.segment_file import SUFFIX
 
-FORMAT = 3
+FORMAT = 4
 Migration = Callable[[Path], None]
 
 
@@ -36,14 +36,14 @@ def _no_change(path: Path) -> None:
     """Each format only adds to the one before, so its files are valid in the next format.
 
     Format 2 adds splits and merges to the log, and ranges in several spaces. Format 3 adds atomic batches to the log,
-    and shard metadata beside the sessions.
+    and shard metadata beside the sessions. Format 4 adds records of the coordinators and rows of the gateways.
     """
 
 
 # Each migration is listed under its source format and upgrades the files by one format. `identity.json` is updated
 # after the migration returned. An interrupted migration therefore runs again, and its partial output must still be
 # readable as the old format: it only adds files.
-MIGRATIONS: Final[dict[int, Migration]] = {1: _no_change, 2: _no_change}
+MIGRATIONS: Final[dict[int, Migration]] = {1: _no_change, 2: _no_change, 3: _no_change}
 _IDENTITY, _LOCK, _PID, _FAILED, _STARTS = "identity.json", "lock", "pid", "failed", "starts"
 _IDENTITY_TMP = _IDENTITY + ".new"
 _IGNORED_NAMES = frozenset({_LOCK, _PID, _IDENTITY_TMP, "lost+found"})  # in a directory without an owner

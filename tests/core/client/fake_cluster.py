@@ -15,6 +15,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.frames import RequestFrame
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import WriteGroup
 from zkv.core.shardmap.messages import MapDelta, MapVersion, Partitioner
 from zkv.wire import codec
@@ -161,7 +162,7 @@ class FakeCluster(FakeShards):
 
     def _redirect(self, address: str, frame: Message, leader: str) -> Message:
         if isinstance(frame, m.Hello):
-            return m.Welcome(frame.id, 2, 77, address, "coordinator", self.version)
+            return m.Welcome(frame.id, PROTOCOL_VERSION, 77, address, "coordinator", self.version)
         assert isinstance(frame, m.MapRequest | m.CreateTable)
         return NotLeader(frame.id, leader)
 

@@ -12,6 +12,7 @@ import msgspec
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.commands import (
     ConditionError,
@@ -264,7 +265,8 @@ class FakeShards:
         name = self.names[address]
         match frame:
             case m.Hello():
-                return m.Welcome(frame.id, 2, 77, name, "coordinator" if coordinator else "node", self.version)
+                role = "coordinator" if coordinator else "node"
+                return m.Welcome(frame.id, PROTOCOL_VERSION, 77, name, role, self.version)
             case m.MapRequest():
                 return m.MapAnswer(frame.id, self.snapshot())
             case m.StatsRequest():

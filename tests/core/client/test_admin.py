@@ -220,22 +220,6 @@ def test_change_contains_only_given_arguments() -> None:
     assert admin.set_split_size(0).command == m.SetSplitThresholds(0, 0)
 
 
-def test_delimiter_is_not_sent_to_older_coordinator(cluster: FakeCluster) -> None:
-    refused = cluster.result(admin.create_table("shop", 5, partitioner="range", delimiter="/"))
-    assert isinstance(refused, errors.NotPossible)
-    assert (refused.effect, cluster.count(m.CreateTable)) == ("none", 0)
-    assert str(refused).startswith(
-        "coordinator c:1 speaks protocol 2, a delimiter needs 3; nothing was written; upgrade"
-    )
-
-
-def test_move_is_not_sent_to_older_coordinator(cluster: FakeCluster) -> None:
-    for request in (admin.move_replica(1, "n1", "n2"), admin.transfer_leadership(1, "n2")):
-        refused = cluster.result(request)
-        assert isinstance(refused, errors.NotPossible)
-        assert refused.what == "coordinator c:1 speaks protocol 2, a move to a named node needs 3"
-
-
 @pytest.mark.parametrize(
     ("partitioner", "delimiter", "reason"),
     [("hash", "/", "range table"), ("range", "", "one byte"), ("range", "\xe9", "one byte")],

@@ -1,14 +1,11 @@
 """The state of a changefeed in the client: positions of key ranges, and cursors."""
 
 import pytest
-from msgspec import structs
 
 from tests.core.client.fake_cluster import FakeCluster
 from tests.core.client.fake_shards import REQUEST_LOST
 from zkv.core.client.changefeeds.changefeed import ChangeBatch, Changefeed, ChangePage
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
-from zkv.core.message import Message
-from zkv.core.protocol import messages as m
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.changefeed.records import position_after, position_of
 from zkv.core.shard.groups import Group, GroupReply
@@ -73,10 +70,6 @@ class Shards(FakeCluster):
         self.late: set[int] = set()
         self.changes: dict[int, tuple[tuple[bytes, int, bytes | None], ...]] = {}
         self.fault = self.reply_to_reader
-
-    def reply_to(self, address: str, frame: Message) -> Message | None:
-        reply = super().reply_to(address, frame)
-        return structs.replace(reply, protocol=3) if isinstance(reply, m.Welcome) else reply
 
     def reply_to_reader(self, address: str, group: Group) -> GroupReply | str:
         assert isinstance(group, ReadChanges)

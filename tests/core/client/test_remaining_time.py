@@ -38,12 +38,6 @@ def test_first_read_of_client_has_remaining_time() -> None:
     assert [type(group) for _, group in cluster.groups(ReadGroup)] == [GetWithTtl]
 
 
-def test_old_node_gets_plain_read() -> None:
-    cluster = Nodes(2)
-    assert cluster.result(ops.get_entry("k")) is None
-    assert [type(group) for _, group in cluster.groups(ReadGroup)] == [ReadGroup]
-
-
 def test_node_is_asked_again_for_its_protocol() -> None:
     cluster = Nodes(3)
     cluster.lost_welcomes = 5  # more than one of each node

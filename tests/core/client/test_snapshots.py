@@ -8,7 +8,6 @@ from zkv.core.client.admin import create_table
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, PageRequest, SnapshotEntry, SnapshotRequest
 from zkv.core.message import Message
-from zkv.core.protocol import messages as m
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import pack_row
@@ -16,7 +15,6 @@ from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shard.transactions.snapshot_messages import (
     KEPT_MS,
     PauseWrites,
-    PinnedRequest,
     RenewSnapshot,
     ResumeWrites,
     SnapshotPage,
@@ -24,23 +22,18 @@ from zkv.core.shard.transactions.snapshot_messages import (
     WritesPaused,
     WritesResumed,
 )
-from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable
+from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Unavailable
 from zkv.ids import NodeId, TableId
 
 
 class SnapshotCluster(FakeCluster):
-    """Nodes of protocol 3. `answers` can replace the reply to a group."""
+    """`answers` can replace the reply to a group."""
 
     def __init__(self) -> None:
         super().__init__()
         self.taken: list[Group] = []
         self.answers: Callable[[Group], GroupReply | str | None] = lambda group: None
         self.fault = self._serve
-
-    def reply_to(self, address: str, frame: Message) -> Message | None:
-        """As the base class, with the present protocol."""
-        reply = super().reply_to(address, frame)
-        return m.Welcome(reply.id, 3, *reply_fields(reply)) if isinstance(reply, m.Welcome) else reply
 
     def _serve(self, address: str, group: Group) -> GroupReply | str | None:
         self.taken.append(group)
@@ -60,10 +53,6 @@ class SnapshotCluster(FakeCluster):
     def sent_of(self, kind: type[Message]) -> list[Message]:
         """The groups of this kind, in order."""
         return [group for group in self.taken if isinstance(group, kind)]
-
-
-def reply_fields(welcome: m.Welcome) -> tuple[int, NodeId, str, int]:
-    return welcome.cluster, welcome.node, welcome.role, welcome.map_version
 
 
 def opened(cluster: FakeCluster) -> OpenSnapshot:
@@ -169,11 +158,3 @@ def test_a_missing_right_ends_the_request_at_once() -> None:
 
 def test_missing_table_is_an_error() -> None:
     assert isinstance(SnapshotCluster().result(SnapshotRequest(["missing"])), NoSuchTable)
-
-
-def test_nodes_of_an_older_protocol_get_no_request() -> None:
-    cluster = FakeCluster()
-    error = cluster.result(SnapshotRequest())
-    assert isinstance(error, Timeout)
-    assert "protocol 3" in error.what
-    assert not [group for kind in (PauseWrites, PinnedRequest) for group in cluster.groups(kind)]

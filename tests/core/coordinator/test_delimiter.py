@@ -159,8 +159,8 @@ def test_versions_of_unconnected_processes_are_unknown() -> None:
     connections = dict(cluster.coordinator.liveness.connections)
     del connections[NodeId("n3")]
     assert stated_protocols(cluster.state, connections, {NodeId("c2"): hello}, "c1") == {
-        "node n1": 3,
-        "node n2": 3,
+        "node n1": 4,
+        "node n2": 4,
         "node n3": 0,
         "coordinator c2": 2,
         "coordinator c3": 0,

@@ -18,7 +18,7 @@ MEMBERS = Membership(
 def hello(name: NodeId, hellos: dict[NodeId, int] = INCARNATIONS, **parts: object) -> CoordinatorHello:
     info = next(info for info in CONFIGURED if info.name == name)
     others = tuple((other, incarnation) for other, incarnation in hellos.items() if other != name)
-    return replace(CoordinatorHello(name, INCARNATIONS[name], 2, info, ReplicaId(0), CONFIGURED, others), **parts)
+    return replace(CoordinatorHello(name, INCARNATIONS[name], 4, info, ReplicaId(0), CONFIGURED, others), **parts)
 
 
 def bootstrap_of(name: NodeId) -> GroupBootstrap:

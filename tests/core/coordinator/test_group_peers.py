@@ -12,7 +12,7 @@ A, B = NodeId("a"), NodeId("b")
 INFO = {name: CoordinatorInfo(name, f"{name}:1", f"{name}:2") for name in (A, B)}
 GIVEN = tuple(INFO.values())
 MEMBERS = Membership(1, (Member(ReplicaId(1), A, 11), Member(ReplicaId(2), B, 22)))
-HELLO = CoordinatorHello(B, 22, 2, INFO[B], ReplicaId(2), GIVEN)
+HELLO = CoordinatorHello(B, 22, 4, INFO[B], ReplicaId(2), GIVEN)
 NO_MEMBERS = Membership(0, ())
 
 

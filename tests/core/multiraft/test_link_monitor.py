@@ -22,7 +22,7 @@ class Pair:
         receiver = B if sender == A else A
         watch = self.watches[sender]
         frame = PeerFrame(
-            1, sender, 1, () if empty else SOMETHING, lane, self.now_ms, watch.echo_timestamps(receiver), 2
+            1, sender, 1, () if empty else SOMETHING, lane, self.now_ms, watch.echo_timestamps(receiver), 4
         )
         watch.sent(receiver, lane, self.now_ms, empty=empty)
         if (sender, lane) not in self.cut:
@@ -106,24 +106,24 @@ def test_returned_timestamp_that_was_never_sent_is_ignored() -> None:
     pair = Pair()
     pair.cut.add((A, RAFT_LANE))
     pair.send(A)
-    pair.watches[A].received(PeerFrame(1, B, 1, (), RAFT_LANE, 5, (pair.now_ms + 50_000, 0), 2), pair.now_ms)
+    pair.watches[A].received(PeerFrame(1, B, 1, (), RAFT_LANE, 5, (pair.now_ms + 50_000, 0), 4), pair.now_ms)
     assert pair.pass_time(SILENT_MS)[A] == {RAFT_LANE}
 
 
 def test_peer_two_versions_ahead_is_refused() -> None:
     watch = LinkMonitor()
-    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=4), 1_000)
+    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=5), 1_000)
     assert watch.drain_events() == []
     for _ in range(2):
-        assert not watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=5), 2_000)
+        assert not watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=6), 2_000)
     assert watch.received_since(1_500) == [], "an incompatible peer counts as silent"
     assert watch.drain_events() == [
-        "refused node b: it speaks protocol 5, this node 3: more than one version apart they do not work together, "
+        "refused node b: it speaks protocol 6, this node 4: more than one version apart they do not work together, "
         "so upgrade one version at a time"
     ]
     assert watch.drain_events() == []
-    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=2), 3_000)
-    assert watch.drain_events() == ["node b now speaks protocol 2, which is compatible"]
+    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=3), 3_000)
+    assert watch.drain_events() == ["node b now speaks protocol 3, which is compatible"]
     assert watch.received_since(1_500) == [B]
 
 

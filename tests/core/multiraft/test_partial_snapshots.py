@@ -3,10 +3,8 @@
 import msgspec
 import pytest
 
-from tests.core.node import three_nodes as trio_module
 from tests.core.node.three_nodes import CLUSTER, SHARD, Machine, Trio
 from zkv import limits
-from zkv.core.multiraft import snapshots
 from zkv.core.node.conditions import NodeConditions, Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame, ReplicaRemoved
@@ -171,18 +169,6 @@ def chunks_in(machine: Machine) -> list[SnapshotChunk]:
     frames = [codec.decode_to_node(body) for body in machine.inbox]
     messages = [one for frame in frames if isinstance(frame, PeerFrame) for one in frame.messages]
     return [one for one in messages if isinstance(one, SnapshotChunk)]
-
-
-@pytest.mark.interpreted
-def test_sender_without_resume_support_starts_over(broken: Broken, monkeypatch: pytest.MonkeyPatch) -> None:
-    old = broken.rows_here()
-    monkeypatch.setattr(snapshots, "RESUME_SINCE", 3)
-    monkeypatch.setattr(trio_module, "PROTOCOL_VERSION", 2)
-    broken.crash(broken.receiver)
-    broken.said.clear()
-    broken.install()
-    assert broken.sent(ResumeCredit) == broken.sent(SnapshotDigest) == []
-    assert broken.brought() >= ROWS > old
 
 
 def test_partial_snapshot_is_deleted_with_its_replica(broken: Broken) -> None:

@@ -46,7 +46,7 @@ class Passing:
         self.node.tick(self.now_ms)
         nodes = tuple(NodeInfo(node, f"{node}:1", 1) for node in (ME, *OTHERS))
         shown = MapSnapshot(GROUP, 1, CLUSTER, (), (), (TableInfo(TableId(1), "t", 0, 3),), nodes, (known,))
-        self.node.from_coordinator(m.Registered(CLUSTER, shown, 2))
+        self.node.from_coordinator(m.Registered(CLUSTER, shown, 4))
         self.node.turn()
 
     def ask(self, *, after_ms: int = 1) -> NodeId:
@@ -59,7 +59,7 @@ class Passing:
         return asked
 
     def hear(self, sender: NodeId, *messages: PeerMessage) -> None:
-        self.node.from_peer(PeerFrame(CLUSTER, sender, 1, messages, protocol=2))
+        self.node.from_peer(PeerFrame(CLUSTER, sender, 1, messages, protocol=3))
 
     def refused(self, sender: NodeId, news: ShardDescriptor) -> None:
         refusal = Rejected(9, Reason.NOT_LEADER, EFFECT_NONE, "another leads", descriptor=news)
@@ -126,14 +126,6 @@ def test_greeting_gets_a_frame_at_once() -> None:
 
 
 WITH_TTL = GetWithTtl(9, ShardId(1), 1, 5_000, False, (b"k",))
-
-
-def test_older_leader_gets_read_without_remaining_time() -> None:
-    passing = Passing(led_by(1, term=2))
-    passing.node.from_peer(PeerFrame(CLUSTER, OTHERS[0], 1, (), protocol=2))
-    passing.node.from_client(CLIENT, msgspec.structs.replace(ASKED, groups=(WITH_TTL,)))
-    (sent,) = passing.node.turn().effects.messages.values()
-    assert sent == [Forward(CLIENT, 1, (WITH_TTL.without_ttl(),))]
 
 
 @pytest.mark.parametrize("group", [WaitForChange(9, ShardId(1), 1, 5_000, (CheckVersion(b"k", 1),)), WITH_TTL])

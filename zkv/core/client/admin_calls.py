@@ -8,17 +8,13 @@ from zkv import errors
 from zkv.core.access.rules import AccessRules
 from zkv.core.client.admin import Statistics
 from zkv.core.client.attempts import NEVER
-from zkv.core.client.endpoints import Endpoint
 from zkv.core.client.request import AdminCommand, AdminRequest
 from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, pause_ms
 from zkv.core.client.state import ClientState
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.access_messages import ChangeGrant, PolicyAnswer, PolicyRequest, PutUser, RemoveUser
+from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.coordinator_group import NotLeader
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
-from zkv.core.protocol.versions import ACCESS_SINCE, DELIMITERS_SINCE, MOVES_SINCE
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.errors import Effect, NoSuchTable, ProtocolError, Timeout, Unavailable, ZkvError
 
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
@@ -224,30 +220,12 @@ class AdminCalls:
             coordinator = self._endpoints.coordinator() or coordinator
         if isinstance(command, PolicyRequest):
             command = PolicyRequest(0, self._rules.version)
-            if 0 < coordinator.protocol < ACCESS_SINCE:
-                self._results.complete(call.request.token, AccessRules())  # its cluster cannot have users
-                self._forget(call)
-                return
-        what, since = _newest_feature(command)
-        if coordinator.protocol < since:
-            self._refuse(call, coordinator, what, since, now_ms)
-            return
         number = self._new_id()
         self._in_flight[number] = call
         self._outbox.add_message(coordinator.address, msgspec.structs.replace(command, id=number))
         call.coordinator = coordinator.address
         call.tries += 1
         call.next_ms = now_ms + ATTEMPT_MS
-
-    def _refuse(self, call: _Call, coordinator: Endpoint, feature: str, since: int, now_ms: int) -> None:
-        """End the request: a coordinator of an older version would ignore the feature or the whole request."""
-        if not coordinator.protocol:
-            call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its version is not known yet
-            return
-        what = f"coordinator {coordinator.address} speaks protocol {coordinator.protocol}, {feature} needs {since}"
-        effect: Effect = "unknown" if call.maybe_applied else "none"
-        advice = "upgrade all coordinators and nodes first"
-        self._end(call, errors.NotPossible(what, effect=effect, advice=advice))
 
     def _request_stats(self, call: _Call, now_ms: int) -> None:
         shard_map = self._map_cache.map
@@ -295,14 +273,3 @@ class AdminCalls:
     def _new_id(self) -> int:
         self._next_id += 1
         return self._next_id
-
-
-def _newest_feature(command: AdminCommand) -> tuple[str, int]:
-    """Return a feature that the command needs, and the first protocol version that has it; 0: every version."""
-    if isinstance(command, m.CreateTable) and delimiter_of(command.nonce):
-        return "a delimiter", DELIMITERS_SINCE
-    if isinstance(command, PolicyRequest | PutUser | RemoveUser | ChangeGrant):
-        return "a user", ACCESS_SINCE
-    if isinstance(command, MoveReplica | MoveLeadership):
-        return "a move to a named node", MOVES_SINCE
-    return "", 0

@@ -282,8 +282,6 @@ class Router:
             endpoint.reject_reason = versions.version_mismatch("", message.protocol, "this client").lstrip()
         elif shard_map is not None and message.cluster not in (0, shard_map.cluster):
             endpoint.reject_reason = FOREIGN
-        elif self.user is not None and message.protocol < versions.ACCESS_SINCE:
-            endpoint.reject_reason = f"speaks protocol {message.protocol}, a login needs {versions.ACCESS_SINCE}"
         else:
             endpoint.reject_reason = ""
             self.map_cache.version_seen(message.map_version, endpoint.address, now_ms)

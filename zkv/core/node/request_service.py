@@ -232,8 +232,6 @@ class RequestService:
         forward: bool,
         missing: Sequence[NodeId] = (),
     ) -> None:
-        if isinstance(group, GetWithTtl) and 0 < self._protocol_of(leader) < TRANSACTIONS_SINCE:
-            group = group.without_ttl()  # the rows of an older node have no end
         if leader and leader != self.me and forward:
             if not self._is_unknown_to(group, leader):
                 self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)

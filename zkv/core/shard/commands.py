@@ -174,10 +174,6 @@ class ReadGroup(Message, tag=2, frozen=True, gc=False):
 class GetWithTtl(ReadGroup, tag=7, frozen=True, gc=False):
     """As ReadGroup. The rows of the reply also have their remaining time (`key_layout.unpack_row_with_ttl`)."""
 
-    def without_ttl(self) -> ReadGroup:
-        """The same read for a node that does not know this one."""
-        return ReadGroup(self.id, self.shard, self.range_version, self.budget_ms, self.any_replica, self.keys)
-
 
 class ScanGroup(Message, tag=3, frozen=True, gc=False):
     """One page of the shard's rows in partition-key order, within its range.

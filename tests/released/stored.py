@@ -1,0 +1,174 @@
+"""Stores data through all interfaces, and describes it, so that a later release can be compared with this one.
+
+`python -m tests.released.stored formatN-COMMIT.tar.xz` writes the archive of the present tree: the data directories, a
+backup, and `expected.json`. The cluster has keys and a user. Two nodes and the coordinator end by kill -9, so that
+their logs must be replayed.
+"""
+
+import datetime
+import hashlib
+import json
+import subprocess
+import sys
+import tarfile
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import bson
+import pymongo
+import redis
+
+import zkv
+from zkv.testing import Cluster
+
+YEARS = 50 * 365 * 86_400
+PASSWORD = "only for this test"
+DOUBLE = "return 2 * tonumber(ARGV[1])"
+AFTER_THE_CURSOR = b"after the cursor"
+
+
+class Clients(NamedTuple):
+    """A client of each interface. `databases`: the Redis databases 0 and 3."""
+
+    native: zkv.Client
+    databases: list[redis.Redis]
+    mongo: pymongo.MongoClient
+
+
+def command(cluster: Cluster, *words: str, stdin: str | None = None) -> None:
+    line = [sys.executable, "-m", "zkv", *words, "--address", cluster.address, "--keys", str(cluster.keys)]
+    done = subprocess.run(line, input=stdin, capture_output=True, text=True, timeout=300, check=False)
+    assert done.returncode == 0, f"zkv {words[0]}: {done.stderr[-300:]}"
+
+
+@contextmanager
+def connected(cluster: Cluster) -> Iterator[Clients]:
+    login = {"username": "ada", "password": PASSWORD}
+    with ExitStack() as stack:
+        mongo = stack.enter_context(pymongo.MongoClient(cluster.mongo_uri, **login))
+        port = cluster.gateway().redis_port
+        databases = [stack.enter_context(redis.Redis("127.0.0.1", port, db=db, **login)) for db in (0, 3)]
+        yield Clients(stack.enter_context(cluster.client(timeout_s=60)), databases, mongo)
+
+
+def fill_tables(client: zkv.Client) -> str:
+    """Returns the cursor of a changefeed."""
+    client.create_table("shop", "range", delimiter="/", splits=["m"])
+    client.mput({f"user:{n}": f"näme {n}" for n in range(500)})
+    for n in range(50):
+        client.append("ada/log/", f"event {n}", table="shop")
+        client.put(f"session:{n}", "s", ttl_s=YEARS)
+    client.transact(lambda txn: (txn.put("ada/money", "90", table="shop"), txn.put("zoe/money", "10", table="shop")))
+    cursor = client.watch("feed/", table="shop").cursor
+    client.put("feed/1", AFTER_THE_CURSOR, table="shop")
+    client.watch("feed/", table="shop", keep_s=30 * 86_400)
+    return cursor
+
+
+def fill_redis(database: redis.Redis) -> None:
+    database.mset({f"plain:{n}": n for n in range(200)})
+    database.set("long", "L" * 900_000)
+    database.set("session", "s", ex=YEARS)
+    for size, name in ((5, "small"), (3000, "paged")):
+        database.hset(f"hash:{name}", mapping={f"f{n}": n for n in range(size)})
+        database.rpush(f"list:{name}", *(f"job {n}" for n in range(size)))
+        database.sadd(f"set:{name}", *range(size))
+        database.zadd(f"zset:{name}", {f"m{n}": n / 3 for n in range(size)})
+    with database.pipeline(transaction=False) as pipe:
+        for n in range(1, 600):
+            pipe.xadd("stream", {"n": n}, id=f"{n}-0")
+        pipe.execute()
+    database.xgroup_create("stream", "workers", id="0")
+    database.xreadgroup("workers", "one", {"stream": ">"}, count=7)
+    database.pfadd("visitors", *range(1000))
+    database.setbit("bits", 70_000, 1)
+    database.geoadd("places", (8.54, 47.37, "Zürich"))
+
+
+def fill_documents(mongo: pymongo.MongoClient) -> None:
+    shop = mongo.shop
+    shop.people.create_index("email", unique=True, collation={"locale": "en", "strength": 2})
+    shop.people.create_index([("age", -1), ("tags", 1)])
+    shop.people.create_index("seen", expireAfterSeconds=2_000_000_000)
+    shop.command("collMod", "people", validator={"$jsonSchema": {"required": ["email"]}})
+    seen = datetime.datetime(2026, 12, 25, tzinfo=datetime.UTC)
+    shop.people.insert_many(
+        {"_id": n, "email": f"P{n}@example.org", "age": n % 70, "tags": [n % 3, "x"], "seen": seen} for n in range(1500)
+    )
+    shop.files.insert_one({"_id": "large", "data": b"D" * 3_000_000, "price": bson.Decimal128("1.10")})
+    mongo.admin.command("shardCollection", "shop.events", key={"_id": "hashed"})
+    shop.events.create_index("kind")
+    shop.events.insert_many({"_id": n, "kind": n % 5} for n in range(800))
+
+
+def error_code(write: Callable[[], object]) -> int | None:
+    try:
+        write()
+    except pymongo.errors.WriteError as error:
+        return error.code
+    return None
+
+
+def redis_keys(database: redis.Redis) -> list[tuple[bytes, object, bool]]:
+    """Each key with its value, and whether it has a TTL."""
+    readers = {
+        b"string": database.get,
+        b"hash": lambda key: sorted(database.hgetall(key).items()),
+        b"list": lambda key: database.lrange(key, 0, -1),
+        b"set": lambda key: sorted(database.smembers(key)),
+        b"zset": lambda key: [tuple(pair) for pair in database.zrange(key, 0, -1, withscores=True)],
+        b"stream": lambda key: [tuple(entry) for entry in database.xrange(key)],
+    }
+    keys = sorted(set(database.scan_iter()) - {b"visitors"})
+    return [(key, readers[database.type(key)](key), database.ttl(key) > 0) for key in keys]
+
+
+def describe(clients: Clients) -> dict[str, str]:
+    """A digest of each part of the data."""
+    client, shop = clients.native, clients.mongo.shop
+    found: dict[str, object] = {f"table {name}": sorted(client.scan(table=name)) for name in ("default", "shop")}
+    found["expiry"] = client.get_entry("session:7").ttl_s > YEARS / 2
+    for number, one in enumerate(clients.databases):
+        found[f"redis {number}"] = redis_keys(one)
+        found[f"redis {number}, others"] = one.pfcount("visitors"), one.xpending("stream", "workers")["pending"]
+    for name in sorted(shop.list_collection_names()):
+        found[f"documents {name}"] = [bson.encode(document) for document in shop[name].find().sort("_id")]
+        found[f"indexes {name}"] = sorted(shop[name].index_information()), shop[name].estimated_document_count()
+    by_index = shop.people.find({"age": 7, "tags": 1}).hint("age_-1_tags_1").sort("_id")
+    found["by index"] = [document["_id"] for document in by_index]
+    found["by index, sharded"] = shop.events.count_documents({"kind": 2}, hint="kind_1")
+    found["unique"] = error_code(lambda: shop.people.insert_one({"email": "p7@EXAMPLE.org"}))
+    found["validator"] = error_code(lambda: shop.people.insert_one({"age": 1}))
+    found["script"] = clients.databases[0].evalsha(hashlib.sha1(DOUBLE.encode()).hexdigest(), 0, 21)
+    return {name: hashlib.sha256(repr(value).encode()).hexdigest()[:16] for name, value in found.items()}
+
+
+def make(archive: Path, home: Path) -> None:
+    with Cluster(nodes=3, data=home / "data", secure=True) as cluster:
+        command(cluster, "role", "grant", "all", "admin", "*")
+        command(cluster, "user", "add", "ada", "--role", "all", stdin=PASSWORD + "\n")
+        with connected(cluster) as clients:
+            cursor = fill_tables(clients.native)
+            for database in clients.databases:
+                fill_redis(database)
+            clients.databases[0].script_load(DOUBLE)
+            fill_documents(clients.mongo)
+            expected = {"cursor": cursor, "found": describe(clients)}
+        cluster.terminate("gateway1")
+        command(cluster, "backup", str(home / "backup.zkv"))
+        cluster.terminate("node1")
+        for name in ("node2", "node3", "coordinator"):
+            cluster.kill(name)
+    (home / "expected.json").write_text(json.dumps(expected, indent=1))
+    for log in [*(home / "data").glob("*.log"), *home.rglob("LOG*")]:
+        log.unlink()
+    with tarfile.open(archive, "w:xz") as file:
+        file.add(home, ".")
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory(prefix="zkv-stored-") as scratch:
+        make(Path(sys.argv[1]), Path(scratch))

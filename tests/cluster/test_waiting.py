@@ -102,3 +102,13 @@ def test_asyncio_client_waits(client: zkv.Client, zkv_cluster: Cluster) -> None:
             return await waiting
 
     assert asyncio.run(main())
+
+
+@pytest.mark.release
+def test_waits_that_reach_their_deadline_together_return_false(client: zkv.Client, zkv_cluster: Cluster) -> None:
+    async def main() -> list[object]:
+        async with await zkv.connect_async(zkv_cluster.address, timeout_s=20) as own:
+            waits = [own.wait(f"idle/{number}", version=0, table=TABLE, timeout_s=6) for number in range(10_000)]
+            return await asyncio.gather(*waits, return_exceptions=True)
+
+    assert set(asyncio.run(main())) == {False}

@@ -109,3 +109,19 @@ def test_cursor_of_another_prefix_is_refused() -> None:
     cursor = encode_cursor(0, [RangePosition(b"", b"m", position_of(5)), RangePosition(b"m", b"", b"")])
     one = Changefeed("default", prefix="x", keep_s=60, after=cursor)
     assert isinstance(Shards().result(one.next_request()), InvalidRequest)
+
+
+def test_error_of_an_outage_that_has_ended_is_not_reported() -> None:
+    cluster, one = Shards(), Changefeed("default", prefix=None, keep_s=60, after=encode_cursor(0, WHOLE))
+    cluster.changes = {1: ((b"a", 7, b"1"),)}
+    assert isinstance(cluster.result(one.next_request()), ChangeBatch)
+    cluster.run(for_ms=13_000)  # the consumer works, and the requests that were sent ahead fail
+
+    def without_changes(address: str, group: Group) -> GroupReply | str:
+        assert isinstance(group, ReadChanges)
+        return REQUEST_LOST if group.budget_ms else Changes(group.id, (), group.position)
+
+    cluster.fault = without_changes
+    batch = cluster.result(one.next_request(), timeout_ms=1_000)
+    assert isinstance(batch, ChangeBatch)
+    assert batch.changes == []

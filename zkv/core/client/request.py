@@ -130,9 +130,10 @@ class AtomicRequest(KeyRequest[T_co]):
     """An atomic batch in one shard. `convert` gets all results at once and returns the caller's result.
 
     `commit_shard` and `participants`: see AtomicBatch. They are set for the parts of a transaction over several shards.
+    `is_unchanged`: it is a wait for which the leader had no change near the deadline (see `wait_probes`).
     """
 
-    __slots__ = ("commit_shard", "participants")
+    __slots__ = ("commit_shard", "is_unchanged", "participants")
     is_atomic: ClassVar[bool] = True
 
     def __init__(
@@ -149,6 +150,7 @@ class AtomicRequest(KeyRequest[T_co]):
         super().__init__(kind, table, level, items, convert, size, single=single)
         self.commit_shard: CommitShard | None = None
         self.participants: tuple[Participant, ...] = ()
+        self.is_unchanged = False
 
     @property
     def role(self) -> BatchRole:

@@ -73,6 +73,11 @@ RULES: Final[dict[Reason, RetryRule]] = {
 }
 
 
+def is_temporary(error: BaseException) -> bool:
+    """Whether the error is about the state of the cluster, so that the same request can succeed later."""
+    return isinstance(error, Timeout | Unavailable | Overloaded)
+
+
 def pause_ms(tries: int, hint_ms: int, rng: Rng) -> int:
     """The pause after `tries` failed attempts: exponential, bounded, at least the node's hint, half of it random."""
     base = max(min(PAUSE_MS_MAX, PAUSE_MS << min(tries, 8)), 2 * hint_ms)

@@ -7,6 +7,7 @@ from zkv.core.client.sending.in_flight import BackoffQueue, InFlight
 from zkv.core.client.sending.outbox import Outbox
 from zkv.core.client.session import ClientSessions
 from zkv.core.client.shard_lookup import ShardRouting
+from zkv.core.client.wait_probes import WaitProbes
 from zkv.core.raft.ready import Rng
 
 
@@ -17,7 +18,18 @@ class ClientState:
     attempt. `results` counts the requests and collects those that have ended.
     """
 
-    __slots__ = ("backoff", "endpoints", "in_flight", "map_cache", "outbox", "results", "rng", "routing", "sessions")
+    __slots__ = (
+        "backoff",
+        "endpoints",
+        "in_flight",
+        "map_cache",
+        "outbox",
+        "probes",
+        "results",
+        "rng",
+        "routing",
+        "sessions",
+    )
 
     def __init__(self, addresses: tuple[str, ...], *, direct: bool, rng: Rng, wall_ms: int, now_ms: int) -> None:
         self.rng = rng
@@ -27,5 +39,6 @@ class ClientState:
         self.outbox = Outbox()
         self.routing = ShardRouting(self.map_cache, self.results)
         self.in_flight = InFlight()
+        self.probes = WaitProbes(self.in_flight)
         self.backoff = BackoffQueue(rng)
         self.sessions = ClientSessions(rng, wall_ms, now_ms)

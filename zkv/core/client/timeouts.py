@@ -7,9 +7,10 @@ late reply to it still counts.
 from collections.abc import Iterable
 from typing import Final
 
-from zkv.core.client.attempts import Attempt, SubRequest
+from zkv.core.client.attempts import NEVER, Attempt, SubRequest
 from zkv.core.client.retry_policy import deadline_error
 from zkv.core.client.state import ClientState
+from zkv.core.client.wait_probes import is_unchanged
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.frames import RequestFrame
@@ -25,11 +26,14 @@ class TimeoutHandler:
     def __init__(self, state: ClientState) -> None:
         self._endpoints, self._routing, self._in_flight = state.endpoints, state.routing, state.in_flight
         self._backoff, self._results, self._outbox = state.backoff, state.results, state.outbox
+        self._probes = state.probes
 
     def tick(self, now_ms: int) -> None:
         """Handle everything that is due."""
         for attempt in self._in_flight.due(now_ms):
             self._on_timer(attempt, now_ms)
+        for part in self._probes.due(now_ms):
+            self._routing.place(part, now_ms)
         for part in self._backoff.due(now_ms):
             if not part.done and not self._end_if_late(part, now_ms):
                 self._routing.place(part, now_ms)
@@ -39,7 +43,7 @@ class TimeoutHandler:
 
     def next_ms(self) -> int:
         """When the next `tick` is due."""
-        return min(self._in_flight.next_ms(), self._backoff.next_ms(), self._routing.sweep_at)
+        return min(self._in_flight.next_ms(), self._backoff.next_ms(), self._probes.next_ms(), self._routing.sweep_at)
 
     def wake(self, now_ms: int) -> None:
         """The map or a connection has changed: end the pauses that waited for that."""
@@ -121,6 +125,9 @@ class TimeoutHandler:
         """End the part if its deadline has passed. Returns whether it has."""
         if part.request.deadline_ms > now_ms:
             return False
+        if now_ms < NEVER and is_unchanged(part.request):
+            self._results.part_done(part, False)
+            return True
         unreachable = self._endpoints.unreachable_reason()
         error = deadline_error(part, now_ms - part.request.submitted_ms, unreachable)
         if isinstance(error, Unavailable) and self._endpoints.all_rejected:

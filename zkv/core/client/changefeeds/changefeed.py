@@ -58,7 +58,10 @@ class ChangeBatch(NamedTuple):
 
 
 class ChangeWindow(NamedTuple):
-    """The arguments of one request to a shard. `table`: the id that the cursor names; 0: any."""
+    """The arguments of one request to a shard. `table`: the id that the cursor names; 0: any.
+
+    `is_retry`: the last request has failed. The shard replies at once, so that the error is not reported later.
+    """
 
     start: bytes
     end: bytes
@@ -66,6 +69,7 @@ class ChangeWindow(NamedTuple):
     position: bytes
     keep_ms: int
     table: int
+    is_retry: bool = False
 
 
 class ChangePage(NamedTuple):

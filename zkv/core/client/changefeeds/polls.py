@@ -16,15 +16,15 @@ from zkv.core.client.changefeeds.changefeed import (
     needed_keys,
 )
 from zkv.core.client.request import LINEARIZABLE, WATCH, AtomicRequest, InnerToken, ReplyInfo
+from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.state import ClientState
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import TableInfo
-from zkv.errors import InvalidRequest, Overloaded, Timeout, Unavailable, ZkvError
+from zkv.errors import InvalidRequest, Timeout, ZkvError
 
 POLL_MS: Final = 10_000
 _RETRY_MS: Final = 3_000  # a request after a failed one; if it fails too, the caller gets the error
-_TEMPORARY = (Timeout, Unavailable, Overloaded)
 _SIZE: Final = 128
 
 
@@ -80,7 +80,7 @@ class ChangefeedPolls:
             feed.add_page(feed.ranges.index(one), result)
         else:
             assert isinstance(result, ZkvError)
-            is_first = one.error is None and isinstance(result, _TEMPORARY)
+            is_first = one.error is None and is_temporary(result)
             one.error = result
             if not is_first and feed in self._requests:
                 self._complete(feed, result)
@@ -105,7 +105,8 @@ class ChangefeedPolls:
                 self._ask(feed, one, now_ms)
 
     def _ask(self, feed: Changefeed, one: FeedRange, now_ms: int) -> None:
-        window = ChangeWindow(one.start, one.end, feed.prefix, one.position, feed.keep_ms, feed.table_id)
+        is_retry = one.error is not None
+        window = ChangeWindow(one.start, one.end, feed.prefix, one.position, feed.keep_ms, feed.table_id, is_retry)
         if feed.is_resumed and not one.position:
             what = "the cursor is of a changefeed with another prefix"
             self._ended(feed, one, InvalidRequest(what))
@@ -113,7 +114,7 @@ class ChangefeedPolls:
         request = AtomicRequest[object](WATCH, feed.table, LINEARIZABLE, (window,), _only, _SIZE, single=False)
         one.is_asked = True
         request.token, request.submitted_ms = Poll(feed, one), now_ms
-        request.deadline_ms = now_ms + (POLL_MS if one.error is None else _RETRY_MS)
+        request.deadline_ms = now_ms + (_RETRY_MS if is_retry else POLL_MS)
         self._routing.place(SubRequest(request, request.items, _SIZE), now_ms)
 
     def _cut(self, feed: Changefeed, table: TableInfo | None) -> None:

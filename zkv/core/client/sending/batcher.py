@@ -36,6 +36,7 @@ class Batcher:
     def __init__(self, state: ClientState) -> None:
         self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
         self._in_flight, self._sessions, self._outbox = state.in_flight, state.sessions, state.outbox
+        self._probes = state.probes
         self.unreachable: list[SubRequest] = []
         self.outdated: list[SubRequest] = []  # what a node has not stated that it knows
         self._gate = FrameGate(state.in_flight.attempts)
@@ -105,6 +106,8 @@ class Batcher:
             self._in_flight.start(attempt, now_ms, patience_ms + attempt_ms(round_trip_ms, lost))
             if attempt.kind < SCAN and size < LARGE_BYTES:
                 self._gate.sent(attempt, endpoint.queueing_ms)
+            elif attempt.kind == WAIT:
+                self._probes.sent(attempt)
             self._outbox.add_group(target, group, size + GROUP_BYTES)
             if self._half and attempt.kind != WRITE:
                 self._fill_half(parts)
@@ -145,7 +148,7 @@ class Batcher:
         if attempt.kind == WATCH:
             window = first.items[0]
             assert isinstance(window, ChangeWindow)
-            budget_ms = max(budget_ms - _CHANGES_REPLY_MS, 0)
+            budget_ms = 0 if window.is_retry else max(budget_ms - _CHANGES_REPLY_MS, 0)
             return ReadChanges(attempt.id, info.shard, info.range_version, budget_ms, *window[:5])
         stale = first.request.level == ANY_REPLICA
         if attempt.kind == SCAN:

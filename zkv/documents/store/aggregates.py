@@ -23,9 +23,9 @@ from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
-from zkv.documents.store.writing.inserts import insert
-from zkv.documents.store.writing.modifications import Effect, Modification
-from zkv.documents.store.writing.single_modifications import modify
+from zkv.documents.store.writing.effects import Effect, Modification
+from zkv.documents.store.writing.first_match import modify
+from zkv.documents.store.writing.insert import insert
 from zkv.documents.values import lookup
 
 _NO_UNIQUE_INDEX: Final = 51183

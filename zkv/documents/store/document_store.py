@@ -36,7 +36,8 @@ from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId, Sessions
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.transactions.transaction import DocumentTransaction
-from zkv.documents.store.writing import inserts, statements
+from zkv.documents.store.writing import statements
+from zkv.documents.store.writing.insert import insert
 
 _EMPTY: Mapping[str, Any] = {}
 
@@ -89,7 +90,7 @@ class DocumentStore:
         retry: RetryId | None = None,
     ) -> Steps[Document]:
         """Insert documents. Returns `n` and, if there are any, `writeErrors`."""
-        count, errors = yield from inserts.insert(self._state, namespace, documents, ordered=ordered, retry=retry)
+        count, errors = yield from insert(self._state, namespace, documents, ordered=ordered, retry=retry)
         return {"n": count, **_write_errors(errors)}
 
     def update(

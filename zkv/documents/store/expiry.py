@@ -11,7 +11,7 @@ from zkv.documents.store.collection import Collection, Index, index_row_keys, wi
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
-from zkv.documents.store.writing.multi_modifications import modify_all
+from zkv.documents.store.writing.all_matches import modify_all
 
 
 def expire(state: StoreState) -> Steps[int]:

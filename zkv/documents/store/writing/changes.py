@@ -14,7 +14,7 @@ from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, index_number_
 from zkv.documents.store.large_values import piece_keys
 from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
 from zkv.documents.store.validation import keeps_before
-from zkv.documents.store.writing.modifications import Effect
+from zkv.documents.store.writing.effects import Effect
 from zkv.errors import TooLarge
 
 

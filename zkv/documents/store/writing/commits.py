@@ -1,7 +1,7 @@
 """Commits a change of documents: on condition that the indexes and the session's row are as the client knows them."""
 
-from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, cast
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple, TypeVar, cast
 
 from zkv.core.client import operations as ops
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, PutWithTtl
@@ -9,15 +9,18 @@ from zkv.core.shard.commands import PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import check
-from zkv.documents.store.collection import Collection
+from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.keys import DOCUMENT, INDEXES, PIECE, SESSION, TABLE, group_of, kind_of
 from zkv.documents.store.large_values import WRITE_MS, piece_keys, write_pieces
+from zkv.documents.store.reading.sources import ChangedCollection
 from zkv.documents.store.requests import LOCKED, Steps
 from zkv.documents.store.sessions import TTL_S, Answer, RetryId, SessionRow, put_session, session_key
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.writing.changes import NewMultikey
+from zkv.documents.store.state import StoreState, attempts
+from zkv.documents.store.writing.changes import NewMultikey, change, count_change, description
+from zkv.documents.store.writing.effects import Effect
 from zkv.errors import NoSuchTable, ZkvError
 
+T = TypeVar("T")
 _WITH_VALUE: Final = (PutIf, PutWithTtl)
 _LOCKED_READ: Final = 20  # rows
 AGAIN: Final = b""  # instead of a key: something else has changed, so read and compute again
@@ -29,6 +32,41 @@ class Recorded(NamedTuple):
     retry: RetryId
     bucket: int
     answers: Mapping[int, Answer]
+
+
+def until_done(
+    state: StoreState, namespace: Namespace, attempt: Callable[[Collection], Steps[T | None]], *, creates: bool
+) -> Steps[T | None]:
+    """Repeat an attempt with the present collection until it returns a result. None: there is no collection."""
+    for _ in attempts():
+        if creates:
+            collection: Collection | None = yield from state.catalogue.find_or_create(namespace)
+        else:
+            collection = yield from state.catalogue.find(namespace)
+        if collection is None:
+            break
+        try:
+            result = yield from attempt(collection)
+        except NewMultikey as found:
+            yield from mark_multikey(state, collection, found)
+        except (ChangedCollection, NoSuchTable):
+            state.catalogue.forget(namespace)
+        else:
+            if result is not None:
+                return result
+    return None
+
+
+def operations_of(collection: Collection, bucket: int, effects: Sequence[Effect]) -> list[AtomicOperation]:
+    """The description, the documents with their index entries, and the count. Each effect is on another document."""
+    operations = description(collection, bucket, effects)
+    added = 0
+    for before, after, is_changed, _ in effects:
+        document = before or after
+        if is_changed and document is not None:
+            operations += change(collection, bucket, document.encoded_id, before, after)
+            added += (after is not None) - (before is not None)
+    return [*operations, count_change(collection, bucket, added)] if added else operations
 
 
 def known_answer(

@@ -17,10 +17,10 @@ from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, RetryId
 from zkv.documents.store.state import StoreState
-from zkv.documents.store.writing.grouped_modifications import modify_together
-from zkv.documents.store.writing.modifications import Effect, Modification
-from zkv.documents.store.writing.multi_modifications import modify_all
-from zkv.documents.store.writing.single_modifications import modify
+from zkv.documents.store.writing.all_matches import modify_all
+from zkv.documents.store.writing.by_id import modify_together
+from zkv.documents.store.writing.effects import Effect, Modification
+from zkv.documents.store.writing.first_match import modify
 from zkv.documents.updates import Update, compile_update
 
 Errors = dict[int, DocumentError]

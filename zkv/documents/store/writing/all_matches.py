@@ -6,7 +6,6 @@ Documents of one page are written together. If another client has changed one of
 from collections.abc import Sequence
 from itertools import takewhile
 
-from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.documents.errors import DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
@@ -15,11 +14,11 @@ from zkv.documents.store.reading.large_documents import read_documents
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.sources import ChangedCollection
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState, attempts
+from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
-from zkv.documents.store.writing.changes import NewMultikey, change, count_change, description, duplicate
-from zkv.documents.store.writing.commits import AGAIN, commit, mark_multikey
-from zkv.documents.store.writing.modifications import Effect, Updating, updated, validation_error
+from zkv.documents.store.writing.changes import duplicate
+from zkv.documents.store.writing.commits import AGAIN, commit, operations_of, until_done
+from zkv.documents.store.writing.effects import Effect, Updating, updated, validation_error
 from zkv.errors import NoSuchTable, TooLarge
 
 
@@ -52,10 +51,9 @@ def _modify_some(
     bucket = pending[0].bucket
     some = list(takewhile(lambda stored: stored.bucket == bucket, pending))
     is_first = True
-    for _ in attempts():
-        collection = yield from state.catalogue.find(namespace)
-        if collection is None:
-            return len(pending), 0, 0
+
+    def attempt(collection: Collection) -> Steps[tuple[int, int, int] | None]:
+        nonlocal some, is_first
         current = some if is_first else (yield from _read_again(state, collection, matches, some))
         is_first = False
         effects, error = _effects(state, collection, matches, update, current)
@@ -63,26 +61,26 @@ def _modify_some(
             if not effects:
                 raise error
             some = current[: len(effects)]  # the documents before the error are changed, as in MongoDB
-            continue
+            return None
         try:
-            failed = yield from _commit(state, collection, bucket, effects)
-        except NewMultikey as found:
-            yield from mark_multikey(state, collection, found)
-            continue
+            operations = operations_of(collection, bucket, effects)
+            failed = (yield from commit(state, collection, [bucket], operations)) if operations else None
         except TooLarge:
             if len(some) == 1:
                 raise
             some = some[: len(some) // 2]
-            continue
+            return None
         if failed is None:
             return len(some), len(effects), sum(effect.is_changed for effect in effects)
         if failed == AGAIN or kind_of(failed) == DOCUMENT:
-            continue
+            return None
         if len(some) == 1:
             assert effects[0].after is not None
             raise duplicate(collection, failed, effects[0].after.document)
         some = some[: len(some) // 2]  # the documents before the duplicate are changed, as in MongoDB
-    return 0, 0, 0
+        return None
+
+    return (yield from until_done(state, namespace, attempt, creates=False)) or (len(pending), 0, 0)
 
 
 def _effects(
@@ -102,21 +100,6 @@ def _effects(
         except DocumentError as error:
             return effects, error
     return effects, None
-
-
-def _commit(state: StoreState, collection: Collection, bucket: int, effects: Sequence[Effect]) -> Steps[bytes | None]:
-    """Write the changes of these documents together. See `commit` for the result."""
-    operations: list[AtomicOperation] = description(collection, bucket, effects)
-    deleted = 0
-    for before, after, is_changed, _ in effects:
-        if before is not None and is_changed:
-            operations += change(collection, bucket, before.encoded_id, before, after)
-            deleted += after is None
-    if not operations:
-        return None
-    if deleted:
-        operations.append(count_change(collection, bucket, -deleted))
-    return (yield from commit(state, collection, [bucket], operations))
 
 
 def _read_again(

@@ -2,19 +2,25 @@
 
 from typing import Final
 
-from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.keys import DOCUMENT, kind_of
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, RetryId
-from zkv.documents.store.state import StoreState, attempts
+from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
-from zkv.documents.store.writing.changes import NewMultikey, change, count_change, description, duplicate
-from zkv.documents.store.writing.commits import AGAIN, Recorded, commit, known_answer, mark_multikey
-from zkv.documents.store.writing.modifications import Effect, Modification, effect_of, validation_error
-from zkv.documents.store.writing.queued_modifications import modify_by_id
+from zkv.documents.store.writing.by_id import modify_by_id
+from zkv.documents.store.writing.changes import duplicate
+from zkv.documents.store.writing.commits import (
+    AGAIN,
+    Recorded,
+    commit,
+    known_answer,
+    operations_of,
+    until_done,
+)
+from zkv.documents.store.writing.effects import Effect, Modification, effect_of, validation_error
 
 _UPSERTS_MAX: Final = 3  # after so many duplicates without a matching document, the duplicate is the answer
 
@@ -34,14 +40,9 @@ def _search_and_modify(
 ) -> Steps[Answer]:
     duplicates = 0
     new_id = state.environment().new_object_id() if modification.is_upsert else None
-    for _ in attempts():
-        if modification.is_upsert:
-            collection = yield from state.catalogue.find_or_create(namespace)
-        else:
-            found = yield from state.catalogue.find(namespace)
-            if found is None:
-                return modification.answer(Effect())
-            collection = found
+
+    def attempt(collection: Collection) -> Steps[Answer | None]:
+        nonlocal duplicates
         # A repetition must find the session's row, even if another document matches by then.
         home = collection.bucket(retry.session) if retry is not None else 0
         known = known_answer(state, collection, retry, home, statement)
@@ -54,25 +55,26 @@ def _search_and_modify(
         if error is not None:
             if (yield from state.catalogue.find(namespace)) is collection:  # as the read has found it
                 raise error
-            continue
+            return None
         answer = modification.answer(effect)
         if not effect.is_changed and retry is None:
             return answer
-        try:
-            bucket, operations = _operations(collection, home, effect)
-        except NewMultikey as new:
-            yield from mark_multikey(state, collection, new)
-            continue
+        document = (effect.before or effect.after) if effect.is_changed else None
+        bucket = collection.bucket(document.encoded_id) if document is not None else home
+        operations = operations_of(collection, bucket, [effect])
         recorded = [Recorded(retry, home, {statement: answer})] if retry is not None else []
         failed = yield from commit(state, collection, [bucket], operations, recorded)
         if failed is None:
             return answer
         if failed == AGAIN or (effect.before is not None and kind_of(failed) == DOCUMENT):
-            continue
+            return None
         duplicates += 1
         if effect.after is not None and (effect.before is not None or duplicates > _UPSERTS_MAX):
             raise duplicate(collection, failed, effect.after.document)
-    return {}
+        return None
+
+    answer = yield from until_done(state, namespace, attempt, creates=modification.is_upsert)
+    return answer if answer is not None else modification.answer(Effect())
 
 
 def _first_match(matches: Matches) -> Steps[Stored | None]:
@@ -82,16 +84,3 @@ def _first_match(matches: Matches) -> Steps[Stored | None]:
         if page:
             return page[0]
     return None
-
-
-def _operations(collection: Collection, home: int, effect: Effect) -> tuple[int, list[AtomicOperation]]:
-    """The bucket and the operations. Without a change, only the answer is stored."""
-    if not effect.is_changed:
-        return home, []
-    before, after = effect.before, effect.after
-    encoded = before.encoded_id if before is not None else after.encoded_id if after is not None else b""
-    bucket = collection.bucket(encoded)
-    operations = description(collection, bucket, [effect]) + change(collection, bucket, encoded, before, after)
-    if before is None or after is None:
-        operations.append(count_change(collection, bucket, 1 if before is None else -1))
-    return bucket, operations

@@ -1,4 +1,9 @@
-"""Does modifications of documents with known `_id`s, several in one log entry."""
+"""Modifications of documents with known `_id`s, several in one log entry.
+
+These are the statements of one command, such as those of pymongo's `bulk_write`, or the changes of one document by
+several callers. The first job in the queue of a document also does those after it. The others look after each round
+trip.
+"""
 
 from collections.abc import Sequence
 
@@ -6,17 +11,19 @@ from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import DocumentError
 from zkv.documents.query import EVERYTHING, compile_filter, is_plain
-from zkv.documents.store.collection import Collection
-from zkv.documents.store.keys import UNIQUE_ENTRY, kind_of
+from zkv.documents.store import limits, requests
+from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.keys import DOCUMENT, INDEXES, UNIQUE_ENTRY, kind_of
 from zkv.documents.store.reading.large_documents import read_documents
+from zkv.documents.store.reading.sources import ChangedCollection
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, RetryId
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
-from zkv.documents.store.writing.changes import change, count_change, description, duplicate
-from zkv.documents.store.writing.commits import Recorded, commit, known_answer
-from zkv.documents.store.writing.modifications import Effect, Modification, effect_of, validation_error
-from zkv.errors import ZkvError
+from zkv.documents.store.writing.changes import NewMultikey, change, count_change, description, duplicate
+from zkv.documents.store.writing.commits import Recorded, commit, known_answer, until_done
+from zkv.documents.store.writing.effects import Effect, Modification, effect_of, validation_error
+from zkv.errors import TooLarge, Unavailable, ZkvError
 
 Documents = dict[bytes, Stored | None]  # by encoded `_id`; None: there is none
 
@@ -167,3 +174,125 @@ def _recorded(bucket: int, jobs: Sequence[Job], answers: Sequence[Answer | Docum
         if job.retry is not None and not isinstance(answer, DocumentError):
             by_session.setdefault(job.retry, {})[job.statement] = answer
     return [Recorded(retry, bucket, found) for retry, found in by_session.items()]
+
+
+def modify_by_id(
+    state: StoreState,
+    namespace: Namespace,
+    encoded_id: bytes,
+    modification: Modification,
+    retry: RetryId | None,
+    statement: int,
+) -> Steps[Answer]:
+    """Do a modification of the document with this `_id`. The result is its answer."""
+    job = Job(encoded_id, modification, retry, statement, validates=state.validates)
+    queue = state.queues.setdefault((namespace, job.encoded_id), [])
+    queue.append(job)
+    try:
+        while not job.is_done:
+            if next(one for one in queue if not one.is_done) is job:
+                yield from _run_queue(state, namespace, queue)
+            else:
+                yield from _wait(state, namespace, job)
+    finally:
+        queue.remove(job)
+        if not queue:
+            state.queues.pop((namespace, job.encoded_id), None)
+    if job.error is not None:
+        raise job.error
+    assert job.answer is not None
+    return job.answer
+
+
+def _wait(state: StoreState, namespace: Namespace, job: Job) -> Steps[None]:
+    """Wait for one round trip to the shard that has the document."""
+    collection = yield from state.catalogue.find(namespace)
+    if collection is not None:
+        yield requests.read_rows([collection.prefixes[collection.bucket(job.encoded_id)] + INDEXES])
+
+
+def _run_queue(state: StoreState, namespace: Namespace, queue: Sequence[Job]) -> Steps[None]:
+    """Do the first job of the queue, and those behind it that fit into the same log entry."""
+    most = limits.QUEUE_JOBS
+    jobs = _next_jobs(queue, most)
+
+    def attempt(collection: Collection) -> Steps[bool | None]:
+        nonlocal most
+        jobs = _next_jobs(queue, most)
+        bucket = collection.bucket(jobs[0].encoded_id)
+        for job in jobs:
+            job.use_known_answer(state, collection, bucket)
+        if jobs[0].is_done:
+            return True
+        jobs = [job for job in jobs if not job.is_done]
+        try:
+            failed = yield from _run(state, collection, bucket, jobs)
+        except TooLarge:
+            if len(jobs) == 1:
+                raise
+            most = 1
+            return None
+        if failed and kind_of(failed) != DOCUMENT:
+            most = 1  # one of them has a duplicate value
+        return True if failed is None else None
+
+    if not (yield from until_done(state, namespace, attempt, creates=jobs[0].modification.is_upsert)):
+        jobs[0].answer = jobs[0].modification.answer(Effect())
+
+
+def _run(state: StoreState, collection: Collection, bucket: int, jobs: Sequence[Job]) -> Steps[bytes | None]:
+    """Do the jobs. If the outcome is unknown, only those with a retry id can be done again."""
+    effect_is_unknown = True
+    try:
+        failed = yield from run_jobs(state, collection, bucket, jobs)
+        effect_is_unknown = False
+        return failed
+    except (NewMultikey, ChangedCollection):
+        effect_is_unknown = False
+        raise
+    except ZkvError as error:
+        effect_is_unknown = error.effect != "none"
+        raise
+    finally:
+        for job in jobs[1:] if effect_is_unknown else ():
+            if job.retry is None:
+                job.error = Unavailable("the write of another caller with this one was interrupted", effect="unknown")
+
+
+def _next_jobs(queue: Sequence[Job], most: int) -> list[Job]:
+    """The first jobs that are not done, at most one of each session: its row changes once in a log entry."""
+    jobs: list[Job] = []
+    sessions: set[bytes] = set()
+    for job in queue:
+        if job.is_done or (job.retry is not None and job.retry.session in sessions):
+            continue
+        if job.retry is not None:
+            sessions.add(job.retry.session)
+        jobs.append(job)
+    return jobs[:most]
+
+
+def modify_together(
+    state: StoreState, namespace: Namespace, group: Sequence[tuple[int, bytes, Modification]], retry: RetryId | None
+) -> Steps[list[tuple[int, Answer]]]:
+    """Do these modifications, each with the number of its statement and the encoded `_id` of its document.
+
+    The result has their answers, or nothing if something prevents that. Then nothing was written, and each of them must
+    be done on its own.
+    """
+    collection = yield from state.catalogue.find(namespace)
+    jobs = [Job(encoded, one, retry, place, validates=state.validates) for place, encoded, one in group]
+    if collection is None or len(jobs) < 2:
+        return []
+    bucket = collection.bucket(jobs[0].encoded_id)
+    if any(collection.bucket(job.encoded_id) != bucket for job in jobs):
+        return []
+    for job in jobs:
+        job.use_known_answer(state, collection, bucket)
+    if any(job.is_done for job in jobs):
+        return []
+    try:
+        yield from run_jobs(state, collection, bucket, jobs, needs_all=True)
+    except (ChangedCollection, DocumentError, NewMultikey, TooLarge):
+        return []
+    return [(job.statement, job.answer) for job in jobs if job.answer is not None]

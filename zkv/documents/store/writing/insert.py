@@ -15,11 +15,11 @@ from zkv.documents.store.keys import DESCRIPTION
 from zkv.documents.store.reading.sources import ChangedCollection, check_indexes
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId
-from zkv.documents.store.state import StoreState, attempts
+from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import NewDocument, new_document
 from zkv.documents.store.validation import require_valid
-from zkv.documents.store.writing.changes import NewMultikey, change, count_change, duplicate
-from zkv.documents.store.writing.commits import AGAIN, Recorded, commit, known_answer, mark_multikey
+from zkv.documents.store.writing.changes import change, count_change, duplicate
+from zkv.documents.store.writing.commits import AGAIN, Recorded, commit, known_answer, until_done
 from zkv.errors import NoSuchTable
 
 Change = tuple[NewDocument, list[AtomicOperation]]
@@ -91,22 +91,19 @@ def _insert_batch(
     """Insert documents, as many at once as fit into one log entry. The result: the number of inserted documents."""
     inserted = 0
     pending = list(batch)
-    for _ in attempts():
-        collection = yield from state.catalogue.find_or_create(namespace)
+
+    def attempt(collection: Collection) -> Steps[bool | None]:
+        nonlocal inserted, pending
         home = collection.bucket(batch[0].encoded_id)
         known = [one for one in pending if known_answer(state, collection, retry, home, one.place) is not None]
         inserted += len(known)
         pending = _remaining(pending, known, errors, ordered=ordered)
-        try:
-            changes = _changes(state, collection, pending, errors)
-        except NewMultikey as found:
-            yield from mark_multikey(state, collection, found)
-            continue
+        changes = _changes(state, collection, pending, errors)
         if not (yield from _confirm_refusals(state, collection, errors)):
-            continue
+            return None
         changes = [one for one in changes if not ordered or not errors or one[0].place < min(errors)]
         if not changes:
-            return inserted
+            return True
         answers = {document.place: {"n": 1} for document, _ in changes}
         recorded = [Recorded(retry, home, answers)] if retry is not None else []
         failed = yield from commit(state, collection, *_batch(collection, changes), recorded)
@@ -115,6 +112,9 @@ def _insert_batch(
             pending = _remaining(pending, [document for document, _ in changes], errors, ordered=ordered)
         elif failed != AGAIN:
             yield from _find_duplicates(collection, changes, errors)
+        return None
+
+    yield from until_done(state, namespace, attempt, creates=True)
     return inserted
 
 

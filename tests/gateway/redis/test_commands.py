@@ -111,7 +111,7 @@ def test_the_full_information_on_a_stream_has_its_pending_entries(redis):
     (group,) = full[b"groups"]
     consumer = group[group.index(b"consumers") + 1][0]
     assert group[group.index(b"pel-count") + 1] == consumer[consumer.index(b"pel-count") + 1] == 1
-    assert consumer[consumer.index(b"pel") + 1][0][::2] == [b"1-1", 1]
+    assert consumer[consumer.index(b"pending") + 1][0][::2] == [b"1-1", 1]
 
 
 def test_the_list_of_clients_has_their_last_commands(redis, other):

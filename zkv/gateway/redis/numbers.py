@@ -1,13 +1,18 @@
 """Parses the numbers in the arguments of commands, with the errors that clients expect."""
 
 import re
-from math import isinf, isnan
+from contextlib import suppress
+from decimal import Context, Decimal, InvalidOperation
+from math import isinf
 from typing import Final
 
 from zkv.gateway.redis.replies import RedisError
 
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _FLOAT: Final = re.compile(rb"[+-]?(\d+\.?\d*([eE][+-]?\d+)?|\.\d+([eE][+-]?\d+)?|inf(inity)?)", re.IGNORECASE)
+_HEXADECIMAL: Final = re.compile(rb"[+-]?0x([0-9a-f]+\.?[0-9a-f]*|\.[0-9a-f]+)(p[+-]?\d+)?", re.IGNORECASE)
+_COUNTERS: Final = Context(prec=34, traps=[])  # the digits of a C `long double` of 128 bits
+_COUNTER_EXPONENT_MAX: Final = 4_931  # and its range
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 NOT_FLOAT: Final = "ERR value is not a valid float"
 NOT_POSITIVE: Final = "ERR value is out of range, must be positive"
@@ -32,16 +37,49 @@ def count(text: bytes, error: str = NOT_POSITIVE) -> int:
 
 
 def number(text: bytes, error: str = NOT_FLOAT) -> float:
-    """Return a floating-point number; `inf` is one, `nan` is not."""
-    if not _FLOAT.fullmatch(text):
+    """Return a floating-point number; `inf` is one, `nan` and those outside the range of a double are not."""
+    value = limit(text, error)
+    is_rounded_away = (not value or isinf(value)) and re.match(rb"[+-]?[0.]*[1-9]", text)
+    if is_rounded_away or not text:
         raise RedisError(error)
-    return float(text)
+    return value
+
+
+def limit(text: bytes, error: str) -> float:
+    """Return a limit of a range. Unlike `number`, this takes an empty text as 0, and rounds to 0 or infinity."""
+    if _FLOAT.fullmatch(text):
+        return float(text)
+    if _HEXADECIMAL.fullmatch(text):
+        with suppress(OverflowError):
+            return float.fromhex(text.decode())
+    if text:
+        raise RedisError(error)
+    return 0.0
+
+
+def counter(text: bytes, error: str = NOT_FLOAT) -> Decimal:
+    """Return the value or the increment of a floating-point counter. These have more digits than a double."""
+    if not _FLOAT.fullmatch(text):
+        return Decimal(number(text, error))
+    with suppress(InvalidOperation):
+        value = Decimal(text.decode())
+        if not value or abs(value.adjusted()) <= _COUNTER_EXPONENT_MAX:
+            return value
+    raise RedisError(error)
+
+
+def counter_sum(value: Decimal, by: Decimal) -> bytes:
+    """Return the sum as text. It has at most 17 digits after the point and no exponent."""
+    total = _COUNTERS.add(value, by)
+    if not total.is_finite() or (total and total.adjusted() > _COUNTER_EXPONENT_MAX):
+        raise RedisError("ERR increment would produce NaN or Infinity")
+    return f"{total:z.17f}".rstrip("0").rstrip(".").encode()
 
 
 def timeout_s(text: bytes) -> float:
     """Return the timeout of a blocking command; 0: none."""
     seconds = number(text, "ERR timeout is not a float or out of range")
-    if isinf(seconds) or isnan(seconds) or seconds > 2**53 / 1_000:
+    if seconds > 2**53 / 1_000:
         raise RedisError("ERR timeout is out of range")
     if seconds < 0:
         raise RedisError("ERR timeout is negative")

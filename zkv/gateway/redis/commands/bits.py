@@ -1,7 +1,7 @@
 """Commands on the bits of strings."""
 
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.options import Options
@@ -47,8 +47,9 @@ def bitcount(c: Context, key: bytes, *words: bytes) -> Reply:
     if words and len(words) not in (2, 3):
         raise RedisError(SYNTAX_ERROR)
     start, stop = n.integer(words[0]) if words else 0, n.integer(words[1]) if words else -1
-    first, last, value = _bit_range(c.string(key) or b"", start, stop, words[2:])
-    if first > last:
+    unit, value = _unit_bits(words[2:]), c.string(key) or b""
+    first, last = _bit_range(value, start, stop, unit)
+    if first > last or stop < start < 0:
         return 0
     return (int.from_bytes(value, "big") >> (len(value) * 8 - 1 - last) & ((1 << (last - first + 1)) - 1)).bit_count()
 
@@ -63,10 +64,10 @@ def bitpos(c: Context, key: bytes, bit: bytes, *words: bytes) -> Reply:
         raise RedisError(SYNTAX_ERROR)
     start = n.integer(words[0]) if words else 0
     stop = n.integer(words[1]) if len(words) > 1 else -1
-    stored = c.string(key)
-    if stored is None:
+    unit, value = _unit_bits(words[2:]), c.string(key)
+    if value is None:
         return -1 if bit == b"1" else 0
-    first, last, value = _bit_range(stored, start, stop, words[2:])
+    first, last = _bit_range(value, start, stop, unit)
     if first > last:
         return -1
     found = "".join([f"{byte:08b}" for byte in value]).find(bit.decode(), first, last + 1)
@@ -75,15 +76,18 @@ def bitpos(c: Context, key: bytes, bit: bytes, *words: bytes) -> Reply:
     return found
 
 
-def _bit_range(value: bytes, start: int, stop: int, unit: Sequence[bytes]) -> tuple[int, int, bytes]:
-    """(first bit, last bit, value) for a range in bytes or bits."""
-    word = unit[0].upper() if unit else b"BYTE"
+def _unit_bits(words: Sequence[bytes]) -> int:
+    word = words[0].upper() if words else b"BYTE"
     if word not in (b"BYTE", b"BIT"):
         raise RedisError(SYNTAX_ERROR)
-    length = len(value) * (1 if word == b"BYTE" else 8)
-    start = max(start + length, 0) if start < 0 else start
-    stop = stop + length if stop < 0 else min(stop, length - 1)
-    return (start * 8, stop * 8 + 7, value) if word == b"BYTE" else (start, stop, value)
+    return 8 if word == b"BYTE" else 1
+
+
+def _bit_range(value: bytes, start: int, stop: int, unit: int) -> tuple[int, int]:
+    """(first bit, last bit) for a range in units of so many bits."""
+    length = len(value) * 8 // unit
+    start, stop = [max(one + length, 0) if one < 0 else one for one in (start, stop)]
+    return start * unit, min(stop + 1, length) * unit - 1
 
 
 def _bitop_keys(arguments: Sequence[bytes]) -> Sequence[bytes]:
@@ -117,55 +121,65 @@ def bitop(c: Context, name: bytes, target: bytes, *keys: bytes) -> Reply:
     return length
 
 
+class _Field(NamedTuple):
+    """One operation of BITFIELD."""
+
+    operation: str
+    is_signed: bool
+    bits: int
+    offset: int
+    operand: int
+    overflow: str
+
+
 @command("bitfield", -2, first_key, writes=True)
 def bitfield(c: Context, key: bytes, *words: bytes) -> Reply:
     """BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET | INCRBY type offset value ...]"""
-    value = int.from_bytes(c.string(key) or b"", "big")
-    length = len(c.string(key) or b"")
+    fields, stored = _fields(words), c.string(key) or b""
+    length = max([len(stored), *[(one.offset + one.bits + 7) // 8 for one in fields if one.operation != "GET"]])
+    value = int.from_bytes(stored.ljust(length, b"\0"), "big")
     results: list[Reply] = []
-    overflow, is_changed = "WRAP", False
-    options = Options(words)
-    while options:
-        word = options.word()
-        if word == "OVERFLOW":
-            overflow = options.word()
-            if overflow not in ("WRAP", "SAT", "FAIL"):
-                raise RedisError("ERR Invalid OVERFLOW type specified")
-            continue
-        if word not in ("GET", "SET", "INCRBY"):
-            raise RedisError(SYNTAX_ERROR)
-        is_signed, bits = _integer_type(options.value())
-        offset = _field_offset(options.value(), bits)
-        if word != "GET":
-            operand = options.integer()
-            needed = (offset + bits + 7) // 8
-            if needed > length:
-                value, length = value << 8 * (needed - length), needed
+    for operation, is_signed, bits, offset, operand, overflow in fields:
         shift = length * 8 - offset - bits
-        old = (value >> shift if shift >= 0 else value << -shift) & ((1 << bits) - 1)
+        old = (value >> shift if shift >= 0 else value << min(-shift, bits)) & ((1 << bits) - 1)
         shown = old - (1 << bits) if is_signed and old >> (bits - 1) else old
-        if word == "GET":
+        if operation == "GET":
             results.append(shown)
             continue
-        wanted = operand if word == "SET" else shown + operand
+        wanted = shown + operand if operation == "INCRBY" else operand if is_signed else operand % 2**64
         new = _fit(wanted, bits, overflow, is_signed=is_signed)
-        if new is None:
-            results.append(None)
-            continue
-        results.append(shown if word == "SET" else new)
-        value = value & ~(((1 << bits) - 1) << shift) | (new & ((1 << bits) - 1)) << shift
-        is_changed = True
-    if is_changed:
-        c.update(key, value.to_bytes(length, "big"))
+        results.append(shown if operation == "SET" and new is not None else new)
+        if new is not None:
+            value = value & ~(((1 << bits) - 1) << shift) | (new & ((1 << bits) - 1)) << shift
+    if (changed := value.to_bytes(length, "big")) != stored:
+        c.update(key, changed)
     return results
 
 
 @command("bitfield_ro", -2, first_key)
 def bitfield_ro(c: Context, key: bytes, *words: bytes) -> Reply:
     """BITFIELD_RO key [GET type offset ...]"""
-    if len(words) % 3 or any(word.upper() != b"GET" for word in words[::3]):
+    if any(one.operation != "GET" for one in _fields(words)):
         raise RedisError("ERR BITFIELD_RO only supports the GET subcommand")
     return bitfield(c, key, *words)
+
+
+def _fields(words: Sequence[bytes]) -> list[_Field]:
+    options, overflow = Options(words), "WRAP"
+    fields: list[_Field] = []
+    while options:
+        word = options.word()
+        if word == "OVERFLOW":
+            overflow = options.word()
+            if overflow not in ("WRAP", "SAT", "FAIL"):
+                raise RedisError("ERR Invalid OVERFLOW type specified")
+        elif word in ("GET", "SET", "INCRBY"):
+            kind, offset, operand = options.value(), options.value(), b"0" if word == "GET" else options.value()
+            is_signed, bits = _integer_type(kind)
+            fields.append(_Field(word, is_signed, bits, _field_offset(offset, bits), n.integer(operand), overflow))
+        else:
+            raise RedisError(SYNTAX_ERROR)
+    return fields
 
 
 def _integer_type(text: bytes) -> tuple[bool, int]:

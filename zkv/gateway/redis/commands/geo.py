@@ -1,7 +1,8 @@
 """Commands on positions. They are members of a sorted set whose score is a geohash of 52 bits."""
 
 from collections.abc import Sequence
-from math import asin, cos, radians, sin, sqrt
+from itertools import pairwise
+from math import asin, cos, isfinite, radians, sin, sqrt
 from typing import Final, NamedTuple
 
 from zkv.gateway.redis import numbers as n
@@ -10,7 +11,7 @@ from zkv.gateway.redis.commands.registry import Context, command, first_key, two
 from zkv.gateway.redis.commands.sorted_set_ranges import store
 from zkv.gateway.redis.commands.sorted_sets import zadd
 from zkv.gateway.redis.data.collections import SortedSet
-from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply
+from zkv.gateway.redis.replies import NULL_ARRAY, SYNTAX_ERROR, RedisError, Reply
 
 _BITS: Final = 26
 _LONGITUDE: Final = (-180.0, 180.0)
@@ -18,6 +19,7 @@ _LATITUDE: Final = (-85.05112878, 85.05112878)
 _RADIUS_M: Final = 6372797.560856
 _UNITS_M: Final = {b"m": 1.0, b"km": 1_000.0, b"ft": 0.3048, b"mi": 1609.34}
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
+_DETAILS: Final = ("WITHDIST", "WITHHASH", "WITHCOORD")
 
 
 class Place(NamedTuple):
@@ -30,20 +32,20 @@ class Place(NamedTuple):
 def _encode(place: Place, latitudes: tuple[float, float] = _LATITUDE) -> int:
     x = int((place.longitude + 180) / 360 * (1 << _BITS))
     y = int((place.latitude - latitudes[0]) / (latitudes[1] - latitudes[0]) * (1 << _BITS))
-    return sum([((x >> bit & 1) << 1 | (y >> bit & 1)) << 2 * bit for bit in range(_BITS)])
+    return sum([((x >> bit & 1) << 1 | (y >> bit & 1)) << 2 * bit for bit in range(_BITS + 1)])
 
 
 def _decode(score: float) -> Place:
-    bits = int(score)
-    x = sum([(bits >> 2 * bit + 1 & 1) << bit for bit in range(_BITS)])
-    y = sum([(bits >> 2 * bit & 1) << bit for bit in range(_BITS)])
+    bits = int(score) if isfinite(score) else 0
+    x = sum([(bits >> 2 * bit + 1 & 1) << bit for bit in range(_BITS + 1)])
+    y = sum([(bits >> 2 * bit & 1) << bit for bit in range(_BITS + 1)])
     return Place(_middle(x, _LONGITUDE), _middle(y, _LATITUDE))
 
 
 def _middle(cell: int, limits: tuple[float, float]) -> float:
     """The middle of a cell, rounded as Redis does."""
     low, size = limits[0], limits[1] - limits[0]
-    return (low + cell / (1 << _BITS) * size + (low + (cell + 1) / (1 << _BITS) * size)) / 2
+    return min((low + cell / (1 << _BITS) * size + (low + (cell + 1) / (1 << _BITS) * size)) / 2, limits[1])
 
 
 def _distance_m(one: Place, other: Place) -> float:
@@ -73,7 +75,7 @@ def geoadd(c: Context, key: bytes, *words: bytes) -> Reply:
     while at < len(words) and words[at].upper() in (b"NX", b"XX", b"CH"):
         at += 1
     rest = words[at:]
-    if not rest or len(rest) % 3:
+    if not rest or len(rest) % 3 or {b"NX", b"XX"} <= {word.upper() for word in words[:at]}:
         raise RedisError(SYNTAX_ERROR)
     pairs: list[bytes] = []
     for longitude, latitude, member in zip(rest[::3], rest[1::3], rest[2::3], strict=True):
@@ -90,11 +92,11 @@ def _places(c: Context, key: bytes, members: Sequence[bytes]) -> list[Place | No
 @command("geopos", -2, first_key)
 def geopos(c: Context, key: bytes, *members: bytes) -> Reply:
     """GEOPOS key [member ...]"""
-    return [None if place is None else _coordinates(place) for place in _places(c, key, members)]
+    return [NULL_ARRAY if place is None else _coordinates(place) for place in _places(c, key, members)]
 
 
 def _coordinates(place: Place) -> Reply:
-    return [b"%.17f" % one if one % 1 else b"%d" % one for one in place]
+    return list(place)
 
 
 @command("geodist", -4, first_key)
@@ -118,66 +120,94 @@ def _standard_hash(place: Place) -> bytes:
     return b"".join([_ALPHABET[digit : digit + 1] for digit in [bits >> 47 - 5 * i & 31 for i in range(10)]]) + b"0"
 
 
-class Search(NamedTuple):
-    """The area, and what the reply has. `height_m` is 0 for a circle. `count` 0: all."""
+class Area(NamedTuple):
+    """A box, or a circle: then `width_m` is the radius and `height_m` is None. `unit_m`: of the replies."""
 
-    centre: Place
-    width_m: float  # the radius of a circle
-    height_m: float
+    width_m: float
+    height_m: float | None
     unit_m: float
-    order: str
-    limit: int
-    is_any: bool
-    shows: frozenset[str]
 
-    def distance_m(self, place: Place) -> float | None:
+    def distance_m(self, centre: Place, place: Place) -> float | None:
         """The distance from the centre, or None for a place outside the area."""
-        distance = _distance_m(self.centre, place)
-        if not self.height_m:
+        distance = _distance_m(centre, place)
+        if self.height_m is None:
             return distance if distance <= self.width_m else None
-        north = _distance_m(Place(place.longitude, self.centre.latitude), place)
-        east = _distance_m(Place(self.centre.longitude, place.latitude), place)
+        north = _distance_m(Place(place.longitude, centre.latitude), place)
+        east = _distance_m(Place(centre.longitude, place.latitude), place)
         return distance if north <= self.height_m / 2 and east <= self.width_m / 2 else None
 
 
-def _parse(c: Context, key: bytes, options: Options, centre: Place | None, area: tuple[float, float, float]) -> Search:
-    """Parse the words of GEOSEARCH and of the end of GEORADIUS. `area`: width, height and unit, if already known."""
-    width, height, unit_m = area
-    order, count, is_any = "", 0, False
-    shows: set[str] = set()
+class Search(NamedTuple):
+    """Where to search, and what to do with the members. `limit` 0: all. `flags`: the options without a value."""
+
+    centre: Place
+    area: Area
+    order: str
+    limit: int
+    flags: frozenset[str]
+    target: bytes | None
+
+
+def _circle(options: Options) -> Area:
+    radius, unit = options.value(), options.value()
+    width = n.number(radius, "ERR need numeric radius")
+    if width < 0:
+        raise RedisError("ERR radius cannot be negative")
+    return Area(width * _unit(unit), None, _unit(unit))
+
+
+def _box(options: Options) -> Area:
+    first, second, unit = options.value(), options.value(), options.value()
+    width, height = n.number(first, "ERR need numeric width"), n.number(second, "ERR need numeric height")
+    if width < 0 or height < 0:
+        raise RedisError("ERR height or width cannot be negative")
+    return Area(width * _unit(unit), height * _unit(unit), _unit(unit))
+
+
+def _member_place(c: Context, key: bytes, member: bytes) -> Place:
+    (place,) = _places(c, key, [member])
+    if place is None and c.read(key, SortedSet) is not None:
+        raise RedisError("ERR could not decode requested zset member")
+    return place or Place(0.0, 0.0)  # without the key, nothing will be found
+
+
+def _parse(
+    c: Context, name: str, key: bytes, options: Options, centre: Place | None = None, target: bytes | None = None
+) -> Search:
+    """Parse the words of GEOSEARCH, or those of GEORADIUS after its centre."""
+    area = None if centre is None else _circle(options)
+    order, limit = "", 0
+    flags: set[str] = set()
     while options:
         word = options.word()
-        if word == "FROMMEMBER":
-            (centre,) = _places(c, key, [options.value()])
-            if c.read(key, SortedSet) is None:
-                centre = Place(0.0, 0.0)  # nothing will be found
-            elif centre is None:
-                raise RedisError("ERR could not decode requested zset member")
-        elif word == "FROMLONLAT":
+        if word == "FROMMEMBER" and centre is None:
+            centre = _member_place(c, key, options.value())
+        elif word == "FROMLONLAT" and centre is None:
             centre = _place(options.value(), options.value())
-        elif word == "BYRADIUS":
-            width, height = n.number(options.value(), "ERR need numeric radius"), 0.0
-            unit_m = _unit(options.value())
-        elif word == "BYBOX":
-            width = n.number(options.value(), "ERR need numeric width")
-            height = n.number(options.value(), "ERR need numeric height")
-            unit_m = _unit(options.value())
+        elif word in ("BYRADIUS", "BYBOX") and area is None:
+            area = _circle(options) if word == "BYRADIUS" else _box(options)
         elif word in ("ASC", "DESC"):
             order = word
         elif word == "COUNT":
-            count = options.integer()
-            if count < 1:
+            limit = options.integer()
+            if limit < 1:
                 raise RedisError("ERR COUNT must be > 0")
-            if options and options.peek() == "ANY":
-                options.word()
-                is_any = True
-        elif word in ("WITHCOORD", "WITHDIST", "WITHHASH", "STOREDIST"):
-            shows.add(word)
+        elif word in ("STORE", "STOREDIST") and name == "GEORADIUS":
+            target, flags = options.value(), flags - {"STOREDIST"} | {word}
+        elif word in (*_DETAILS, "ANY") or (word == "STOREDIST" and name == "GEOSEARCHSTORE"):
+            flags.add(word)
         else:
             raise RedisError(SYNTAX_ERROR)
-    if centre is None or width < 0 or height < 0:
-        raise RedisError("ERR exactly one of FROMMEMBER or FROMLONLAT, and of BYRADIUS or BYBOX, must be specified")
-    return Search(centre, width * unit_m, height * unit_m, unit_m, order, count, is_any, frozenset(shows))
+    if target is not None and not flags.isdisjoint(_DETAILS):
+        what = "STORE option in GEORADIUS" if name == "GEORADIUS" else name
+        raise RedisError(f"ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
+    if centre is None:
+        raise RedisError(f"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}")
+    if area is None:
+        raise RedisError(f"ERR exactly one of BYRADIUS and BYBOX can be specified for {name}")
+    if "ANY" in flags and not limit:
+        raise RedisError("ERR the ANY argument requires COUNT argument")
+    return Search(centre, area, order, limit, frozenset(flags), target)
 
 
 Found = tuple[float, float, bytes]  # distance in m, score, member
@@ -187,101 +217,81 @@ def _find(c: Context, key: bytes, search: Search) -> list[Found]:
     value = c.read(key, SortedSet)
     found: list[Found] = []
     for score, member in value.by_score if value is not None else ():
-        distance = search.distance_m(_decode(score))
+        distance = search.area.distance_m(search.centre, _decode(score))
         if distance is not None:
             found.append((distance, score, member))
-            if search.is_any and len(found) == search.limit:
+            if "ANY" in search.flags and len(found) == search.limit:
                 break
-    if search.order or (search.limit and not search.is_any):
+    if search.order or (search.limit and "ANY" not in search.flags):
         found.sort(key=lambda one: one[0], reverse=search.order == "DESC")
     return found[: search.limit or None]
 
 
 def _shown(search: Search, found: Sequence[Found]) -> Reply:
-    if not search.shows:
+    if search.flags.isdisjoint(_DETAILS):
         return [member for _, _, member in found]
     replies: list[Reply] = []
     for distance, score, member in found:
         reply: list[Reply] = [member]
-        if "WITHDIST" in search.shows:
-            reply.append(b"%.4f" % (distance / search.unit_m))
-        if "WITHHASH" in search.shows:
+        if "WITHDIST" in search.flags:
+            reply.append(b"%.4f" % (distance / search.area.unit_m))
+        if "WITHHASH" in search.flags:
             reply.append(int(score))
-        if "WITHCOORD" in search.shows:
+        if "WITHCOORD" in search.flags:
             reply.append(_coordinates(_decode(score)))
         replies.append(reply)
     return replies
 
 
-def _store(c: Context, target: bytes, search: Search, found: Sequence[Found], *, distances: bool) -> int:
-    pairs = [(member, distance / search.unit_m if distances else score) for distance, score, member in found]
-    return store(c, target, pairs)
-
-
-_UNKNOWN: Final = (-1.0, 0.0, 1.0)
+def _run(c: Context, key: bytes, search: Search) -> Reply:
+    found = _find(c, key, search)
+    if search.target is None:
+        return _shown(search, found)
+    if "STOREDIST" in search.flags:
+        return store(c, search.target, [(member, distance / search.area.unit_m) for distance, _, member in found])
+    return store(c, search.target, [(member, score) for _, score, member in found])
 
 
 @command("geosearch", -7, first_key)
 def geosearch(c: Context, key: bytes, *words: bytes) -> Reply:
     """GEOSEARCH key FROMMEMBER member | FROMLONLAT x y BYRADIUS radius unit | BYBOX width height unit [options]"""
     c.read(key, SortedSet)
-    search = _parse(c, key, Options(words), None, _UNKNOWN)
-    if "STOREDIST" in search.shows:
-        raise RedisError(SYNTAX_ERROR)
-    return _shown(search, _find(c, key, search))
+    return _run(c, key, _parse(c, "GEOSEARCH", key, Options(words)))
 
 
 @command("geosearchstore", -8, two_keys, writes=True)
 def geosearchstore(c: Context, target: bytes, key: bytes, *words: bytes) -> Reply:
     """GEOSEARCHSTORE target source, and then as GEOSEARCH [STOREDIST]"""
-    search = _parse(c, key, Options(words), None, _UNKNOWN)
-    if search.shows - {"STOREDIST"}:
-        raise RedisError(SYNTAX_ERROR)
-    return _store(c, target, search, _find(c, key, search), distances="STOREDIST" in search.shows)
-
-
-def _radius(c: Context, key: bytes, centre: Place, words: Sequence[bytes], *, stores: bool) -> Reply:
     c.read(key, SortedSet)
-    area = n.number(words[0], "ERR need numeric radius"), 0.0, _unit(words[1])
-    rest, target, distances = list(words[2:]), None, False
-    for place, word in enumerate(rest):
-        if stores and word.upper() in (b"STORE", b"STOREDIST") and place + 1 < len(rest):
-            target, distances = rest[place + 1], word.upper() == b"STOREDIST"
-            del rest[place : place + 2]
-            break
-    search = _parse(c, key, Options(rest), centre, area)
-    found = _find(c, key, search)
-    return _shown(search, found) if target is None else _store(c, target, search, found, distances=distances)
+    return _run(c, key, _parse(c, "GEOSEARCHSTORE", key, Options(words), target=target))
 
 
-@command("georadius", -6, first_key, writes=True)
+def _radius_keys(arguments: Sequence[bytes]) -> Sequence[bytes]:
+    stores = [target for word, target in pairwise(arguments[4:]) if word.upper() in (b"STORE", b"STOREDIST")]
+    return [*arguments[:1], *stores[-1:]]
+
+
+@command("georadius", -6, _radius_keys, writes=True)
 def georadius(c: Context, key: bytes, longitude: bytes, latitude: bytes, *words: bytes) -> Reply:
     """GEORADIUS key longitude latitude radius unit [options] [STORE key | STOREDIST key]"""
-    return _radius(c, key, _place(longitude, latitude), words, stores=True)
+    c.read(key, SortedSet)
+    return _run(c, key, _parse(c, "GEORADIUS", key, Options(words), _place(longitude, latitude)))
 
 
 @command("georadius_ro", -6, first_key)
 def georadius_ro(c: Context, key: bytes, longitude: bytes, latitude: bytes, *words: bytes) -> Reply:
     """GEORADIUS_RO key longitude latitude radius unit [options]"""
-    return _radius(c, key, _place(longitude, latitude), words, stores=False)
+    c.read(key, SortedSet)
+    return _run(c, key, _parse(c, "GEORADIUS_RO", key, Options(words), _place(longitude, latitude)))
 
 
-@command("georadiusbymember", -5, first_key, writes=True)
+@command("georadiusbymember", -5, _radius_keys, writes=True)
 def georadiusbymember(c: Context, key: bytes, member: bytes, *words: bytes) -> Reply:
     """GEORADIUSBYMEMBER key member radius unit [options] [STORE key | STOREDIST key]"""
-    return _by_member(c, key, member, words, stores=True)
+    return _run(c, key, _parse(c, "GEORADIUS", key, Options(words), _member_place(c, key, member)))
 
 
 @command("georadiusbymember_ro", -5, first_key)
 def georadiusbymember_ro(c: Context, key: bytes, member: bytes, *words: bytes) -> Reply:
     """GEORADIUSBYMEMBER_RO key member radius unit [options]"""
-    return _by_member(c, key, member, words, stores=False)
-
-
-def _by_member(c: Context, key: bytes, member: bytes, words: Sequence[bytes], *, stores: bool) -> Reply:
-    if c.read(key, SortedSet) is None:
-        return []
-    (centre,) = _places(c, key, [member])
-    if centre is None:
-        raise RedisError("ERR could not decode requested zset member")
-    return _radius(c, key, centre, words, stores=stores)
+    return _run(c, key, _parse(c, "GEORADIUS_RO", key, Options(words), _member_place(c, key, member)))

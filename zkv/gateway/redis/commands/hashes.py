@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.registry import Context, command, first_key, wrong_arity
 from zkv.gateway.redis.commands.sampling import sample, scan_page
-from zkv.gateway.redis.commands.strings import add_floats
 from zkv.gateway.redis.data.collections import HashValue
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
@@ -105,8 +104,7 @@ def hstrlen(c: Context, key: bytes, field: bytes) -> Reply:
 def hincrby(c: Context, key: bytes, field: bytes, by: bytes) -> Reply:
     """HINCRBY key field by"""
     number = n.integer(by)
-    value = c.read(key, HashValue)
-    total = n.integer((value and value.get(field)) or b"0", "ERR hash value is not an integer") + number
+    total = n.integer(_counter(c, key, field), "ERR hash value is not an integer") + number
     if not n.INT_MIN <= total <= n.INT_MAX:
         raise RedisError("ERR increment or decrement would overflow")
     c.open(key, HashValue).put(field, b"%d" % total)
@@ -116,11 +114,18 @@ def hincrby(c: Context, key: bytes, field: bytes, by: bytes) -> Reply:
 @command("hincrbyfloat", 4, first_key, writes=True)
 def hincrbyfloat(c: Context, key: bytes, field: bytes, by: bytes) -> Reply:
     """HINCRBYFLOAT key field by"""
-    n.number(by)
-    value = c.read(key, HashValue)
-    text = add_floats((value and value.get(field)) or b"0", by, "ERR hash value is not a float")
+    number = n.counter(by)
+    if not number.is_finite():
+        raise RedisError("ERR value is NaN or Infinity")
+    text = n.counter_sum(n.counter(_counter(c, key, field), "ERR hash value is not a float"), number)
     c.open(key, HashValue).put(field, text)
     return text
+
+
+def _counter(c: Context, key: bytes, field: bytes) -> bytes:
+    value = c.read(key, HashValue)
+    text = None if value is None else value.get(field)
+    return b"0" if text is None else text
 
 
 @command("hrandfield", -2, first_key)

@@ -1,6 +1,6 @@
 """Commands on lists. The blocking ones return `Blocked` while there is no element."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.options import Options
@@ -82,10 +82,11 @@ def llen(c: Context, key: bytes) -> Reply:
 @command("lindex", 3, first_key)
 def lindex(c: Context, key: bytes, index: bytes) -> Reply:
     """LINDEX key index"""
-    place, value = n.integer(index), c.read(key, ListValue)
-    length = len(value or ())
-    place += length if place < 0 else 0
-    return value.elements[place] if value is not None and 0 <= place < length else None
+    value = c.read(key, ListValue)
+    if value is None:
+        return None
+    place = n.integer(index)
+    return value.elements[place % len(value)] if -len(value) <= place < len(value) else None
 
 
 @command("lrange", 4, first_key)
@@ -106,9 +107,10 @@ def bounds(first: int, last: int, length: int) -> tuple[int, int]:
 @command("lset", 4, first_key, writes=True)
 def lset(c: Context, key: bytes, index: bytes, element: bytes) -> Reply:
     """LSET key index element"""
-    place, value = n.integer(index), c.read(key, ListValue)
+    value = c.read(key, ListValue)
     if value is None:
         raise RedisError("ERR no such key")
+    place = n.integer(index)
     place += len(value) if place < 0 else 0
     if not 0 <= place < len(value):
         raise RedisError("ERR index out of range")
@@ -169,6 +171,8 @@ def lpos(c: Context, key: bytes, element: bytes, *words: bytes) -> Reply:
         word = options.word()
         if word == "RANK":
             rank = options.integer()
+            if rank == n.INT_MIN:
+                raise RedisError(f"ERR value is out of range, value must between {-n.INT_MAX} and {n.INT_MAX}")
             if not rank:
                 raise RedisError(
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
@@ -214,9 +218,8 @@ def _move(c: Context, source: bytes, target: bytes, from_left: bool, to_left: bo
     value = c.read(source, ListValue)
     if value is None:
         return None
-    c.read(target, ListValue)
+    goal = c.open(target, ListValue).elements  # before the pop: a list that is rotated keeps its TTL
     (element,) = _pop(value, 1, is_left=from_left)
-    goal = c.open(target, ListValue).elements
     goal.insert(0 if to_left else len(goal), element)
     return element
 
@@ -246,13 +249,13 @@ def popped_count(options: Options) -> int:
     return count
 
 
-def numbered_keys(words: Sequence[bytes]) -> tuple[Sequence[bytes], Options]:
+def numbered_keys(words: Sequence[bytes], too_few: str = SYNTAX_ERROR) -> tuple[Sequence[bytes], Options]:
     """(keys, remaining words) of `numkeys key [key ...]`."""
     count = n.integer(words[0], "ERR numkeys should be greater than 0")
     if count <= 0:
         raise RedisError("ERR numkeys should be greater than 0")
     if count > len(words) - 1:
-        raise RedisError(SYNTAX_ERROR)
+        raise RedisError(too_few)
     return words[1 : count + 1], Options(words[count + 1 :])
 
 
@@ -294,22 +297,28 @@ def _blocking_pop(c: Context, words: Sequence[bytes], *, is_left: bool) -> Reply
 @command("blmove", 6, two_keys, writes=True)
 def blmove(c: Context, source: bytes, target: bytes, origin: bytes, end: bytes, timeout: bytes) -> Reply:
     """BLMOVE source target LEFT | RIGHT LEFT | RIGHT timeout"""
-    limit_s = n.timeout_s(timeout)
-    return _blocking_move(c, source, limit_s, lambda: lmove(c, source, target, origin, end))
+    return _blocking_move(c, source, target, _is_left(origin), _is_left(end), n.timeout_s(timeout))
 
 
 @command("brpoplpush", 4, two_keys, writes=True)
 def brpoplpush(c: Context, source: bytes, target: bytes, timeout: bytes) -> Reply:
     """BRPOPLPUSH source target timeout"""
-    limit_s = n.timeout_s(timeout)
-    return _blocking_move(c, source, limit_s, lambda: rpoplpush(c, source, target))
+    return _blocking_move(c, source, target, False, True, n.timeout_s(timeout))
 
 
-def _blocking_move(c: Context, source: bytes, limit_s: float, move: Callable[[], Reply]) -> Reply:
-    element = move()
-    return wait(c, [source], limit_s, NULL_ARRAY) if element is None else element
+def _blocking_move(c: Context, source: bytes, target: bytes, from_left: bool, to_left: bool, limit_s: float) -> Reply:
+    element = _move(c, source, target, from_left, to_left)
+    return wait(c, [source], limit_s, NULL_ARRAY if has_waited(c) else None) if element is None else element
 
 
 def wait(c: Context, keys: Sequence[bytes], limit_s: float, nothing: Reply) -> Reply:
     """Wait for one of the keys, or return `nothing` if the time has passed."""
-    return nothing if c.is_last_attempt else Blocked(keys, limit_s)
+    if c.is_last_attempt:
+        return nothing
+    c.memory[Blocked] = True
+    return Blocked(keys, limit_s)
+
+
+def has_waited(c: Context) -> bool:
+    """Whether an earlier execution of this command has found nothing to return."""
+    return Blocked in c.memory

@@ -3,6 +3,7 @@
 In a transaction or a script, those on a database load the names of all keys.
 """
 
+from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys
 from zkv.gateway.redis.commands.sampling import scan_page
@@ -23,10 +24,14 @@ def keys(c: Context, pattern: bytes) -> Reply:
 def scan(c: Context, cursor: bytes, *words: bytes) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type], which here always returns all keys"""
     names, kind = c.view.names(c.database), ""
-    if len(words) > 1 and words[-2].upper() == b"TYPE":
-        kind, words = words[-1].decode("latin-1").lower(), words[:-2]
+    others: list[bytes] = []
+    for at in range(0, len(words), 2):
+        if words[at].upper() == b"TYPE" and at + 1 < len(words):
+            kind = words[at + 1].decode("latin-1").lower()
+        else:
+            others += words[at : at + 2]
     found = [key for key, one in names.items() if kind in ("", one)]
-    return scan_page(found, cursor, words, lambda key: key, lambda key: [key])
+    return scan_page(found, cursor, others, lambda key: key, lambda key: [key])
 
 
 @command("dbsize", 1, no_keys)
@@ -55,6 +60,8 @@ def flushdb(c: Context, *mode: bytes) -> Reply:
 @command("swapdb", 3, no_keys, writes=True)
 def swapdb(c: Context, one: bytes, other: bytes) -> Reply:
     """SWAPDB database database"""
+    n.integer(one, "ERR invalid first DB index")
+    n.integer(other, "ERR invalid second DB index")
     databases = database_number(one), database_number(other)
     if databases[0] == databases[1]:
         return OK

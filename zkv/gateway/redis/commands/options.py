@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from zkv.gateway.redis.numbers import integer
+from zkv.gateway.redis.numbers import INT_MAX, integer
 from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError
 
 
@@ -44,7 +44,7 @@ class Options:
 def expiry_ms(name: str, unit: str, value: bytes, now_ms: int) -> int:
     """The time of expiry, in ms since the epoch, for EX, PX, EXAT and PXAT. `name`: of the command, for the error."""
     number = integer(value)
-    if number <= 0 or number > 2**62 // 1_000:
+    expires_ms = number * (1 if unit.startswith("P") else 1_000) + (0 if unit.endswith("AT") else now_ms)
+    if number <= 0 or expires_ms > INT_MAX:
         raise RedisError(f"ERR invalid expire time in '{name}' command")
-    number *= 1 if unit.startswith("P") else 1_000
-    return number if unit.endswith("AT") else now_ms + number
+    return expires_ms

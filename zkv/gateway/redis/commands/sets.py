@@ -57,11 +57,14 @@ def scard(c: Context, key: bytes) -> Reply:
 def smove(c: Context, source: bytes, target: bytes, member: bytes) -> Reply:
     """SMOVE source target member"""
     value = c.read(source, SetValue)
-    c.read(target, SetValue)
-    if value is None or member not in value:
+    if value is None:
         return 0
-    value.remove(member)
-    c.open(target, SetValue).add(member)
+    c.read(target, SetValue)
+    if member not in value:
+        return 0
+    if source != target:
+        value.remove(member)
+        c.open(target, SetValue).add(member)
     return 1
 
 
@@ -70,7 +73,8 @@ def spop(c: Context, key: bytes, *count: bytes) -> Reply:
     """SPOP key [count]"""
     if len(count) > 1:
         raise RedisError(SYNTAX_ERROR)
-    chosen = sample(_members(c, key), n.count(count[0]) if count else 1, c.random)
+    wanted = n.count(count[0]) if count else 1
+    chosen = sample(_members(c, key), wanted, c.random)
     value = c.read(key, SetValue)
     for member in chosen:
         assert value is not None
@@ -83,7 +87,8 @@ def srandmember(c: Context, key: bytes, *count: bytes) -> Reply:
     """SRANDMEMBER key [count]"""
     if len(count) > 1:
         raise RedisError(SYNTAX_ERROR)
-    chosen = sample(_members(c, key), n.integer(count[0]) if count else 1, c.random)
+    wanted = n.integer(count[0]) if count else 1
+    chosen = sample(_members(c, key), wanted, c.random)
     return list(chosen) if count else next(iter(chosen), None)
 
 
@@ -149,7 +154,7 @@ def _store(c: Context, target: bytes, members: Sequence[bytes]) -> int:
 @command("sintercard", -3, counted_keys(0))
 def sintercard(c: Context, *words: bytes) -> Reply:
     """SINTERCARD numkeys key [key ...] [LIMIT limit]"""
-    keys, options = numbered_keys(words)
+    keys, options = numbered_keys(words, "ERR Number of keys can't be greater than number of args")
     limit = 0
     while options:
         if options.word() != "LIMIT":

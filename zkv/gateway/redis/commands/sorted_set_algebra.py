@@ -35,6 +35,7 @@ def _combine(c: Context, name: str, words: Sequence[bytes]) -> tuple[list[tuple[
     """((member, score) in the order of scores, whether scores are wanted)."""
     keys, options = _keys(name, words)
     how, is_stored = name[1:].removesuffix("store"), name.endswith("store")
+    sets = [_scores(c, key) for key in keys]
     weights, aggregate, with_scores = [1.0] * len(keys), "SUM", False
     while options:
         word = options.word()
@@ -48,22 +49,27 @@ def _combine(c: Context, name: str, words: Sequence[bytes]) -> tuple[list[tuple[
             with_scores = True
         else:
             raise RedisError(SYNTAX_ERROR)
-    first, *others = [
-        {member: _or_zero(score * weight) for member, score in _scores(c, key).items()}
-        for key, weight in zip(keys, weights, strict=True)
-    ]
-    result = dict(first)
     if how == "diff":
-        result = {member: score for member, score in first.items() if not any(member in one for one in others)}
-    elif how == "inter":
-        result = {member: score for member, score in first.items() if all(member in one for one in others)}
-    for other in others if how != "diff" else []:
-        for member, score in other.items():
-            if member in result:
-                result[member] = _aggregate(aggregate, result[member], score)
-            elif how == "union":
-                result[member] = score
+        result = {member: score for member, score in sets[0].items() if not any(member in one for one in sets[1:])}
+    else:
+        result = _aggregated(sets, weights, aggregate, is_union=how == "union")
     return sorted(result.items(), key=lambda item: (item[1], item[0])), with_scores
+
+
+def _aggregated(
+    sets: Sequence[dict[bytes, float]], weights: Sequence[float], how: str, *, is_union: bool
+) -> dict[bytes, float]:
+    """The union or the intersection. Redis begins with the smallest set, and rounding and infinities show the order."""
+    (first, first_weight), *others = sorted(zip(sets, weights, strict=True), key=lambda pair: len(pair[0]))
+    result = {member: _or_zero(score * first_weight) for member, score in first.items()}
+    for other, weight in others:
+        if is_union:
+            for member, score in other.items():
+                weighted = _or_zero(score * weight)
+                result[member] = _aggregate(how, result[member], weighted) if member in result else weighted
+        else:
+            result = {one: _aggregate(how, score, other[one] * weight) for one, score in result.items() if one in other}
+    return result
 
 
 def _aggregate(how: str, one: float, other: float) -> float:
@@ -73,7 +79,7 @@ def _aggregate(how: str, one: float, other: float) -> float:
 
 
 def _or_zero(score: float) -> float:
-    return 0.0 if isnan(score) else score  # the sum of both infinities
+    return 0.0 if isnan(score) else score  # the sum of both infinities, or an infinity with the weight 0
 
 
 def _reply(c: Context, name: str, words: Sequence[bytes]) -> Reply:

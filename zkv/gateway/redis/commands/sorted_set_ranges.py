@@ -53,14 +53,13 @@ def find(value: SortedSet | None, wanted: Range) -> list[Item]:
 
 
 def _find(c: Context, key: bytes, wanted: Range) -> list[Item]:
-    if wanted.how == "BYLEX":
-        _member_limits(wanted.first, wanted.last, None)  # a wrong limit is the first error
+    find(None, wanted)  # a wrong limit is the first error
     return find(c.read(key, SortedSet), wanted)
 
 
 def _score_limits(low: bytes, high: bytes) -> tuple[Item | None, Item | None]:
     """The first item of the range, and the first one after it; None: the end."""
-    least, most = n.number(low.removeprefix(b"("), _NOT_SCORE), n.number(high.removeprefix(b"("), _NOT_SCORE)
+    least, most = n.limit(low.removeprefix(b"("), _NOT_SCORE), n.limit(high.removeprefix(b"("), _NOT_SCORE)
     return _after(least) if low[:1] == b"(" else (least, b""), (most, b"") if high[:1] == b"(" else _after(most)
 
 
@@ -179,10 +178,15 @@ def zrangestore(c: Context, target: bytes, source: bytes, first: bytes, last: by
 def store(c: Context, target: bytes, pairs: Sequence[tuple[bytes, float]]) -> int:
     """Replace a key with a sorted set of (member, score). Returns its length."""
     if pairs:
-        c.set(target, new(SortedSet, pairs))
+        c.set(target, new(SortedSet, [(member, stored_score(score)) for member, score in pairs]))
     else:
         c.delete(target)
     return len(pairs)
+
+
+def stored_score(score: float) -> float:
+    """The score as a sorted set keeps it: zero has no sign."""
+    return score + 0.0
 
 
 @command("zcount", 4, first_key)

@@ -5,8 +5,9 @@ from math import isnan
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.lists import numbered_keys, popped_count, wait
-from zkv.gateway.redis.commands.registry import Context, all_but_last, command, counted_keys, first_key
+from zkv.gateway.redis.commands.registry import Context, all_but_last, command, counted_keys, first_key, wrong_arity
 from zkv.gateway.redis.commands.sampling import sample, scan_page
+from zkv.gateway.redis.commands.sorted_set_ranges import stored_score
 from zkv.gateway.redis.data.collections import SortedSet
 from zkv.gateway.redis.replies import (
     NULL_ARRAY,
@@ -53,7 +54,7 @@ def zadd(c: Context, key: bytes, *words: bytes) -> Reply:
                 raise RedisError(_NOT_A_NUMBER)
         if _is_skipped(flags, old, score):
             continue
-        added += value.put(member, score)
+        added += value.put(member, stored_score(score))
         changed += old != score
         result = score
     if "INCR" in flags:
@@ -72,10 +73,11 @@ def zincrby(c: Context, key: bytes, by: bytes, member: bytes) -> Reply:
     """ZINCRBY key by member"""
     score = n.number(by)
     value = c.read(key, SortedSet)
-    score += (value.score(member) if value is not None else None) or 0.0
+    old = value.score(member) if value is not None else None
+    score = score if old is None else score + old
     if isnan(score):
         raise RedisError(_NOT_A_NUMBER)
-    c.open(key, SortedSet).put(member, score)
+    c.open(key, SortedSet).put(member, stored_score(score))
     return score
 
 
@@ -119,7 +121,9 @@ def zrevrank(c: Context, key: bytes, member: bytes, *words: bytes) -> Reply:
 
 
 def _rank(c: Context, key: bytes, member: bytes, words: Sequence[bytes], *, is_reversed: bool) -> Reply:
-    if len(words) > 1 or (words and words[0].upper() != b"WITHSCORE"):
+    if len(words) > 1:
+        raise RedisError(wrong_arity("zrevrank" if is_reversed else "zrank"))
+    if words and words[0].upper() != b"WITHSCORE":
         raise RedisError(SYNTAX_ERROR)
     value = c.read(key, SortedSet)
     found = value.rank(member) if value is not None else None

@@ -9,6 +9,8 @@ from zkv.gateway.redis.commands.registry import Context, command, first_key
 from zkv.gateway.redis.data.collections import HashValue, ListValue, SetValue, SortedSet, new
 from zkv.gateway.redis.replies import SYNTAX_ERROR, WRONG_TYPE, RedisError, Reply
 
+_NOT_SCORE = "ERR One or more scores can't be converted into double"
+
 
 def _sort_keys(words: Sequence[bytes]) -> Sequence[bytes]:
     stores = [words[place + 1] for place, word in enumerate(words[:-1]) if place and word.upper() == b"STORE"]
@@ -18,6 +20,16 @@ def _sort_keys(words: Sequence[bytes]) -> Sequence[bytes]:
 @command("sort", -2, _sort_keys, writes=True)
 def sort(c: Context, key: bytes, *words: bytes) -> Reply:
     """SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE target]"""
+    return _sort(c, key, words, may_store=True)
+
+
+@command("sort_ro", -2, first_key)
+def sort_ro(c: Context, key: bytes, *words: bytes) -> Reply:
+    """SORT_RO key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA]"""
+    return _sort(c, key, words, may_store=False)
+
+
+def _sort(c: Context, key: bytes, words: Sequence[bytes], *, may_store: bool) -> Reply:
     options, by, target = Options(words), None, None
     offset, count = 0, -1
     gets: list[bytes] = []
@@ -30,7 +42,7 @@ def sort(c: Context, key: bytes, *words: bytes) -> Reply:
             offset, count = max(options.integer(), 0), options.integer()
         elif word == "GET":
             gets.append(options.value())
-        elif word == "STORE":
+        elif word == "STORE" and may_store:
             target = options.value()
         elif word in ("ASC", "DESC", "ALPHA"):
             flags = flags - {"DESC"} if word == "ASC" else flags | {word}
@@ -39,6 +51,8 @@ def sort(c: Context, key: bytes, *words: bytes) -> Reply:
     elements = _elements(c, key)
     if by is None or b"*" in by:
         elements = _sorted(c, elements, by, is_alpha="ALPHA" in flags, is_descending="DESC" in flags)
+    elif "DESC" in flags:
+        elements.reverse()
     elements = elements[offset : offset + count if count >= 0 else None]
     found = [_look_up(c, pattern, element) for element in elements for pattern in gets or (b"#",)]
     if target is None:
@@ -48,14 +62,6 @@ def sort(c: Context, key: bytes, *words: bytes) -> Reply:
     else:
         c.delete(target)
     return len(found)
-
-
-@command("sort_ro", -2, first_key)
-def sort_ro(c: Context, key: bytes, *words: bytes) -> Reply:
-    """SORT_RO key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA]"""
-    if any(word.upper() == b"STORE" for word in words):
-        raise RedisError(SYNTAX_ERROR)
-    return sort(c, key, *words)
 
 
 def _elements(c: Context, key: bytes) -> list[bytes]:
@@ -77,12 +83,8 @@ def _sorted(
     weights = [element if by is None else _look_up(c, by, element) for element in elements]
     order: list[tuple[Any, bytes]] = []
     for weight, element in zip(weights, elements, strict=True):
-        score = (
-            (weight or b"")
-            if is_alpha
-            else n.number(weight or b"0", "ERR One or more scores can't be converted into double")
-        )
-        order.append((score, element))
+        text = weight or b""
+        order.append(((weight is not None, text) if is_alpha else n.number(text or b"0", _NOT_SCORE), element))
     return [element for _, element in sorted(order, reverse=is_descending)]
 
 
@@ -90,10 +92,11 @@ def _look_up(c: Context, pattern: bytes, element: bytes) -> bytes | None:
     """The value that a pattern names: `#` is the element, `user:*` a string, `user:*->name` a field of a hash."""
     if pattern == b"#":
         return element
-    if b"*" not in pattern:
+    before, star, after = pattern.partition(b"*")
+    if not star:
         return None
-    key, arrow, field = pattern.partition(b"->")
-    value = c.find(key.replace(b"*", element, 1))
-    if arrow and field:
+    end, _, field = after.partition(b"->")
+    value = c.find(before + element + (end if field else after))
+    if field:
         return value.get(field) if isinstance(value, HashValue) else None
     return value if isinstance(value, bytes) else None

@@ -1,16 +1,19 @@
 """Consumer groups of streams."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from zkv.gateway.redis import numbers as n
-from zkv.gateway.redis.commands.lists import wait
+from zkv.gateway.redis.commands.lists import has_waited, wait
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
 from zkv.gateway.redis.commands.streams import (
+    FIRST_ID,
     LAST_ID,
     EntryId,
+    deleted_id,
     entries,
+    first_id,
     last_id,
     parse_id,
     parse_read,
@@ -27,6 +30,9 @@ from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, 
 Group = list[Any]
 Pending = tuple[bytes, int, int, bytes, int, int]  # group, id, consumer, time of the delivery, number of deliveries
 
+_UNKNOWN = -1  # as the number of entries that a group has read
+_SEEN_MS = 5_000  # requests that deliver nothing are noted this rarely: each note is a write, and wakes all consumers
+_EXAMINED = 10  # pending entries that XAUTOCLAIM looks at, for each one that it may claim
 _SHOWN = 10  # entries in the reply of XINFO STREAM FULL
 _NO_KEY = (
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option "
@@ -47,6 +53,37 @@ def _group(c: Context, key: bytes, name: bytes, where: str = "") -> tuple[Stream
     return stream, group
 
 
+def _managed_group(c: Context, key: bytes, name: bytes, no_key: str = _NO_KEY) -> tuple[StreamValue, Group]:
+    """As `_group`, with the errors of XGROUP and XINFO."""
+    stream = c.read(key, StreamValue)
+    if stream is None:
+        raise RedisError(no_key)
+    if name not in state_of(stream)["groups"]:
+        shown_key, shown_name = key.decode(errors="replace"), name.decode(errors="replace")
+        raise RedisError(f"NOGROUP No such consumer group '{shown_name}' for key name '{shown_key}'")
+    return _group(c, key, name)
+
+
+def _bad_syntax(name: str, subcommand: str) -> RedisError:
+    return RedisError(f"ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try {name} HELP.")
+
+
+def _group_options(subcommand: str, words: Sequence[bytes]) -> tuple[bool, int]:
+    """(whether to create the stream, number of entries read)."""
+    options, creates, read = Options(words), False, _UNKNOWN
+    while options:
+        word = options.word()
+        if word == "MKSTREAM" and subcommand == "CREATE":
+            creates = True
+        elif word == "ENTRIESREAD" and options:
+            read = options.integer()
+            if read < _UNKNOWN:
+                raise RedisError("ERR value for ENTRIESREAD must be positive or -1")
+        else:
+            raise _bad_syntax("XGROUP", subcommand)
+    return creates, read
+
+
 def _changed(stream: StreamValue) -> None:
     stream.has_new_extra = True
 
@@ -54,15 +91,7 @@ def _changed(stream: StreamValue) -> None:
 @command("xgroup|create", -5, _group_keys, writes=True)
 def xgroup_create(c: Context, key: bytes, name: bytes, start: bytes, *words: bytes) -> Reply:
     """XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD count]"""
-    options, creates, read = Options(words), False, 0
-    while options:
-        word = options.word()
-        if word == "MKSTREAM":
-            creates = True
-        elif word == "ENTRIESREAD":
-            read = options.integer()
-        else:
-            raise RedisError(SYNTAX_ERROR)
+    creates, read = _group_options("CREATE", words)
     stream = c.read(key, StreamValue)
     if stream is None and not creates:
         raise RedisError(_NO_KEY)
@@ -71,7 +100,7 @@ def xgroup_create(c: Context, key: bytes, name: bytes, start: bytes, *words: byt
     groups = state_of(stream)["groups"]
     if name in groups:
         raise RedisError("BUSYGROUP Consumer Group name already exists")
-    groups[name] = [first, read, {}]
+    groups[name] = [first, min(read, state_of(stream)["added"]), {}]
     _changed(stream)
     return OK
 
@@ -79,13 +108,10 @@ def xgroup_create(c: Context, key: bytes, name: bytes, start: bytes, *words: byt
 @command("xgroup|setid", -5, _group_keys, writes=True)
 def xgroup_setid(c: Context, key: bytes, name: bytes, start: bytes, *words: bytes) -> Reply:
     """XGROUP SETID key group id | $ [ENTRIESREAD count]"""
-    if words and (len(words) != 2 or words[0].upper() != b"ENTRIESREAD"):
-        raise RedisError(SYNTAX_ERROR)
-    if c.read(key, StreamValue) is None:
-        raise RedisError(_NO_KEY)
-    stream, group = _group(c, key, name)
-    group[0] = last_id(stream) if start == b"$" else parse_id(start)
-    group[1] = n.integer(words[1]) if words else 0
+    _, read = _group_options("SETID", words)
+    stream, group = _managed_group(c, key, name)
+    group[0] = last_id(stream) if start == b"$" else {b"-": FIRST_ID, b"+": LAST_ID}.get(start) or parse_id(start)
+    group[1] = min(read, state_of(stream)["added"])
     _changed(stream)
     return OK
 
@@ -107,7 +133,7 @@ def xgroup_destroy(c: Context, key: bytes, name: bytes) -> Reply:
 @command("xgroup|createconsumer", 5, _group_keys, writes=True)
 def xgroup_createconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP CREATECONSUMER key group consumer"""
-    stream, group = _group(c, key, name)
+    stream, group = _managed_group(c, key, name)
     if consumer in group[2]:
         return 0
     _seen(c, stream, group, consumer)
@@ -117,7 +143,7 @@ def xgroup_createconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) 
 @command("xgroup|delconsumer", 5, _group_keys, writes=True)
 def xgroup_delconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP DELCONSUMER key group consumer"""
-    stream, group = _group(c, key, name)
+    stream, group = _managed_group(c, key, name)
     owned = [one for one in _pending(stream, name) if one[3] == consumer]
     for one in owned:
         stream.lists[1].remove(one[:3])
@@ -143,59 +169,105 @@ def _pending(stream: StreamValue, group: bytes, start: EntryId | None = None) ->
 @command("xreadgroup", -7, stream_keys, writes=True)
 def xreadgroup(c: Context, *words: bytes) -> Reply:
     """XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]"""
-    if words[0].upper() != b"GROUP":
-        raise RedisError(SYNTAX_ERROR)
-    name, consumer = words[1:3]
-    wanted = parse_read("xreadgroup", Options(words[3:]))
-    groups = [_group(c, key, name, " in XREADGROUP with GROUP option") for key in wanted.keys]
+    wanted = parse_read("xreadgroup", Options(words))
+    if wanted.member is None:
+        raise RedisError("ERR Missing GROUP option for XREADGROUP")
+    name, consumer = wanted.member
+    reads = [
+        (key, *_group(c, key, name, " in XREADGROUP with GROUP option"), _history_start(text))
+        for key, text in zip(wanted.keys, wanted.ids, strict=True)
+    ]
     found: list[tuple[bytes, Reply]] = []
-    for key, text, (stream, group) in zip(wanted.keys, wanted.ids, groups, strict=True):
-        if text != b">":
-            found.append((key, _history(stream, name, consumer, parse_id(text), wanted.limit)))
-            continue
-        last = EntryId(*group[0])
-        new = entries(stream, EntryId(last.ms, last.number + 1), LAST_ID, wanted.limit)
-        if new or consumer not in group[2]:
-            _seen(c, stream, group, consumer, is_active=bool(new))
-        if not new:
-            continue
-        group[0], group[1] = EntryId(*new[-1][:2]), group[1] + len(new)
-        for ms, number, _ in new if wanted.acknowledges else ():
-            stream.lists[1].put((name, ms, number, consumer, c.now_ms, 1))
-        found.append((key, [shown(entry) for entry in new]))
+    for key, stream, group, after in reads:
+        new = entries(stream, EntryId(*group[0]).following, LAST_ID, wanted.limit) if after is None else []
+        if new or consumer not in group[2] or (c.now_ms - group[2][consumer][0] >= _SEEN_MS and not has_waited(c)):
+            _seen(c, stream, group, consumer, is_active=bool(new) and wanted.acknowledges)
+        for ms, number, _ in new:
+            _advance(stream, group, EntryId(ms, number))
+            if wanted.acknowledges:
+                stream.lists[1].put((name, ms, number, consumer, c.now_ms, 1))
+        if after is not None:
+            found.append((key, _deliver_again(c, stream, name, consumer, after, wanted.limit)))
+        elif new:
+            found.append((key, [shown(entry) for entry in new]))
     if found:
         return streams_reply(c, found)
     return NULL_ARRAY if wanted.block_s is None else wait(c, wanted.keys, wanted.block_s, NULL_ARRAY)
 
 
-def _history(stream: StreamValue, group: bytes, consumer: bytes, after: EntryId, count: int) -> Reply:
+def _history_start(text: bytes) -> EntryId | None:
+    """The id after which the pending entries of the consumer are wanted; None: new entries are."""
+    if text == b"$":
+        raise RedisError(
+            "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer "
+            "by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty "
+            "result set."
+        )
+    return None if text == b">" else parse_id(text)
+
+
+def _advance(stream: StreamValue, group: Group, delivered: EntryId) -> None:
+    """Count the next entry as read."""
+    last = EntryId(*group[0])
+    is_counted = group[1] != _UNKNOWN and last >= first_id(stream) and not _has_gaps(stream, last)
+    group[0], group[1] = delivered, group[1] + 1 if is_counted else _entries_until(stream, delivered)
+
+
+def _has_gaps(stream: StreamValue, start: EntryId) -> bool:
+    """Whether an entry from this id on was deleted."""
+    return deleted_id(stream) != FIRST_ID and start <= deleted_id(stream)
+
+
+def _entries_until(stream: StreamValue, until: EntryId) -> int:
+    """How many entries were ever added up to this id. That is known only at the ends of a stream."""
+    added: int = state_of(stream)["added"]
+    last, first, deleted = last_id(stream), first_id(stream), deleted_id(stream)
+    if not added or until == last or (not len(stream) and until < last):
+        return added
+    if until > first or deleted >= first or FIRST_ID < until < deleted:
+        return _UNKNOWN
+    return added - len(stream) + (until == first)
+
+
+def _lag(stream: StreamValue, group: Group) -> int | None:
+    """The number of entries that the group has not read; None if it is unknown."""
+    last = EntryId(*group[0])
+    if not len(stream) or max(last, deleted_id(stream)) < first_id(stream):
+        return len(stream)
+    read = group[1] if group[1] != _UNKNOWN and not _has_gaps(stream, last) else _entries_until(stream, last)
+    return None if read == _UNKNOWN else int(state_of(stream)["added"] - read)
+
+
+def _deliver_again(c: Context, stream: StreamValue, group: bytes, consumer: bytes, after: EntryId, count: int) -> Reply:
     """The entries that are pending for a consumer. A deleted one has no fields."""
-    owned = [one for one in _pending(stream, group, EntryId(after.ms, after.number + 1)) if one[3] == consumer]
+    owned = [one for one in _pending(stream, group, after.following) if one[3] == consumer]
     replies: list[Reply] = []
     for one in owned if count < 0 else owned[:count]:
         entry = stream.lists[0].get(one[1:3])
-        replies.append(shown(entry) if entry is not None else [b"%d-%d" % one[1:3], None])
+        replies.append(shown(entry) if entry is not None else [b"%d-%d" % one[1:3], NULL_ARRAY])
+        if entry is not None:
+            stream.lists[1].put((*one[:4], c.now_ms, min(one[5] + 1, n.INT_MAX)))
     return replies
 
 
 @command("xack", -4, first_key, writes=True)
 def xack(c: Context, key: bytes, name: bytes, *ids: bytes) -> Reply:
     """XACK key group id [id ...]"""
-    wanted = [parse_id(one) for one in ids]
     stream = c.read(key, StreamValue)
-    if stream is None:
+    if stream is None or name not in state_of(stream)["groups"]:
         return 0
+    wanted = [parse_id(one) for one in ids]
     return sum([stream.lists[1].remove((name, *one)) is not None for one in wanted])
 
 
 @command("xpending", -3, first_key)
 def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
     """XPENDING key group [[IDLE ms] start end count [consumer]]"""
-    stream, _ = _group(c, key, name)
     if not words:
+        stream, _ = _group(c, key, name)
         found = _pending(stream, name)
         if not found:
-            return [0, None, None, None]
+            return [0, None, None, NULL_ARRAY]
         counts: dict[bytes, int] = {}
         for one in found:
             counts[one[3]] = counts.get(one[3], 0) + 1
@@ -207,10 +279,11 @@ def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
     if len(rest) not in (3, 4):
         raise RedisError(SYNTAX_ERROR)
     (start, end), count = range_ids(rest[0], rest[1]), max(n.integer(rest[2]), 0)
+    stream, _ = _group(c, key, name)
     shown_entries = [
-        [b"%d-%d" % one[1:3], one[3], c.now_ms - one[4], one[5]]
+        [b"%d-%d" % one[1:3], one[3], max(c.now_ms - one[4], 0), one[5]]
         for one in _pending(stream, name, start)
-        if one[1:3] <= end and c.now_ms - one[4] >= idle_ms and one[3] in (rest[3:] or (one[3],))
+        if one[1:3] <= end and _is_idle(c, one, idle_ms) and one[3] in (rest[3:] or (one[3],))
     ]
     return shown_entries[:count]
 
@@ -221,70 +294,87 @@ def xclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, *w
     stream, group = _group(c, key, name)
     least_ms = max(n.integer(idle, "ERR Invalid min-idle-time argument for XCLAIM"), 0)
     at = next((place for place, word in enumerate(words) if not word[:1].isdigit()), len(words))
-    wanted, options = [parse_id(one) for one in words[:at]], Options(words[at:])
-    delivered_ms, deliveries, forces, only_ids = c.now_ms, None, False, False
-    while options:
-        word = options.word()
-        if word == "IDLE":
-            delivered_ms = c.now_ms - options.integer()
-        elif word == "TIME":
-            delivered_ms = options.integer()
-        elif word == "RETRYCOUNT":
-            deliveries = options.integer()
-        elif word == "LASTID":
-            group[0] = max(EntryId(*group[0]), parse_id(options.value()))
-            _changed(stream)
-        elif word in ("FORCE", "JUSTID"):
-            forces, only_ids = forces or word == "FORCE", only_ids or word == "JUSTID"
-        else:
-            raise RedisError(f"ERR Unrecognized XCLAIM option '{word}'")
-    _seen(c, stream, group, consumer, is_active=True)
+    wanted, claim = [parse_id(one) for one in words[:at]], _parse_claim(Options(words[at:]), c.now_ms)
+    group[0] = max(EntryId(*group[0]), claim.last)
     claimed: list[Reply] = []
     for one in wanted:
-        old = stream.lists[1].get((name, *one))
-        entry = stream.lists[0].get(one)
-        if old is None and forces and entry is not None:
-            old = (name, *one, consumer, 0, 0)
-        if old is None or c.now_ms - old[4] < least_ms:
-            continue
-        if entry is None:  # it was deleted from the stream
+        old, entry = stream.lists[1].get((name, *one)), stream.lists[0].get(one)
+        if entry is None:
             stream.lists[1].remove((name, *one))
-            continue
-        count = deliveries if deliveries is not None else old[5] + (not only_ids)
-        stream.lists[1].put((name, *one, consumer, delivered_ms, count))
-        claimed.append(bytes(one) if only_ids else shown(entry))
+        elif claim.forces if old is None else _is_idle(c, old, least_ms):
+            count = claim.deliveries if claim.deliveries >= 0 else (old[5] if old else 1) + (not claim.only_ids)
+            stream.lists[1].put((name, *one, consumer, claim.delivered_ms, min(count, n.INT_MAX)))
+            claimed.append(bytes(one) if claim.only_ids else shown(entry))
+    _seen(c, stream, group, consumer, is_active=bool(claimed))
     return claimed
+
+
+def _is_idle(c: Context, pending: Pending, least_ms: int) -> bool:
+    """A delivery through a gateway whose clock is ahead lies in the future; it has been idle for 0 ms."""
+    return max(c.now_ms - pending[4], 0) >= least_ms
+
+
+class _Claim(NamedTuple):
+    """The options of XCLAIM. `deliveries` negative: they are counted."""
+
+    delivered_ms: int
+    deliveries: int
+    last: EntryId
+    forces: bool
+    only_ids: bool
+
+
+def _parse_claim(options: Options, now_ms: int) -> _Claim:
+    delivered_ms, deliveries, last = now_ms, -1, FIRST_ID
+    flags: set[str] = set()
+    while options:
+        given = options.value().decode("latin-1")
+        word = given.upper()
+        if word in ("IDLE", "TIME", "RETRYCOUNT") and options:
+            value = n.integer(options.value(), f"ERR Invalid {word} option argument for XCLAIM")
+            delivered_ms = {"IDLE": now_ms - value, "TIME": value}.get(word, delivered_ms)
+            deliveries = value if word == "RETRYCOUNT" else deliveries
+        elif word == "LASTID" and options:
+            last = parse_id(options.value())
+        elif word in ("FORCE", "JUSTID"):
+            flags.add(word)
+        else:
+            raise RedisError(f"ERR Unrecognized XCLAIM option '{given}'")
+    delivered_ms = delivered_ms if 0 <= delivered_ms <= now_ms else now_ms
+    return _Claim(delivered_ms, deliveries, last, "FORCE" in flags, "JUSTID" in flags)
 
 
 @command("xautoclaim", -6, first_key, writes=True)
 def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, start: bytes, *words: bytes) -> Reply:
     """XAUTOCLAIM key group consumer min-idle start [COUNT count] [JUSTID]"""
-    stream, group = _group(c, key, name)
-    least_ms = max(n.integer(idle, "ERR Invalid min-idle-time argument for XAUTOCLAIM"), 0)
-    first, options, count, only_ids = parse_id(start.removeprefix(b"(")), Options(words), 100, False
+    least_ms = n.integer(idle, "ERR Invalid min-idle-time argument for XAUTOCLAIM")
+    first, options, count, only_ids = range_ids(start, b"+")[0], Options(words), 100, False
     while options:
         word = options.word()
         if word == "COUNT":
-            count = options.integer()
+            count = n.integer(options.value(), "ERR COUNT must be > 0")
             if count < 1:
                 raise RedisError("ERR COUNT must be > 0")
         elif word == "JUSTID":
             only_ids = True
         else:
             raise RedisError(SYNTAX_ERROR)
-    _seen(c, stream, group, consumer, is_active=True)
-    pending = [one for one in _pending(stream, name, first) if c.now_ms - one[4] >= least_ms]
+    stream, group = _group(c, key, name)
     claimed: list[Reply] = []
     deleted: list[Reply] = []
-    for one in pending[:count]:
+    following = b"0-0"
+    for examined, one in enumerate(_pending(stream, name, first)):
+        if len(claimed) + len(deleted) == count or examined == count * _EXAMINED:
+            following = b"%d-%d" % one[1:3]
+            break
         entry = stream.lists[0].get(one[1:3])
         if entry is None:
             stream.lists[1].remove(one[:3])
             deleted.append(b"%d-%d" % one[1:3])
-            continue
-        stream.lists[1].put((*one[:3], consumer, c.now_ms, one[5] + (not only_ids)))
-        claimed.append(b"%d-%d" % one[1:3] if only_ids else shown(entry))
-    following = b"%d-%d" % pending[count][1:3] if len(pending) > count else b"0-0"
+        elif _is_idle(c, one, least_ms):
+            stream.lists[1].put((*one[:3], consumer, c.now_ms, min(one[5] + (not only_ids), n.INT_MAX)))
+            claimed.append(b"%d-%d" % one[1:3] if only_ids else shown(entry))
+    _seen(c, stream, group, consumer, is_active=bool(claimed))
     return [following, claimed, deleted]
 
 
@@ -300,23 +390,22 @@ def xinfo_stream(c: Context, key: bytes, *words: bytes) -> Reply:
         b"radix-tree-keys": len(stream.lists[0].pages),
         b"radix-tree-nodes": len(stream.lists[0].pages) + 1,
         b"last-generated-id": bytes(last_id(stream)),
-        b"max-deleted-entry-id": bytes(EntryId(*state["deleted"])),
+        b"max-deleted-entry-id": bytes(deleted_id(stream)),
         b"entries-added": state["added"],
-        b"recorded-first-entry-id": b"%d-%d" % stream.lists[0][0][:2] if len(stream) else b"0-0",
+        b"recorded-first-entry-id": bytes(first_id(stream)),
     }
     if words:
-        return reply | _full(stream, Options(words))
+        return reply | _full(stream, words)
     ends = [shown(stream.lists[0][place]) for place in (0, len(stream) - 1)] if len(stream) else [None, None]
     return reply | {b"groups": len(state["groups"]), b"first-entry": ends[0], b"last-entry": ends[1]}
 
 
-def _full(stream: StreamValue, options: Options) -> dict[Reply, Reply]:
+def _full(stream: StreamValue, words: Sequence[bytes]) -> dict[Reply, Reply]:
     """The entries, and the groups with their consumers and pending entries, at most COUNT of each; 0: all."""
-    most = _SHOWN
-    if options.word() != "FULL" or (options and options.word() != "COUNT"):
-        raise RedisError(SYNTAX_ERROR)
-    if options:
-        most = n.count(options.value()) or len(stream) + len(stream.lists[1])
+    if [word.upper() for word in words[:2]] != ([b"FULL", b"COUNT"] if len(words) == 3 else [b"FULL"]):
+        raise _bad_syntax("XINFO", "STREAM")
+    most = n.integer(words[2]) if len(words) == 3 else _SHOWN
+    most = _SHOWN if most < 0 else most or len(stream) + len(stream.lists[1])
     groups: list[Reply] = []
     for row, (name, group) in zip(_group_rows(stream), sorted(state_of(stream)["groups"].items()), strict=True):
         pending = _pending(stream, name)
@@ -325,10 +414,10 @@ def _full(stream: StreamValue, options: Options) -> dict[Reply, Reply]:
             own = [one for one in pending if one[3] == consumer]
             pel = [[b"%d-%d" % one[1:3], one[4], one[5]] for one in own[:most]]
             times: dict[Reply, Reply] = {b"name": consumer, b"seen-time": seen_ms, b"active-time": active_ms}
-            consumers.append(times | {b"pel-count": len(own), b"pel": pel})
-        del row[b"pending"]
+            consumers.append(times | {b"pel-count": len(own), b"pending": pel})
+        del row[b"pending"], row[b"consumers"]
         shown_pending = [[b"%d-%d" % one[1:3], one[3], one[4], one[5]] for one in pending[:most]]
-        groups.append(row | {b"pel-count": len(pending), b"pel": shown_pending, b"consumers": consumers})
+        groups.append(row | {b"pel-count": len(pending), b"pending": shown_pending, b"consumers": consumers})
     return {b"entries": [shown(entry) for entry in stream.lists[0].slice(0, most)], b"groups": groups}
 
 
@@ -348,8 +437,8 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
             b"consumers": len(group[2]),
             b"pending": len(_pending(stream, name)),
             b"last-delivered-id": bytes(EntryId(*group[0])),
-            b"entries-read": group[1] or None,
-            b"lag": state_of(stream)["added"] - group[1],
+            b"entries-read": None if group[1] == _UNKNOWN else group[1],
+            b"lag": _lag(stream, group),
         }
         for name, group in sorted(state_of(stream)["groups"].items())
     ]
@@ -358,14 +447,14 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
 @command("xinfo|consumers", 4, _group_keys)
 def xinfo_consumers(c: Context, key: bytes, name: bytes) -> Reply:
     """XINFO CONSUMERS key group"""
-    stream, group = _group(c, key, name)
+    stream, group = _managed_group(c, key, name, "ERR no such key")
     owners = [one[3] for one in _pending(stream, name)]
     return [
         {
             b"name": consumer,
             b"pending": owners.count(consumer),
-            b"idle": c.now_ms - seen_ms,
-            b"inactive": c.now_ms - active_ms if active_ms >= 0 else -1,
+            b"idle": max(c.now_ms - seen_ms, 0),
+            b"inactive": max(c.now_ms - active_ms, 0) if active_ms >= 0 else -1,
         }
         for consumer, (seen_ms, active_ms) in sorted(group[2].items())
     ]

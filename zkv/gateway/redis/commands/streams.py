@@ -24,6 +24,11 @@ class EntryId(NamedTuple):
     def __bytes__(self) -> bytes:
         return b"%d-%d" % self
 
+    @property
+    def following(self) -> "EntryId":
+        """The next id. After the highest one, it is outside the range of ids."""
+        return EntryId(self.ms, self.number + 1) if self.number < PART_MAX else EntryId(self.ms + 1, 0)
+
 
 FIRST_ID, LAST_ID = EntryId(0, 0), EntryId(PART_MAX, PART_MAX)
 Entry = tuple[int, int, Sequence[bytes]]  # id, then fields and values in turn
@@ -52,6 +57,17 @@ def last_id(stream: StreamValue | None) -> EntryId:
     return FIRST_ID if stream is None else EntryId(*state_of(stream)["last"])
 
 
+def first_id(stream: StreamValue) -> EntryId:
+    """The id of the first entry; 0-0 if there is none. This loads no page."""
+    pages = stream.lists[0].pages
+    return EntryId(*cast(tuple[int, int], pages[0].first)) if pages else FIRST_ID
+
+
+def deleted_id(stream: StreamValue) -> EntryId:
+    """The highest id that XDEL has deleted."""
+    return EntryId(*state_of(stream)["deleted"])
+
+
 def shown(entry: Entry) -> Reply:
     """The reply for one entry."""
     return [b"%d-%d" % entry[:2], list(entry[2])]
@@ -76,15 +92,18 @@ def xadd(c: Context, key: bytes, *words: bytes) -> Reply:
         if word.upper() == b"NOMKSTREAM":
             creates = False
         else:
-            trim = parse_trim(word.decode().upper(), options)
+            trim = parse_trim(word.decode().upper(), options, trim)
         word = options.value()
+    ms, number = _given_id(word)
     fields = options.rest()
     if not fields or len(fields) % 2:
         raise RedisError(wrong_arity("xadd"))
+    if (ms, number) == FIRST_ID:
+        raise RedisError("ERR The ID specified in XADD must be greater than 0-0")
     stream = c.read(key, StreamValue)
-    given = _new_id(word, last_id(stream), c.now_ms)
     if stream is None and not creates:
         return None
+    given = _new_id(ms, number, last_id(stream), c.now_ms)
     stream = c.open(key, StreamValue)
     state = state_of(stream)
     stream.lists[0].insert(len(stream), (*given, list(fields)))
@@ -94,20 +113,22 @@ def xadd(c: Context, key: bytes, *words: bytes) -> Reply:
     return bytes(given)
 
 
-def _new_id(text: bytes, last: EntryId, now_ms: int) -> EntryId:
-    """The id of a new entry: as given, `*`, or `MS-*`."""
-    following = EntryId(last.ms, last.number + 1) if last.number < PART_MAX else EntryId(last.ms + 1, 0)
+def _given_id(text: bytes) -> tuple[int | None, int | None]:
+    """The parts of the id of a new entry; None for those that `*` or `MS-*` leaves open."""
     if text == b"*":
-        return max(EntryId(now_ms, 0), following)
+        return None, None
     if text.endswith(b"-*"):
-        ms = parse_id(text[:-2]).ms
-        if ms < last.ms or (ms == last.ms and last.number == PART_MAX):
-            raise RedisError("ERR The ID specified in XADD is equal or smaller than the target stream top item")
-        return EntryId(ms, last.number + 1 if ms == last.ms else 0) if ms or last.ms else max(following, EntryId(0, 1))
-    given = parse_id(text)
-    if given == FIRST_ID:
-        raise RedisError("ERR The ID specified in XADD must be greater than 0-0")
-    if given <= last:
+        return parse_id(text[:-1] + b"0").ms, None
+    return parse_id(text)
+
+
+def _new_id(ms: int | None, number: int | None, last: EntryId, now_ms: int) -> EntryId:
+    if last == LAST_ID:
+        raise RedisError("ERR The stream has exhausted the last possible ID, unable to add more items")
+    if ms is None:
+        return max(EntryId(now_ms, 0), last.following)
+    given = max(EntryId(ms, 0), last.following) if number is None else EntryId(ms, number)
+    if given <= last or given.ms != ms:
         raise RedisError("ERR The ID specified in XADD is equal or smaller than the target stream top item")
     return given
 
@@ -124,8 +145,10 @@ class Trim(NamedTuple):
     is_approximate: bool
 
 
-def parse_trim(how: str, options: Options) -> Trim:
+def parse_trim(how: str, options: Options, earlier: Trim | None) -> Trim:
     """Parse the words after MAXLEN or MINID. `~` makes the trim approximate."""
+    if earlier is not None:
+        raise RedisError("ERR syntax error, MAXLEN and MINID options at the same time are not compatible")
     text = options.value()
     is_approximate = text == b"~"
     if text in (b"~", b"="):
@@ -154,25 +177,19 @@ def trim_stream(stream: StreamValue, trim: Trim) -> int:
     if trim.is_approximate and count < len(items):
         count -= count % _TRIMMED_TOGETHER
     for _ in range(count):
-        _remove(stream, 0)
+        items.pop(0)
     return count
 
 
-def _remove(stream: StreamValue, place: int) -> None:
-    entry = stream.lists[0].pop(place)
-    state = state_of(stream)
-    state["deleted"], stream.has_new_extra = max(EntryId(*state["deleted"]), EntryId(*entry[:2])), True
-
-
 @command("xtrim", -4, first_key, writes=True)
-def xtrim(c: Context, key: bytes, how: bytes, *words: bytes) -> Reply:
+def xtrim(c: Context, key: bytes, *words: bytes) -> Reply:
     """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]"""
-    options = Options(words)
-    if how.upper() not in (b"MAXLEN", b"MINID"):
-        raise RedisError(SYNTAX_ERROR)
-    trim = parse_trim(how.decode().upper(), options)
-    if options:
-        raise RedisError(SYNTAX_ERROR)
+    options, trim = Options(words), None
+    while options or trim is None:
+        how = options.word()
+        if how not in ("MAXLEN", "MINID"):
+            raise RedisError(SYNTAX_ERROR)
+        trim = parse_trim(how, options, trim)
     stream = c.read(key, StreamValue)
     return 0 if stream is None else trim_stream(stream, trim)
 
@@ -180,16 +197,14 @@ def xtrim(c: Context, key: bytes, how: bytes, *words: bytes) -> Reply:
 @command("xdel", -3, first_key, writes=True)
 def xdel(c: Context, key: bytes, *ids: bytes) -> Reply:
     """XDEL key id [id ...]"""
-    wanted = [parse_id(one) for one in ids]
     stream = c.read(key, StreamValue)
-    removed = 0
-    for one in wanted if stream is not None else []:
-        assert stream is not None
-        place, is_found = stream.lists[0].find(one)
-        if is_found:
-            _remove(stream, place)
-            removed += 1
-    return removed
+    if stream is None:
+        return 0
+    wanted = [parse_id(one) for one in ids]
+    removed = [one for one in wanted if stream.lists[0].remove(one) is not None]
+    if removed:
+        state_of(stream)["deleted"], stream.has_new_extra = max(deleted_id(stream), *removed), True
+    return len(removed)
 
 
 @command("xlen", 2, first_key)
@@ -206,7 +221,7 @@ def range_ids(first: bytes, last: bytes) -> tuple[EntryId, EntryId]:
     if first[:1] == b"(":
         if start == LAST_ID:
             raise RedisError("ERR invalid start ID for the interval")
-        start = EntryId(start.ms, start.number + 1) if start.number < PART_MAX else EntryId(start.ms + 1, 0)
+        start = start.following
     if last[:1] == b"(":
         if end == FIRST_ID:
             raise RedisError("ERR invalid end ID for the interval")
@@ -226,21 +241,29 @@ def _count(words: Sequence[bytes]) -> int:
 def xrange(c: Context, key: bytes, first: bytes, last: bytes, *words: bytes) -> Reply:
     """XRANGE key start end [COUNT count]"""
     (start, end), count = range_ids(first, last), _count(words)
-    return [shown(entry) for entry in entries(c.read(key, StreamValue), start, end, count)]
+    stream = c.read(key, StreamValue)
+    if stream is not None and not count:
+        return NULL_ARRAY
+    return [shown(entry) for entry in entries(stream, start, end, count)]
 
 
 @command("xrevrange", -4, first_key)
 def xrevrange(c: Context, key: bytes, last: bytes, first: bytes, *words: bytes) -> Reply:
     """XREVRANGE key end start [COUNT count]"""
     (start, end), count = range_ids(first, last), _count(words)
-    found = entries(c.read(key, StreamValue), start, end)[::-1]
+    stream = c.read(key, StreamValue)
+    if stream is not None and not count:
+        return NULL_ARRAY
+    found = entries(stream, start, end)[::-1]
     return [shown(entry) for entry in (found if count < 0 else found[:count])]
 
 
 def stream_keys(words: Sequence[bytes]) -> Sequence[bytes]:
     """The keys of XREAD and XREADGROUP."""
-    places = [place for place, word in enumerate(words) if word.upper() == b"STREAMS"]
-    rest = words[places[0] + 1 :] if places else ()
+    at = 0
+    while at < len(words) and words[at].upper() != b"STREAMS":
+        at += 3 if words[at].upper() == b"GROUP" else 1
+    rest = words[at + 1 :]
     return rest[: len(rest) // 2]
 
 
@@ -252,29 +275,46 @@ class ReadOptions(NamedTuple):
     limit: int
     block_s: float | None
     acknowledges: bool
+    member: tuple[bytes, bytes] | None  # the group and the consumer
 
 
 def parse_read(name: str, options: Options) -> ReadOptions:
-    """Parse the words from COUNT on."""
-    count, block_s, acknowledges = -1, None, True
-    while True:
-        word = options.word()
-        if word == "STREAMS":
-            break
+    """Parse all words."""
+    count, block_s, acknowledges, member = -1, None, True, None
+    while (word := options.word()) != "STREAMS":
         if word == "COUNT":
-            count = options.integer() if options else -1
-            count = count if count > 0 else -1
+            count = max(options.integer(), 0) or -1
         elif word == "BLOCK":
-            block_s = n.count(options.value(), "ERR timeout is negative") / 1_000
-        elif word == "NOACK" and name == "xreadgroup":
+            block_s = n.integer(options.value(), "ERR timeout is not an integer or out of range") / 1_000
+            if block_s < 0:
+                raise RedisError("ERR timeout is negative")
+        elif word in ("GROUP", "NOACK") and name == "xread":
+            raise RedisError(f"ERR The {word} option is only supported by XREADGROUP. You called XREAD instead.")
+        elif word == "GROUP":
+            member = options.value(), options.value()
+        elif word == "NOACK":
             acknowledges = False
         else:
             raise RedisError(SYNTAX_ERROR)
     rest = options.rest()
     if not rest or len(rest) % 2:
-        raise RedisError(f"ERR Unbalanced '{name}' list of streams: for each stream key an ID must be specified.")
+        ids = "an ID, '+', or '$'" if name == "xread" else "an ID or '>'"
+        raise RedisError(f"ERR Unbalanced '{name}' list of streams: for each stream key {ids} must be specified.")
     half = len(rest) // 2
-    return ReadOptions(rest[:half], rest[half:], count, block_s, acknowledges)
+    return ReadOptions(rest[:half], rest[half:], count, block_s, acknowledges, member)
+
+
+def _read_after(c: Context, key: bytes, stream: StreamValue | None, text: bytes) -> EntryId:
+    """The id after which XREAD begins. `$` is the last one before the command has waited, `+` the one before it."""
+    if text == b">":
+        raise RedisError(
+            "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
+        )
+    if text == b"+" and stream and key not in c.memory:
+        return EntryId(*stream.lists[0][len(stream) - 2][:2]) if len(stream) > 1 else FIRST_ID
+    if text in (b"$", b"+"):
+        return cast(EntryId, c.memory.setdefault(key, last_id(stream)))
+    return parse_id(text)
 
 
 def streams_reply(c: Context, found: Sequence[tuple[bytes, Reply]]) -> Reply:
@@ -289,8 +329,8 @@ def xread(c: Context, *words: bytes) -> Reply:
     found: list[tuple[bytes, Reply]] = []
     for key, text in zip(wanted.keys, wanted.ids, strict=True):
         stream = c.read(key, StreamValue)
-        start = c.memory.setdefault(key, last_id(stream)) if text == b"$" else parse_id(text)
-        if new := entries(stream, EntryId(start.ms, start.number + 1), LAST_ID, wanted.limit):
+        start = _read_after(c, key, stream, text)
+        if new := entries(stream, start.following, LAST_ID, wanted.limit):
             found.append((key, [shown(entry) for entry in new]))
     if found:
         return streams_reply(c, found)
@@ -300,20 +340,30 @@ def xread(c: Context, *words: bytes) -> Reply:
 @command("xsetid", -3, first_key, writes=True)
 def xsetid(c: Context, key: bytes, given: bytes, *words: bytes) -> Reply:
     """XSETID key id [ENTRIESADDED count] [MAXDELETEDID id]"""
-    new, options = parse_id(given), Options(words)
-    stream = c.read(key, StreamValue)
-    if stream is None:
-        raise RedisError("ERR no such key")
-    state = state_of(stream)
-    if len(stream) and new < EntryId(*stream.lists[0][len(stream) - 1][:2]):
-        raise RedisError("ERR The ID specified in XSETID is smaller than the target stream top item")
+    new, options, added, deleted = parse_id(given), Options(words), None, FIRST_ID
     while options:
         word = options.word()
         if word == "ENTRIESADDED":
-            state["added"] = options.integer()
+            added = options.integer()
+            if added < 0:
+                raise RedisError("ERR entries_added must be positive")
         elif word == "MAXDELETEDID":
-            state["deleted"] = parse_id(options.value())
+            deleted = parse_id(options.value())
+            if new < deleted:
+                raise RedisError("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
         else:
             raise RedisError(SYNTAX_ERROR)
+    stream = c.read(key, StreamValue)
+    if stream is None:
+        raise RedisError("ERR no such key")
+    if new < deleted_id(stream):
+        raise RedisError("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
+    if len(stream) and new < EntryId(*stream.lists[0][len(stream) - 1][:2]):
+        raise RedisError("ERR The ID specified in XSETID is smaller than the target stream top item")
+    if added is not None and added < len(stream):
+        raise RedisError("ERR The entries_added specified in XSETID is smaller than the target stream length")
+    state = state_of(stream)
     state["last"], stream.has_new_extra = new, True
+    state["added"] = state["added"] if added is None else added
+    state["deleted"] = state["deleted"] if deleted == FIRST_ID else deleted
     return OK

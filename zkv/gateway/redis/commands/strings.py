@@ -13,7 +13,7 @@ from zkv.gateway.redis.commands.registry import (
     two_keys,
     wrong_arity,
 )
-from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply, format_float
+from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
 _STRING_BYTES_MAX: Final = 512 * 1024 * 1024
 _EXPIRY: Final = ("EX", "PX", "EXAT", "PXAT")
@@ -29,19 +29,20 @@ def get(c: Context, key: bytes) -> Reply:
 def set_(c: Context, key: bytes, value: bytes, *words: bytes) -> Reply:
     """SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
     options = Options(words)
-    condition, expires_ms, keeps_ttl, gets = "", 0, False, False
+    condition, unit, time, keeps_ttl, gets = "", "", b"", False, False
     while options:
         word = options.word()
         if word in ("NX", "XX") and condition in ("", word):
             condition = word
         elif word == "GET":
             gets = True
-        elif word == "KEEPTTL" and not expires_ms:
+        elif word == "KEEPTTL" and not unit:
             keeps_ttl = True
-        elif word in _EXPIRY and not expires_ms and not keeps_ttl:
-            expires_ms = expiry_ms("set", word, options.value(), c.now_ms)
+        elif word in _EXPIRY and unit in ("", word) and not keeps_ttl:
+            unit, time = word, options.value()
         else:
             raise RedisError(SYNTAX_ERROR)
+    expires_ms = expiry_ms("set", unit, time, c.now_ms) if unit else 0
     if not (condition or gets or keeps_ttl):
         c.set(key, value, expires_ms)
         return OK
@@ -97,18 +98,13 @@ def getdel(c: Context, key: bytes) -> Reply:
 def getex(c: Context, key: bytes, *words: bytes) -> Reply:
     """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]"""
     options = Options(words)
-    expires_ms: int | None = None
-    if options:
-        word = options.word()
-        if word == "PERSIST":
-            expires_ms = 0
-        elif word in _EXPIRY:
-            expires_ms = expiry_ms("getex", word, options.value(), c.now_ms)
-        if expires_ms is None or options:
-            raise RedisError(SYNTAX_ERROR)
+    unit = options.word() if options else ""
+    time = options.value() if unit in _EXPIRY else b""
+    if options or (words and unit not in ("PERSIST", *_EXPIRY)):
+        raise RedisError(SYNTAX_ERROR)
     value = c.string(key)
-    if value is not None and expires_ms is not None:
-        c.set(key, value, expires_ms)
+    if value is not None and unit:
+        c.set(key, value, 0 if unit == "PERSIST" else expiry_ms("getex", unit, time, c.now_ms))
     return value
 
 
@@ -182,18 +178,10 @@ def _increment(c: Context, key: bytes, by: int) -> int:
 @command("incrbyfloat", 3, first_key, writes=True)
 def incrbyfloat(c: Context, key: bytes, by: bytes) -> Reply:
     """INCRBYFLOAT key by"""
-    text = add_floats(c.string(key) or b"0", by, n.NOT_FLOAT)
+    value = c.string(key)
+    text = n.counter_sum(n.counter(b"0" if value is None else value), n.counter(by))
     c.update(key, text)
     return text
-
-
-def add_floats(stored: bytes, by: bytes, error: str) -> bytes:
-    """The sum as text. It has at most 17 digits after the point and no exponent."""
-    total = n.number(stored, error) + n.number(by)
-    if total in (float("inf"), float("-inf")) or total != total:
-        raise RedisError("ERR increment would produce NaN or Infinity")
-    text = format_float(total)
-    return text if b"e" not in text else (b"%.17f" % total).rstrip(b"0").rstrip(b".")
 
 
 @command("append", 3, first_key, writes=True)

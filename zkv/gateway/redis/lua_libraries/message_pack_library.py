@@ -1,11 +1,14 @@
 """The `cmsgpack` table."""
 
-from typing import Any
+from array import array
+from typing import Any, Final
 
 import msgpack
 
 from zkv.gateway.redis.lua_libraries.state import LuaState, array_length
 from zkv.gateway.redis.replies import RedisError
+
+_STRING_8: Final = 0xD9  # the type of a string whose length is one byte
 
 
 class MessagePackLibrary:
@@ -16,7 +19,7 @@ class MessagePackLibrary:
 
     def pack(self, *values: Any) -> bytes:
         """cmsgpack.pack(value, ...)"""
-        return b"".join([msgpack.packb(self._plain(value, 0), use_bin_type=False) for value in values])
+        return b"".join([self._packed(value, 0) for value in values])
 
     def unpack(self, packed: bytes) -> Any:
         """cmsgpack.unpack(packed)"""
@@ -48,10 +51,21 @@ class MessagePackLibrary:
             return self._state.runtime.table_from(value, recursive=True)
         return value
 
-    def _plain(self, value: Any, depth: int) -> Any:
+    def _packed(self, value: Any, depth: int) -> bytes:
         if not self._state.is_table(value):
-            return value if isinstance(value, bytes | int | float) else None
-        entries = self._state.entries(value, depth)
+            return _packed_scalar(value)
+        entries, packer = self._state.entries(value, depth), msgpack.Packer()
         if array_length(entries) == len(entries):
-            return [self._plain(entries[place + 1], depth + 1) for place in range(len(entries))]
-        return {self._plain(key, depth + 1): self._plain(one, depth + 1) for key, one in entries.items()}
+            header, items = packer.pack_array_header(len(entries)), [entries[key] for key in sorted(entries)]
+        else:
+            header, items = packer.pack_map_header(len(entries)), [one for pair in entries.items() for one in pair]
+        return b"".join([header, *[self._packed(one, depth + 1) for one in items]])
+
+
+def _packed_scalar(value: Any) -> bytes:
+    """Strings and floats have the shortest form that holds them."""
+    if isinstance(value, bytes) and 32 <= len(value) < 256:
+        return bytes([_STRING_8, len(value)]) + value
+    is_single = isinstance(value, float) and array("f", [value])[0] == value
+    plain = value if isinstance(value, bytes | int | float) else None
+    return bytes(msgpack.packb(plain, use_bin_type=False, use_single_float=is_single))

@@ -50,8 +50,10 @@ class Code(IntEnum):
     WriteConflict = 112
     CommandNotSupported = 115
     DocumentValidationFailure = 121
+    CommandFailed = 125
     ExceededMemoryLimit = 146
     CannotIndexParallelArrays = 171
+    QueryPlanKilled = 175
     QueryFeatureNotAllowed = 224
     TransactionTooOld = 225
     NotImplemented = 238
@@ -59,6 +61,7 @@ class Code(IntEnum):
     TransactionCommitted = 256
     InvalidResumeToken = 260
     OperationNotSupportedInTransaction = 263
+    IndexBuildAborted = 276
     ChangeStreamFatalError = 280
     ChangeStreamHistoryLost = 286
     QueryExceededMemoryLimitNoDiskUseAllowed = 292

@@ -4,6 +4,7 @@ The synchronous and the asyncio client run the same generators.
 """
 
 from collections.abc import Iterable, Mapping, MutableMapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
 from zkv.documents.errors import Code, DocumentError
@@ -12,6 +13,7 @@ from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
+from zkv.errors import ZkvError
 
 _INSERT_MAX = 1_000  # documents in one command
 Spec = Mapping[str, Any]
@@ -144,18 +146,23 @@ class CollectionMethods:
 
     def aggregate(self, pipeline: Sequence[Spec]) -> Steps[Cursor]:
         """Begin a pipeline."""
-        return (yield from self._store.aggregate(self._namespace, pipeline))
+        cursor = yield from self._store.aggregate(self._namespace, pipeline)
+        if pipeline and "$out" in pipeline[-1]:
+            yield from _tidy(self._store.collect_garbage())
+        return cursor
 
     def create_index(self, keys: SortSpec, **options: Any) -> Steps[str]:
         """Create an index and return its name."""
         key = sort_fields(keys)
         name = options.pop("name", None) or "_".join(f"{path}_{direction}" for path, direction in key.items())
         yield from self._store.create_indexes(self._namespace, [{"key": key, "name": name, **options}])
+        yield from _tidy(self._store.finish_builds(self._namespace))
         return str(name)
 
     def drop_index(self, index: SortSpec) -> Steps[None]:
         """Drop an index by its name or its fields."""
         yield from self._store.drop_indexes(self._namespace, index if isinstance(index, str) else sort_fields(index))
+        yield from _tidy(self._store.collect_garbage())
 
     def list_indexes(self) -> Steps[list[Document]]:
         """The indexes."""
@@ -164,7 +171,7 @@ class CollectionMethods:
     def drop(self) -> Steps[None]:
         """Drop the collection and delete its rows."""
         yield from self._store.drop_collection(self._namespace)
-        yield from self._store.collect_garbage()
+        yield from _tidy(self._store.collect_garbage())
 
     def _update(self, statement: Spec) -> Steps[UpdateResult]:
         answer = yield from self._store.update(self._namespace, [statement])
@@ -210,6 +217,12 @@ def sort_fields(given: SortSpec | None) -> dict[str, int]:
     if isinstance(given, str):
         return {given: 1}
     return dict(given)
+
+
+def _tidy(steps: Steps[None]) -> Steps[None]:
+    """Do housekeeping, since there may be no gateway. The method itself has succeeded, so an error is not raised."""
+    with suppress(ZkvError):
+        yield from steps
 
 
 def _require_fields(what: str, given: object) -> None:

@@ -5,16 +5,14 @@ from typing import Any, Final
 
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import ID_INDEX, Collection, Namespace
-from zkv.documents.store.garbage import delete_rows
-from zkv.documents.store.indexes.options import modify_index
+from zkv.documents.store.garbage import delete_some
+from zkv.documents.store.indexes.options import modified_indexes
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState
+from zkv.documents.store.state import StoreState, attempts
 from zkv.documents.store.validation import IMAGES, OPTIONS, check_options
 
-# Of a drop. What it leaves is deleted by `collect_garbage`.
 _UNSUPPORTED: Final = ("capped", "viewOn", "timeseries", "clusteredIndex", "encryptedFields")
 
 
@@ -39,9 +37,16 @@ def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[
     changes = {name: command[name] or None for name in OPTIONS if name in command}
     if changes.get(IMAGES) == {"enabled": False}:
         changes[IMAGES] = None
-    if changes:
-        yield from state.catalogue.change_options(namespace, changes)
-    return (yield from modify_index(state, namespace, command["index"])) if "index" in command else {}
+    for _ in attempts():
+        collection = yield from state.catalogue.current(namespace)
+        if collection is None:
+            raise DocumentError("ns does not exist", Code.NamespaceNotFound)
+        indexes, reply = (
+            modified_indexes(collection, command["index"]) if "index" in command else (collection.indexes, {})
+        )
+        if (yield from state.catalogue.change_options(collection, changes, indexes)):
+            break
+    return reply
 
 
 def shard_collection(state: StoreState, namespace: Namespace, key: Mapping[str, Any]) -> Steps[None]:
@@ -59,20 +64,14 @@ def drop_collection(state: StoreState, namespace: Namespace) -> Steps[Document]:
     dropped = yield from state.catalogue.drop(namespace)
     if dropped is None:
         return {}
-    yield from delete_rows(dropped.id, limits.DROP_REQUESTS)
-    return {"nIndexesWas": len(dropped.indexes) + 1, "ns": str(namespace)}
+    yield from delete_some(state, [dropped.id])
+    return {"nIndexesWas": len(dropped.ready_indexes) + 1, "ns": str(namespace)}
 
 
-def drop_database(state: StoreState, database: str) -> Steps[Document]:
-    """Drop all collections of a database."""
-    dropped: list[Collection] = []
-    for collection in (yield from state.catalogue.all_names(database)):
-        found = yield from state.catalogue.drop(collection.namespace)
-        dropped += [found] if found is not None else []
-    yield from state.catalogue.mark_dropped(database, dropped)
-    for one in dropped:
-        yield from delete_rows(one.id, limits.DROP_REQUESTS)
-    return {"dropped": database} if dropped else {}
+def rename_collection(state: StoreState, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[None]:
+    """Give a collection another name. `replaces`: a collection that has the name is dropped."""
+    replaced = yield from state.catalogue.rename(source, target, replaces=replaces)
+    yield from delete_some(state, [replaced.id] if replaced is not None else [])
 
 
 def list_collections(state: StoreState, database: str) -> Steps[list[Document]]:
@@ -96,13 +95,12 @@ def list_databases(state: StoreState) -> Steps[list[str]]:
 
 
 def list_indexes(state: StoreState, namespace: Namespace) -> Steps[list[Document]]:
-    """The indexes of a collection, as `listIndexes` returns them."""
-    state.catalogue.forget(namespace)
-    collection = yield from state.catalogue.find(namespace)
+    """The ready indexes of a collection, as `listIndexes` returns them."""
+    collection = yield from state.catalogue.current(namespace)
     if collection is None:
         raise DocumentError(f"ns does not exist: {namespace}", Code.NamespaceNotFound)
     listed: list[Document] = [{"v": 2, "key": {"_id": 1}, "name": ID_INDEX}]
-    for index in collection.indexes:
+    for index in collection.ready_indexes:
         options = {name: value for name, value in index.options.items() if name != "key"}
         listed.append({"v": 2, "key": index.key_pattern, "name": index.name, **options})
     return listed

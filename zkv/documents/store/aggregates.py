@@ -1,34 +1,23 @@
-"""Runs pipelines: reads the documents that they need, and stores the results of `$out` and `$merge`."""
+"""Runs pipelines: reads the documents that they need, and passes the results on."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import islice
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
-from zkv.documents.aggregation.output import Output
 from zkv.documents.aggregation.pipeline import Pipeline, check_collated_stages, compile_pipeline
-from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.store import limits
 from zkv.documents.store.administration import list_indexes
 from zkv.documents.store.bson_codec import Document, decode
-from zkv.documents.store.collection import ID_INDEX, Namespace
+from zkv.documents.store.collection import Namespace
 from zkv.documents.store.counts import collection_stats, count
-from zkv.documents.store.garbage import collect_garbage
-from zkv.documents.store.indexes.builds import create_indexes
+from zkv.documents.store.outputs import merge, replace_collection
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.pipeline_cursor import PipelineCursor
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import Answer
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
-from zkv.documents.store.writing.effects import Effect, Modification
-from zkv.documents.store.writing.first_match import modify
-from zkv.documents.store.writing.insert import insert
-from zkv.documents.values import lookup
-
-_NO_UNIQUE_INDEX: Final = 51183
 
 
 def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping[str, Any] | None) -> Steps[Cursor]:
@@ -52,9 +41,9 @@ def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping
         return ResultCursor(results, state.compute)
     target = Namespace(pipeline.output.database or namespace.database, pipeline.output.collection)
     if pipeline.output.replaces_collection:
-        yield from _replace_collection(state, target, results)
+        yield from replace_collection(state, target, results)
     else:
-        yield from _merge(state, target, pipeline.output, results)
+        yield from merge(state, target, pipeline.output, results)
     return ResultCursor(iter(()), state.compute)
 
 
@@ -62,7 +51,7 @@ def _run_by_pages(state: StoreState, namespace: Namespace, pipeline: Pipeline, m
     """Run a pipeline page by page. If it joins few documents, only what belongs to them is read."""
     first: list[Stored] = []
     while pipeline.foreign and not matches.is_finished and len(first) < limits.PAGE_ROWS:
-        first += yield from matches.next_page(limits.PAGE_ROWS)
+        first += yield from matches.next_page()
     documents = [stored.document for stored in first] if matches.is_finished else None
     foreign = yield from _read_foreign(state, namespace, pipeline, documents)
     return PipelineCursor(matches, pipeline.start(foreign, state.environment()), state.compute, first)
@@ -102,70 +91,10 @@ def _read(state: StoreState, namespace: Namespace, query: Query) -> Steps[Iterat
     found: list[bytes] = []
     size = 0
     while not matches.is_finished:
-        page = yield from matches.next_page(limits.PAGE_ROWS)
+        page = yield from matches.next_page()
         found += [stored.row.value for stored in page]
         size += sum(len(stored.row.value) for stored in page)
         if size > limits.PIPELINE_BYTES_MAX:
             what = f"the pipeline needs more than {limits.PIPELINE_BYTES_MAX} bytes of documents from {namespace}"
             raise DocumentError(f"{what}; begin with a $match", Code.ExceededMemoryLimit)
     return map(decode, found)
-
-
-def _replace_collection(state: StoreState, target: Namespace, results: Iterator[Document]) -> Steps[None]:
-    """Store the results in a new collection with the same indexes, and give it the name of the target."""
-    new = Namespace(target.database, f"tmp.agg_out.{state.environment().new_object_id()}")
-    known = yield from state.catalogue.find(target)
-    yield from state.catalogue.create(new, known.options if known is not None else None)
-    if known is not None:
-        specs = [index for index in (yield from list_indexes(state, target)) if index["name"] != ID_INDEX]
-        yield from create_indexes(state, new, specs)
-    try:
-        while batch := list(islice(results, limits.PAGE_ROWS)):
-            _, errors = yield from insert(state, new, batch, ordered=True, retry=None)
-            if errors:
-                raise errors[min(errors)]
-    except DocumentError:
-        yield from state.catalogue.drop(new)
-        raise
-    yield from state.catalogue.rename(new, target, replaces=True)
-    yield from collect_garbage(limits.PAGE_ROWS)
-
-
-def _merge(state: StoreState, target: Namespace, output: Output, results: Iterable[Document]) -> Steps[None]:
-    """Merge each result into the document with the same values."""
-    if output.on != ("_id",):
-        yield from _require_unique_index(state, target, output.on)
-    for result in results:
-        if "_id" not in result:
-            result["_id"] = state.environment().new_object_id()
-        spec = {path: (lookup(result, path) or [None])[0] for path in output.on}
-        is_upsert = output.when_not_matched != "discard"
-        modification = Modification(Query(spec), _MergedResult(output, result), _no_answer, is_upsert)
-        yield from modify(state, target, modification, None)
-
-
-def _require_unique_index(state: StoreState, target: Namespace, paths: Sequence[str]) -> Steps[None]:
-    collection = yield from state.catalogue.find(target)
-    indexes = collection.indexes if collection is not None else ()
-    if not any(index.is_unique and {path for path, _ in index.fields} == set(paths) for index in indexes):
-        what = "Cannot find index to verify that join fields will be unique"
-        raise DocumentError(what, _NO_UNIQUE_INDEX)
-
-
-class _MergedResult(NamedTuple):
-    """The update that merges a result into the stored document."""
-
-    output: Output
-    result: Document
-    is_replacement: bool = True
-
-    def apply(
-        self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
-    ) -> Document:
-        """What to store."""
-        merged = self.output.result_for(None if is_insert else document, self.result, environment)
-        return document if merged is None else merged
-
-
-def _no_answer(_: Effect) -> Answer:
-    return {}

@@ -1,21 +1,27 @@
 """Finds, creates, renames and drops collections, and caches what it has found.
 
-The cache can be old: another client may have dropped the collection or changed its indexes. So each write requires the
-versions of the index rows, and each read checks them. If they differ, the caller calls `forget` and begins again.
+The cache can be old: another client may have dropped the collection or changed its indexes. Each such change gives the
+index rows new versions. So there are three ways to get a collection:
+
+- `current` reads it. Commands about collections and indexes use it.
+- `find` returns the cached one, for a write that requires these versions. If they differ, the writer calls `forget`.
+- `reading.open_collection.read_checked` starts a read with the cached one, and checks it before any result or error.
 """
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from zkv.core.client.scan import ScanRow
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import requests
-from zkv.documents.store.change_streams.records import describe_database_drop, describe_rename, describe_sharding
+from zkv.documents.store import limits, requests
+from zkv.documents.store.change_streams.records import describe_rename, describe_sharding
 from zkv.documents.store.collection import (
     Collection,
     Index,
@@ -40,10 +46,14 @@ from zkv.documents.store.requests import Steps
 from zkv.documents.store.validation import validation_of
 from zkv.errors import NoSuchTable, TableExists
 
-_MARKED_MAX: Final = 400  # collections: the marks are one transaction
+TEMPORARY: Final = "tmp.out."  # and 24 hexadecimal digits: the results of `$out`, until they get the name of its target
+_TEMPORARY_NAME: Final = re.compile(re.escape(TEMPORARY) + "[0-9a-f]{24}")
 _DATABASE_BYTES_MAX: Final = 63
 _NAMESPACE_BYTES_MAX: Final = 255
 _DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
+
+
+Requirement = Callable[[Collection | None], None]  # raises DocumentError if the collection is not as a command needs it
 
 
 class Catalogue:
@@ -52,6 +62,7 @@ class Catalogue:
     def __init__(self, environment: Callable[[], Environment]) -> None:
         self._environment = environment
         self._collections: dict[Namespace, Collection] = {}
+        self._requirements: dict[Namespace, Requirement] = {}
 
     def copy(self) -> "Catalogue":
         """A catalogue for a transaction, in which collections can have changes that others do not see."""
@@ -59,20 +70,48 @@ class Catalogue:
         copy._collections = dict(self._collections)
         return copy
 
+    def requiring(self, namespace: Namespace, requirement: Requirement) -> "Catalogue":
+        """A catalogue for one command. It checks each state of the collection, so no write uses an unsuitable one."""
+        catalogue = Catalogue(self._environment)
+        catalogue._requirements = {**self._requirements, namespace: requirement}
+        return catalogue
+
     def find(self, namespace: Namespace) -> Steps[Collection | None]:
-        """The collection, or None."""
+        """The collection as it is cached: the caller checks its versions. None is never from the cache."""
+        known = self._collections.get(namespace)
+        return known if known is not None else (yield from self.current(namespace))
+
+    def current(self, namespace: Namespace) -> Steps[Collection | None]:
+        """The collection as it is at one moment during this call, or None."""
         known = self._collections.get(namespace)
         if known is not None:
-            return known
+            keys = index_row_keys(known.prefixes)
+            rows = yield from read_rows(keys)
+            if all(is_current(known, bucket, rows[key]) for bucket, key in enumerate(keys)):
+                return known
         check_name(namespace)
-        found = yield from self._current(namespace)
-        if found is None:
-            return None
-        self._collections[namespace] = found[0]
-        return found[0]
+        self.forget(namespace)
+        found = yield from _read_collection(namespace)
+        if namespace in self._requirements:
+            self._requirements[namespace](found)
+        if found is not None:
+            self._collections[namespace] = found
+        return found
+
+    def follow(self, collection: Collection) -> Steps[Collection | None]:
+        """The current state of this collection, also under another name; None: it was dropped."""
+        namespace: Namespace | None = collection.namespace
+        while namespace is not None:
+            found = yield from self.current(namespace)
+            if found is not None and found.id == collection.id:
+                return found
+            if (yield from _read_row(collection.prefixes[0] + INDEXES)) is None:
+                break
+            namespace = next((one.namespace for one in (yield from self.all_names()) if one.id == collection.id), None)
+        return None
 
     def find_or_create(self, namespace: Namespace) -> Steps[Collection]:
-        """The collection. If there is none, it is created, as the first insert does."""
+        """See `find`. If there is no collection, it is created, as the first insert does."""
         while True:
             found = yield from self.find(namespace)
             if found is not None:
@@ -87,92 +126,79 @@ class Catalogue:
         self, namespace: Namespace, options: Mapping[str, Any] | None = None, *, is_sharded: bool = False
     ) -> Steps[bool]:
         """Create a collection. The result: whether there was none."""
+        _check_new_name(namespace)
+        return (yield from self._create(self._new(namespace, options or {}, (), is_sharded=is_sharded)))
+
+    def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
+        """Create a temporary collection with the options and the ready indexes of another one."""
         check_name(namespace)
-        name_row, index_rows = _new_rows(self._random_bytes(16), options or {}, (), is_sharded=is_sharded)
-        outcome = yield from self._write_catalogue([PutIf(name_key(*namespace), name_row, 0), *index_rows])
-        if outcome.failed is not None:
-            return False
-        created = yield from _with_present_indexes(decode_name_row(namespace, name_row))
-        if created is not None:
-            self._collections[namespace] = created
-        return True
+        options, indexes = (like.options, like.ready_indexes) if like is not None else ({}, [])
+        yield from self._create(self._new(namespace, options, indexes, is_sharded=False))
 
     def shard(self, namespace: Namespace) -> Steps[bool]:
         """Spread a collection without documents over all buckets. The result is False if it has documents."""
         while True:
-            found = yield from self._current(namespace)
-            if found is None:
+            collection = yield from self.current(namespace)
+            if collection is None:
                 yield from self.create(namespace, is_sharded=True)
                 continue
-            collection, name_row = found
             if collection.is_sharded:
                 return True
             if any(index.is_unique for index in collection.indexes):
                 what = "a collection with a unique index cannot be sharded: only _id is unique there"
                 raise DocumentError(what, Code.InvalidOptions)
             count_key = collection.prefixes[0] + COUNT
-            count: Row | None = (yield requests.read_rows([count_key]))[count_key]
+            count = yield from _read_row(count_key)
             if count is not None and int(count.value):
                 return False
-            uuid = self._random_bytes(16)
-            new_row, index_rows = _new_rows(uuid, collection.options, collection.indexes, is_sharded=True)
+            sharded = self._new(namespace, collection.options, collection.ready_indexes, is_sharded=True)
             operations: list[AtomicOperation] = [
-                PutIf(name_key(*namespace), new_row, name_row.version),
+                PutIf(name_key(*namespace), encode_name_row(sharded), collection.name_versions[-1]),
                 CheckVersion(count_key, count.version if count is not None else 0),
                 Put(collection.prefixes[0] + DESCRIPTION, describe_sharding()),
-                *self._removal(collection),
-                *index_rows,
+                *_removal(collection),
+                *index_rows(sharded),
             ]
-            outcome = yield requests.write(operations)
-            self.forget(namespace)
-            if outcome.failed is None:
+            if (yield from self._change(namespace, operations)):
                 return True
 
     def drop(self, namespace: Namespace) -> Steps[Collection | None]:
         """Remove the collection from the catalogue. Its rows become garbage. The result: what was dropped, or None."""
-        while (collection := (yield from self.find(namespace))) is not None:
-            # The versions of the index rows show that the collection still has this name.
-            outcome = yield requests.write([Delete(name_key(*namespace)), *self._removal(collection)])
-            self.forget(namespace)
-            if outcome.failed is None:
-                return collection
-        return None
+        while (collection := (yield from self.current(namespace))) is not None:
+            if (yield from self.remove(collection)):
+                break
+        return collection
 
-    def mark_dropped(self, database: str, dropped: Sequence[Collection]) -> Steps[None]:
-        """Tell change streams that these collections were dropped with their database."""
-        some = dropped[:_MARKED_MAX]
-        value = describe_database_drop(database, [one.id for one in some])
-        marks = [Put(one.prefixes[0] + DESCRIPTION, value) for one in some]
-        # The mark may come after the other rows were deleted: it is garbage, too.
-        garbage = [Put(CATALOGUE_GARBAGE + one.id, b"") for one in some]
-        while marks and (yield requests.write([*marks, *garbage])).failed is not None:
-            pass  # a transaction has locked one of the rows
+    def remove(self, collection: Collection, *, also: Sequence[AtomicOperation] = ()) -> Steps[bool]:
+        """Drop the collection as it was read. See `change_indexes`."""
+        # The versions of the index rows show that the collection still has this name.
+        operations = [Delete(name_key(*collection.namespace)), *_removal(collection), *also]
+        return (yield from self._change(collection.namespace, operations))
 
-    def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[None]:
-        """Give the collection another name. `replaces`: a collection that has the name is dropped."""
-        check_name(target)
+    def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:
+        """Give the collection another name. `replaces`: a collection that has the name is dropped and returned."""
+        _check_new_name(target)
+        if source == target:
+            raise DocumentError("Can't rename a collection to itself", Code.IllegalOperation)
         while True:
-            found = yield from self._current(source)
-            if found is None:
+            collection = yield from self.current(source)
+            if collection is None:
                 raise DocumentError(f"Source collection {source} does not exist", Code.NamespaceNotFound)
-            collection, name_row = found
-            other = yield from self._current(target)
+            other = yield from self.current(target)
             if other is not None and not replaces:
                 raise DocumentError("target namespace exists", Code.NamespaceExists)
+            value = encode_name_row(collection._replace(name_versions=()))
             operations: list[AtomicOperation] = [
-                Delete(name_key(*source), name_row.version),
-                PutIf(name_key(*target), name_row.value, other[1].version if other is not None else 0),
+                Delete(name_key(*source), collection.name_versions[-1]),
+                PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
                 # The new versions show other clients that the collection has another name.
-                *self._index_rows(collection),
+                *index_rows(collection),
                 Put(collection.prefixes[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
+                *(_removal(other) if other is not None else ()),
             ]
-            if other is not None:
-                operations += self._removal(other[0])
-            outcome = yield requests.write(operations)
-            if outcome.failed is None:
-                self.forget(source)
+            if (yield from self._change(source, operations)):
                 self.forget(target)
-                return
+                return other
 
     def change_indexes(
         self,
@@ -180,76 +206,54 @@ class Catalogue:
         indexes: Sequence[Index],
         next_index: int = 0,
         *,
-        garbage: Sequence[AtomicOperation] = (),
+        also: Sequence[AtomicOperation] = (),
     ) -> Steps[bool]:
         """Store other indexes. The result is False if they were changed meanwhile: read the collection again."""
         changed = collection._replace(indexes=tuple(indexes), next_index=next_index or collection.next_index)
-        outcome = yield requests.write([*self._index_rows(changed), *garbage])
-        self.forget(collection.namespace)
-        return outcome.failed is None
+        return (yield from self._change(collection.namespace, [*index_rows(changed), *also]))
 
-    def change_options(self, namespace: Namespace, changes: Mapping[str, Any]) -> Steps[None]:
-        """Change options of a collection. `None` removes one. Writes of clients that know the old ones fail."""
-        while True:
-            found = yield from self._current(namespace)
-            if found is None:
-                raise DocumentError("ns does not exist", Code.NamespaceNotFound)
-            collection, name_row = found
-            given = {**collection.options, **changes}
-            options = {name: value for name, value in given.items() if value is not None}
-            changed = collection._replace(validation=validation_of(options))
-            value = encode_name_row(collection.id, collection.uuid, options, is_sharded=collection.is_sharded)
-            put = PutIf(name_key(*namespace), value, name_row.version)
-            outcome = yield requests.write([put, *self._index_rows(changed)])
-            self.forget(namespace)
-            if outcome.failed is None:
-                return
+    def change_options(
+        self, collection: Collection, changes: Mapping[str, Any], indexes: Sequence[Index]
+    ) -> Steps[bool]:
+        """Change options of a collection together with its indexes. `None` removes one. See `change_indexes`."""
+        options = {name: value for name, value in {**collection.options, **changes}.items() if value is not None}
+        changed = collection._replace(options=options, validation=validation_of(options))
+        put = PutIf(name_key(*collection.namespace), encode_name_row(changed), collection.name_versions[-1])
+        return (yield from self.change_indexes(changed, indexes, also=[put]))
 
     def all_names(self, database: str | None = None) -> Steps[list[Collection]]:
         """All collections, or those of a database, by name and without their indexes."""
         prefix = CATALOGUE_NAMES + (f"{database}\0".encode() if database is not None else b"")
-        found: list[Collection] = []
-        position: bytes | None = None
-        while True:
-            try:
-                page = yield requests.scan_page(prefix, after_prefix(prefix), limit=1_000, position=position)
-            except NoSuchTable:
-                return found
-            for key, _, value in page.rows:
-                owner, _, name = key.removeprefix(CATALOGUE_NAMES).decode().partition("\0")
-                found.append(decode_name_row(Namespace(owner, name), value))
-            position = page.position
-            if position is None:
-                return found
+        return [
+            decode_name_row(Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")), value, version)
+            for key, version, value in (yield from rows_with_prefix(prefix))
+        ]
 
     def all_ids(self) -> Steps[dict[bytes, Namespace]]:
         """The names of all collections by their ids, also of those that were dropped lately."""
-        found: dict[bytes, Namespace] = {}
-        position: bytes | None = None
-        while True:
-            page = yield requests.scan_page(
-                CATALOGUE_DROPPED, after_prefix(CATALOGUE_DROPPED), limit=1_000, position=position
-            )
-            for key, _, value in page.rows:
-                found[key.removeprefix(CATALOGUE_DROPPED)] = Namespace(*value.decode().split("\0"))
-            position = page.position
-            if position is None:
-                break
-        return found | {one.id: one.namespace for one in (yield from self.all_names())}
+        # In this order, a collection that is dropped in between is in both lists.
+        found = {one.id: one.namespace for one in (yield from self.all_names())}
+        for key, _, value in (yield from rows_with_prefix(CATALOGUE_DROPPED)):
+            found[key.removeprefix(CATALOGUE_DROPPED)] = Namespace(*value.decode().split("\0"))
+        return found
 
-    def _current(self, namespace: Namespace) -> Steps[tuple[Collection, Row] | None]:
-        """The collection and its row of the catalogue, without the cache."""
-        key = name_key(*namespace)
-        while True:
-            try:
-                name_row: Row | None = (yield requests.read_rows([key]))[key]
-            except NoSuchTable:
-                return None
-            if name_row is None:
-                return None
-            found = yield from _with_present_indexes(decode_name_row(namespace, name_row.value))
-            if found is not None:
-                return found, name_row
+    def _create(self, collection: Collection) -> Steps[bool]:
+        key = name_key(*collection.namespace)
+        operations = [PutIf(key, encode_name_row(collection), 0), *index_rows(collection)]
+        self.forget(collection.namespace)
+        while (outcome := (yield from self._write_catalogue(operations))).failed == requests.LOCKED:
+            yield from _read_row(key)  # waits for the other transaction
+        return outcome.failed is None
+
+    def _change(self, namespace: Namespace, operations: Sequence[AtomicOperation]) -> Steps[bool]:
+        """Write a change of the collection. The result: whether its conditions held."""
+        try:
+            outcome: requests.Outcome = yield requests.write(operations)
+        except NoSuchTable:
+            return False
+        finally:
+            self.forget(namespace)
+        return outcome.failed is None
 
     def _write_catalogue(self, operations: Sequence[AtomicOperation]) -> Steps[requests.Outcome]:
         """Write, and create the table first if this is the first collection."""
@@ -261,42 +265,94 @@ class Catalogue:
             outcome = yield requests.write(operations)
         return outcome
 
-    def _index_rows(self, collection: Collection) -> list[AtomicOperation]:
-        value = encode_indexes(collection.indexes, collection.next_index, collection.validation)
-        keys = index_row_keys(collection.prefixes)
-        return [PutIf(key, value, version) for key, version in zip(keys, collection.versions, strict=True)]
-
-    def _removal(self, collection: Collection) -> list[AtomicOperation]:
-        """Make the rows of a collection garbage. Writes of clients that still know it fail."""
-        keys = index_row_keys(collection.prefixes)
-        removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
-        name = "\0".join(collection.namespace).encode()
-        return [*removed, Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
-
-    def _random_bytes(self, count: int) -> bytes:
-        random = self._environment().random
-        return bytes(int(random() * 256) for _ in range(count))
-
-
-def _new_rows(
-    uuid: bytes, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
-) -> tuple[bytes, list[AtomicOperation]]:
-    """The name row of a new collection, and the writes of its index rows."""
-    collection_id = uuid[:8].hex().encode()
-    prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
-    next_index = max((index.number for index in indexes), default=0) + 1
-    value = encode_indexes(indexes, next_index, validation_of(options))
-    index_rows: list[AtomicOperation] = [PutIf(key, value, 0) for key in index_row_keys(prefixes)]
-    return encode_name_row(collection_id, uuid, options, is_sharded=is_sharded), index_rows
+    def _new(
+        self, namespace: Namespace, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
+    ) -> Collection:
+        """A collection that has no rows yet."""
+        uuid = random_bytes(self._environment(), 16)
+        collection_id = uuid[:8].hex().encode()
+        prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
+        return Collection(
+            namespace,
+            collection_id,
+            uuid,
+            options,
+            prefixes,
+            indexes=tuple(index._replace(is_multikey=False) for index in indexes),
+            next_index=max((index.number for index in indexes), default=0) + 1,
+            versions=(0,) * len(prefixes),
+            validation=validation_of(options),
+        )
 
 
-def _with_present_indexes(collection: Collection) -> Steps[Collection | None]:
-    """The collection with its indexes; None: it was dropped, or another client is changing them."""
-    rows = yield requests.read_rows(index_row_keys(collection.prefixes))
-    found = [row for row in rows.values() if row is not None]
-    if len(found) < len(collection.prefixes) or len({row.value for row in found}) > 1:
-        return None
-    return with_indexes(collection, found[0].value, [row.version for row in found])
+def random_bytes(environment: Environment, count: int) -> bytes:
+    """Bytes for a name that no other client chooses."""
+    return bytes(int(environment.random() * 256) for _ in range(count))
+
+
+def rows_with_prefix(prefix: bytes, page_rows: int = 0) -> Steps[list[ScanRow]]:
+    """All rows of the catalogue whose keys begin with the prefix."""
+    found: list[ScanRow] = []
+    position: bytes | None = None
+    while True:
+        try:
+            page = yield requests.scan_page(
+                prefix, after_prefix(prefix), limit=page_rows or limits.PAGE_ROWS, position=position
+            )
+        except NoSuchTable:
+            return []
+        found += page.rows
+        position = page.position
+        if position is None:
+            return found
+
+
+def index_rows(collection: Collection) -> list[AtomicOperation]:
+    """Write the index row of each bucket, on condition that it has the version in `collection`."""
+    value = encode_indexes(collection.indexes, collection.next_index, collection.validation)
+    keys = index_row_keys(collection.prefixes)
+    return [PutIf(key, value, version) for key, version in zip(keys, collection.versions, strict=True)]
+
+
+def _removal(collection: Collection) -> list[AtomicOperation]:
+    """Make the rows of a collection garbage. Writes of clients that still know it fail."""
+    keys = index_row_keys(collection.prefixes)
+    removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
+    name = "\0".join(collection.namespace).encode()
+    return [*removed, Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
+
+
+def read_rows(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
+    """The rows with these keys. Without the table, there are none."""
+    try:
+        rows: dict[bytes, Row | None] = yield requests.read_rows(keys)
+    except NoSuchTable:
+        return dict.fromkeys(keys)
+    return rows
+
+
+def _read_row(key: bytes) -> Steps[Row | None]:
+    return (yield from read_rows([key]))[key]
+
+
+def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
+    """Read the name, the index rows and the name again: after a rename, the index rows belong to another name."""
+    key = name_key(*namespace)
+    name_row = yield from _read_row(key)
+    for _ in range(limits.ATTEMPTS_MAX):
+        if name_row is None:
+            return None
+        collection = decode_name_row(namespace, name_row.value, name_row.version)
+        rows = [row for row in (yield from read_rows(index_row_keys(collection.prefixes))).values() if row is not None]
+        before, name_row = name_row, (yield from _read_row(key))
+        if name_row != before:
+            continue
+        if len(rows) < len(collection.prefixes):
+            what = f"the collection {namespace} is incomplete; if a restore is in progress, wait for its end"
+            raise DocumentError(what, Code.InternalError)
+        if len({row.value for row in rows}) == 1:
+            return with_indexes(collection, rows[0].value, [row.version for row in rows])
+    raise DocumentError(f"other clients changed the collection {namespace} too often", Code.WriteConflict)
 
 
 def is_current(collection: Collection, bucket: int, row: Row | None) -> bool:
@@ -307,6 +363,17 @@ def is_current(collection: Collection, bucket: int, row: Row | None) -> bool:
 def check(collection: Collection, bucket: int) -> CheckVersion:
     """The condition of each write: the collection has these indexes."""
     return CheckVersion(collection.prefixes[bucket] + INDEXES, collection.versions[bucket])
+
+
+def is_temporary(namespace: Namespace) -> bool:
+    """Whether this is the name of a collection that `$out` fills."""
+    return _TEMPORARY_NAME.fullmatch(namespace.collection) is not None
+
+
+def _check_new_name(namespace: Namespace) -> None:
+    check_name(namespace)
+    if is_temporary(namespace):
+        raise DocumentError(f"the name {namespace} is reserved for $out", Code.InvalidNamespace)
 
 
 def check_name(namespace: Namespace) -> None:

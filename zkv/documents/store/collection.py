@@ -10,7 +10,7 @@ from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.keys import INDEXES, bucket_of, bucket_prefixes, index_prefix
 
 ID_INDEX = "_id_"
-_EMPTY: Mapping[str, Any] = {}
+_EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
 
 
 class Namespace(NamedTuple):
@@ -27,7 +27,8 @@ class Index(NamedTuple):
     """An index. Its `number` is never used for another index of the collection.
 
     `fields`: (path, descending). `options`: what `createIndexes` was given beside the key and the name. `is_ready`: all
-    documents have their entries. `is_multikey`: a document may have several entries.
+    documents have their entries. `is_multikey`: a document may have several entries. `build`: equal in the unready
+    indexes of one command, which become ready or are dropped together.
     """
 
     number: int
@@ -36,6 +37,7 @@ class Index(NamedTuple):
     options: Mapping[str, Any]
     is_ready: bool = True
     is_multikey: bool = False
+    build: int = 0
 
     @property
     def is_unique(self) -> bool:
@@ -75,7 +77,8 @@ class Collection(NamedTuple):
     """A collection as of the versions of its index rows: one row for each of `prefixes`.
 
     A write requires these versions, so it keeps exactly the indexes that the collection has. `next_index` is the number
-    of the next new index. `validation`: see `validation_of`.
+    of the next new index. `validation`: see `validation_of`. `name_versions`: the versions that its row of the
+    catalogue had before changes of the options, then the present one.
     """
 
     namespace: Namespace
@@ -87,6 +90,20 @@ class Collection(NamedTuple):
     next_index: int = 1
     versions: tuple[int, ...] = ()
     validation: bytes = b""
+    name_versions: tuple[int, ...] = ()
+
+    @property
+    def ready_indexes(self) -> list[Index]:
+        """The indexes that clients see, and that queries can use."""
+        return [index for index in self.indexes if index.is_ready]
+
+    def index_numbered(self, number: int) -> Index | None:
+        """The index with this number, ready or not."""
+        return next((index for index in self.indexes if index.number == number), None)
+
+    def continues(self, earlier: "Collection") -> bool:
+        """Whether this is a later state of `earlier`, with no drop, rename or restore in between."""
+        return self.id == earlier.id and earlier.name_versions[-1] in self.name_versions
 
     @property
     def uuid_value(self) -> Binary:
@@ -103,16 +120,18 @@ class Collection(NamedTuple):
         return bucket_of(content, len(self.prefixes))
 
 
-def encode_name_row(collection_id: bytes, uuid: bytes, options: Mapping[str, Any], *, is_sharded: bool) -> bytes:
+def encode_name_row(collection: Collection) -> bytes:
     """The value of a collection's row in the catalogue."""
-    return encode({"id": collection_id, "uuid": uuid, "sharded": is_sharded, "options": dict(options)})
+    row = {"id": collection.id, "uuid": collection.uuid, "sharded": collection.is_sharded}
+    return encode({**row, "options": dict(collection.options), "earlier": collection.name_versions[-_EARLIER_MAX:]})
 
 
-def decode_name_row(namespace: Namespace, value: bytes) -> Collection:
+def decode_name_row(namespace: Namespace, value: bytes, version: int) -> Collection:
     """The collection without its indexes."""
     row = decode(value)
     prefixes = bucket_prefixes(row["id"], is_sharded=row["sharded"])
-    return Collection(namespace, row["id"], bytes(row["uuid"]), row["options"], prefixes)
+    versions = (*map(int, row.get("earlier", ())), version)
+    return Collection(namespace, row["id"], bytes(row["uuid"]), row["options"], prefixes, name_versions=versions)
 
 
 def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes) -> bytes:
@@ -129,6 +148,7 @@ def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes)
                     "options": dict(index.options),
                     "ready": index.is_ready,
                     "multikey": index.is_multikey,
+                    **({} if index.is_ready else {"build": index.build}),
                 }
                 for index in indexes
             ],
@@ -147,6 +167,7 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             row["options"],
             row["ready"],
             row["multikey"],
+            0 if row["ready"] else row.get("build", row["number"]),
         )
         for row in content["indexes"]
     )

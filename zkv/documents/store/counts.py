@@ -1,47 +1,46 @@
 """Counts documents, and reports the size of collections."""
 
-from collections.abc import Sequence
 from functools import partial
 
-from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.catalogue import is_current
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.keys import COUNT, DOCUMENT, INDEXES
 from zkv.documents.store.large_values import size_of
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.reading.plans import make_plan
-from zkv.documents.store.reading.sources import ChangedCollection, IndexSource, check_indexes
+from zkv.documents.store.reading.moments import at_one_moment
+from zkv.documents.store.reading.open_collection import OpenCollection, read_checked
+from zkv.documents.store.reading.plans import Plan
+from zkv.documents.store.reading.sources import IndexSource
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState, attempts
-from zkv.errors import NoSuchTable
+from zkv.documents.store.state import StoreState
 
 
 def count(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
     """The number of documents that match. Without a filter, it is known without reading any of them."""
     if not query.filter:
-        found = yield from _total(state, namespace)
+        found = yield from _total(state, namespace, query)
         left = max(0, found - query.skip)
         return min(left, query.limit) if query.limit else left
     if not query.skip and not query.limit:
-        entries = yield from _count_entries(state, namespace, query)
+        nothing: int | None = 0
+        entries = yield from read_checked(state.catalogue, namespace, partial(_count_entries, state, query), nothing)
         if entries is not None:
             return entries
     matches = Matches(state, namespace, query)
     found = 0
     while not matches.is_finished:
-        found += len((yield from matches.next_page(limits.PAGE_ROWS)))
+        found += len((yield from matches.next_page()))
     return found
 
 
 def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]:
     """The statistics of a collection. The sizes are estimates from a sample of the documents."""
-    documents = yield from _total(state, namespace)
-    collection = yield from state.catalogue.find(namespace)
+    documents = yield from _total(state, namespace, Query())
+    collection = yield from state.catalogue.current(namespace)
     average = (yield from _average_size(collection)) if collection is not None and documents else 0
-    indexes = collection.indexes if collection is not None else ()
+    indexes = collection.ready_indexes if collection is not None else ()
     return {
         "ns": str(namespace),
         "count": documents,
@@ -54,52 +53,43 @@ def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]
     }
 
 
-def _count_entries(state: StoreState, namespace: Namespace, query: Query) -> Steps[int | None]:
+def _count_entries(state: StoreState, query: Query, opened: OpenCollection) -> Steps[int | None]:
     """Count by the entries of an index alone; None if none expresses the filter completely."""
-    for _ in attempts():
-        collection = yield from state.catalogue.find(namespace)
-        if collection is None:
-            return 0
-        plan = make_plan(collection, query.filter, {}, query.hint, query.collation)
-        if plan.by_index is None or not plan.is_exact:
-            return None
-        found = 0
-        try:
-            for bucket in range(len(collection.prefixes)):
-                source = IndexSource(collection, bucket, plan.by_index, plan.ranges, state.run_all)
-                found += yield from _entries_in(source)
-                yield from check_indexes(collection, [bucket])
-            return found
-        except (ChangedCollection, NoSuchTable):
-            state.catalogue.forget(namespace)
-    return None
-
-
-def _entries_in(source: IndexSource) -> Steps[int]:
-    found = 0
-    while not source.is_finished:
-        found += len((yield from source.next_ids(limits.PAGE_ROWS)))
+    plan = query._replace(sort={}).plan(opened.collection)
+    if plan.by_index is None or not plan.is_exact:
+        return None
+    opened.index = plan.by_index
+    found = yield from at_one_moment(state, partial(_entries_in, state, plan, opened))
+    yield from opened.check()
     return found
 
 
-def _read(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
-    rows: dict[bytes, Row | None] = yield requests.read_rows(keys)
-    return rows
+def _entries_in(state: StoreState, plan: Plan, opened: OpenCollection) -> Steps[int]:
+    buckets = range(len(opened.collection.prefixes))
+    counts = [IndexSource(opened, bucket, plan.ranges, state.run_all).count() for bucket in buckets]
+    return sum((yield from state.run_all(counts)))
 
 
-def _total(state: StoreState, namespace: Namespace) -> Steps[int]:
-    for _ in attempts():
-        collection = yield from state.catalogue.find(namespace)
-        if collection is None:
-            return 0
-        prefixes = collection.prefixes
-        keys = [prefix + kind for prefix in prefixes for kind in (INDEXES, COUNT)]
-        rows = yield from requests.if_table(partial(_read, keys), dict.fromkeys(keys))
-        if all(is_current(collection, bucket, rows[prefix + INDEXES]) for bucket, prefix in enumerate(prefixes)):
-            counts = [rows[prefix + COUNT] for prefix in prefixes]
-            return sum(int(row.value) for row in counts if row is not None)
-        state.catalogue.forget(namespace)
-    return 0
+def _total(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
+    def read(opened: OpenCollection) -> Steps[int]:
+        if query.hint:
+            query.plan(opened.collection)  # raises if there is no such index
+        return at_one_moment(state, partial(_sum_of_counts, state, opened))
+
+    return read_checked(state.catalogue, namespace, read, 0)
+
+
+def _sum_of_counts(state: StoreState, opened: OpenCollection) -> Steps[int]:
+    buckets = range(len(opened.collection.prefixes))
+    return sum((yield from state.run_all([_count_of(opened, bucket) for bucket in buckets])))
+
+
+def _count_of(opened: OpenCollection, bucket: int) -> Steps[int]:
+    prefix = opened.collection.prefixes[bucket]
+    rows = yield requests.read_rows([prefix + INDEXES, prefix + COUNT])
+    yield from opened.confirm(bucket, rows[prefix + INDEXES])
+    row = rows[prefix + COUNT]
+    return int(row.value) if row is not None else 0
 
 
 def _average_size(collection: Collection) -> Steps[int]:

@@ -14,14 +14,13 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import define_variables, variables_of
 from zkv.documents.query import compile_projection, is_plain
-from zkv.documents.store import administration, aggregates, counts, expiry, explanations
+from zkv.documents.store import administration, aggregates, counts, database_drops, explanations, housekeeping
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.change_streams.options import parse_options
 from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.explanations import query_of
-from zkv.documents.store.garbage import collect_garbage
 from zkv.documents.store.indexes import builds
 from zkv.documents.store.parallel import Compute, RunAll, apart, at_once, one_by_one, together
 from zkv.documents.store.reading.bounds import Hint
@@ -62,7 +61,7 @@ class DocumentStore:
     def begin_transaction(self) -> DocumentTransaction:
         """Begin a transaction of several operations."""
         store = DocumentStore(self._state.environment)
-        store._state = store._state._replace(catalogue=self._state.catalogue.copy())
+        store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True)
         return DocumentTransaction(store)
 
     def without_validation(self) -> "DocumentStore":
@@ -201,7 +200,7 @@ class DocumentStore:
 
     def expire(self) -> Steps[int]:
         """Delete the documents whose time in a TTL index has passed. Returns their number."""
-        return (yield from expiry.expire(self._state))
+        return (yield from housekeeping.expire(self._state))
 
     def create_collection(
         self, namespace: Namespace, options: Mapping[str, Any] = _EMPTY, *, is_sharded: bool = False
@@ -223,7 +222,7 @@ class DocumentStore:
 
     def rename_collection(self, source: Namespace, target: Namespace, *, drop_target: bool = False) -> Steps[None]:
         """Give a collection another name, also in another database."""
-        yield from self._state.catalogue.rename(source, target, replaces=drop_target)
+        yield from administration.rename_collection(self._state, source, target, replaces=drop_target)
 
     def list_collections(self, database: str) -> Steps[list[Document]]:
         """The collections of a database, as `listCollections` returns them."""
@@ -235,7 +234,7 @@ class DocumentStore:
 
     def drop_database(self, database: str) -> Steps[Document]:
         """Drop all collections of a database. Returns `dropped`, or nothing if there were none."""
-        return (yield from administration.drop_database(self._state, database))
+        return (yield from database_drops.drop_database(self._state, database))
 
     def collection_stats(self, namespace: Namespace) -> Steps[Document]:
         """The number of documents and indexes, and estimates of the sizes."""
@@ -253,9 +252,17 @@ class DocumentStore:
         """The indexes of a collection, as `listIndexes` returns them."""
         return (yield from administration.list_indexes(self._state, namespace))
 
-    def collect_garbage(self) -> Steps[bool]:
-        """Delete the rows that dropped collections and indexes have left."""
-        return (yield from collect_garbage())
+    def finish_builds(self, namespace: Namespace | None = None) -> Steps[None]:
+        """Finish or roll back the index builds that no client works on: those of a collection, or all."""
+        if namespace is None:
+            yield from housekeeping.finish_builds(self._state)
+        elif not self._state.is_in_transaction and (found := (yield from self._state.catalogue.current(namespace))):
+            yield from builds.finish_builds(self._state, found)
+
+    def collect_garbage(self) -> Steps[None]:
+        """Finish or roll back the drops and `$out` stages of ended clients, and delete all that was dropped."""
+        if not self._state.is_in_transaction:
+            yield from housekeeping.collect_garbage(self._state)
 
     def _variables(self, let: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """The variables of a command: `$$NOW`, and those that it defines."""

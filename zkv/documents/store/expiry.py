@@ -1,50 +1,55 @@
 """Deletes the documents whose time in a TTL index has passed."""
 
-from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from bson.datetime_ms import DatetimeMS
 
-from zkv.core.shard.key_layout import Row
-from zkv.documents.store import limits, requests
-from zkv.documents.store.collection import Collection, Index, index_row_keys, with_indexes
+from zkv.documents.store.collection import Collection, Index
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.writing.all_matches import modify_all
 
 
-def expire(state: StoreState) -> Steps[int]:
-    """Delete all expired documents of all collections. Returns their number."""
+class _IndexChanged(Exception):
+    """The TTL index was dropped or changed while its documents were deleted."""
+
+
+def has_ttl(collection: Collection) -> bool:
+    """Whether documents of the collection can expire."""
+    return any(map(_has_ttl, collection.ready_indexes))
+
+
+def expire(state: StoreState, collection: Collection) -> Steps[int]:
+    """Delete the expired documents of a collection. Returns their number."""
     deleted = 0
-    collections: list[Collection] = []
-    names = yield from state.catalogue.all_names()
-    for start in range(0, len(names), limits.READ_ROWS):
-        collections += yield from _with_indexes(names[start : start + limits.READ_ROWS])
-    for collection in collections:
-        for index in collection.indexes:
-            if index.is_ready and "expireAfterSeconds" in index.options:
-                query = _expired(index, state.environment().now_ms)
-                deleted += (yield from modify_all(state, collection.namespace, query, None))[1]
+    for index in filter(_has_ttl, collection.ready_indexes):
+        catalogue = state.catalogue.requiring(collection.namespace, partial(_require_index, collection, index))
+        query = _expired(index, state.environment().now_ms)
+        with suppress(_IndexChanged):
+            deleted += (yield from modify_all(state._replace(catalogue=catalogue), collection.namespace, query, None))[
+                1
+            ]
     return deleted
 
 
-def _with_indexes(names: Sequence[Collection]) -> Steps[list[Collection]]:
-    """The collections with their present indexes, which this client may not know."""
-    keys = index_row_keys([collection.prefixes[0] for collection in names])
-    rows: dict[bytes, Row | None] = yield requests.read_rows(keys)
-    return [
-        with_indexes(collection, row.value, ())
-        for collection, row in zip(names, rows.values(), strict=True)
-        if row is not None
-    ]
+def _has_ttl(index: Index) -> bool:
+    return index.options.get("expireAfterSeconds") is not None
+
+
+def _require_index(before: Collection, index: Index, collection: Collection | None) -> None:
+    found = collection.index_numbered(index.number) if collection is not None and collection.id == before.id else None
+    if found is None or not found.is_ready or found.options != index.options:
+        raise _IndexChanged
 
 
 def _expired(index: Index, now_ms: int) -> Query:
     """The documents with a date that is older than the index allows."""
     ((path, _),) = index.fields
     limit_ms = now_ms - round(index.options["expireAfterSeconds"] * 1_000)
-    partial: dict[str, Any] = dict(index.partial_filter or {})
-    own = partial.pop(path, None)
-    spec: dict[str, Any] = {path: {"$lte": DatetimeMS(limit_ms)}, **partial}
-    return Query(spec if own is None else {"$and": [{path: own}], **spec}, hint=index.name)
+    given: dict[str, Any] = dict(index.partial_filter or {})
+    if path in given:
+        given["$and"] = [{path: given.pop(path)}, *given.get("$and", ())]
+    return Query({path: {"$lte": DatetimeMS(limit_ms)}, **given}, hint=index.name)

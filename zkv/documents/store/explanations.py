@@ -4,23 +4,19 @@ from collections.abc import Mapping
 from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.reading.bounds import hint_of
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.reading.plans import Plan, make_plan
+from zkv.documents.store.reading.plans import Plan
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 
 
 def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
     """The plan of a query. `executes`: also read the documents and count them."""
-    collection = yield from state.catalogue.find(namespace)
-    stage: Document = {"stage": "EOF"}
-    if collection is not None:
-        plan = make_plan(collection, query.filter, query.sort, query.hint, query.collation)
-        stage = _stages(plan, query)
+    collection = yield from state.catalogue.current(namespace)
+    stage = _stages(query.plan(collection), query) if collection is not None else {"stage": "EOF"}
     result: Document = {
         "queryPlanner": {
             "namespace": str(namespace),
@@ -54,7 +50,7 @@ def _execute(state: StoreState, namespace: Namespace, query: Query) -> Steps[Doc
     matches = Matches(state, namespace, query)
     returned = 0
     while not matches.is_finished:
-        returned += len((yield from matches.next_page(limits.PAGE_ROWS)))
+        returned += len((yield from matches.next_page()))
     by_index = matches.plan is not None and matches.plan.by_index is not None
     return {
         "executionSuccess": True,

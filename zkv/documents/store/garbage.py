@@ -1,43 +1,55 @@
 """Deletes the rows of dropped collections and indexes. The catalogue has their prefixes until that is done."""
 
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from zkv.core.client import operations as ops
 from zkv.core.client.range_delete import RangeDelete
-from zkv.core.client.request import Request
-from zkv.core.shardmap.partitioner import after_prefix
+from zkv.core.client.request import SCAN, KeyRequest
+from zkv.core.shard.commands import Delete
 from zkv.documents.store import limits, requests
+from zkv.documents.store.catalogue import read_rows, rows_with_prefix
 from zkv.documents.store.keys import CATALOGUE_DROPPED, CATALOGUE_GARBAGE, KEEP_CHANGES_S, SLASH, TABLE
+from zkv.documents.store.parallel import each
 from zkv.documents.store.requests import Steps
-from zkv.errors import NoSuchTable
+from zkv.documents.store.state import StoreState
+from zkv.errors import ZkvError
 
-_END: Final = after_prefix(CATALOGUE_GARBAGE)
-
-
-def collect_garbage(requests_max: int = 2**62) -> Steps[bool]:
-    """Delete rows of what was dropped, with about `requests_max` requests. The result: whether all are deleted."""
-    while True:
-        try:
-            page = yield requests.scan_page(CATALOGUE_GARBAGE, _END, limit=limits.GARBAGE_PAGE_ROWS)
-        except NoSuchTable:
-            return True
-        if not page.rows:
-            return True
-        for key, _, _ in page.rows:
-            requests_max -= yield from delete_rows(key.removeprefix(CATALOGUE_GARBAGE), requests_max)
-            if requests_max <= 0:
-                return False
+_ALL: Final = 2**62
 
 
-def delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
-    """Delete all rows with a dropped prefix. Returns the number of requests; `requests_max`: there may be more rows."""
+def collect_garbage() -> Steps[None]:
+    """Delete all rows of what was dropped."""
+    marks = yield from rows_with_prefix(CATALOGUE_GARBAGE, limits.GARBAGE_PAGE_ROWS)
+    yield from each([_delete_rows(key.removeprefix(CATALOGUE_GARBAGE), _ALL) for key, _, _ in marks])
+
+
+def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
+    """Delete the first rows of what a command has dropped. The command has succeeded, so an error only ends this."""
+    left = 0 if state.is_in_transaction else limits.DROP_REQUESTS
+    with suppress(ZkvError):
+        for prefix in prefixes:
+            if left > 0:
+                left -= yield from _delete_rows(prefix, left)
+
+
+def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
+    """Delete rows with a dropped prefix, and after the last one its mark. Returns the number of requests."""
+    key = CATALOGUE_GARBAGE + prefix
+    mark = (yield from read_rows([key]))[key]
+    if mark is None:
+        return 1
     progress = RangeDelete(TABLE, start=None, end=None, prefix=prefix)
     for count in range(requests_max):
-        request: Request[Any] | None = progress.next_request()
+        request: KeyRequest[Any] | None = progress.next_request()
         if request is None:
             if SLASH not in prefix:  # a collection, not an index
                 yield ops.expire(CATALOGUE_DROPPED + prefix, KEEP_CHANGES_S, table=TABLE)
-            yield ops.delete(CATALOGUE_GARBAGE + prefix, table=TABLE)
+            yield requests.write([Delete(key, mark.version)])  # a newer mark stands for newer rows
+            return count
+        # After a restore, the prefix can be in use again. So the mark must have outlasted the scan of these rows.
+        if request.kind != SCAN and (yield from read_rows([key]))[key] != mark:
             return count
         progress.add_result((yield request))
     return requests_max

@@ -4,6 +4,7 @@ All keys of a collection begin with its random id. A sharded collection has 16 b
 follows the id. The delimiter then ends the part of the key that no split of the table can cut. So all rows of a bucket
 are in one shard, and an atomic batch on them costs one log entry:
 
+    ID [BUCKET] / b BUILD                  how far the build of new indexes has come
     ID [BUCKET] / c                        the indexes and the validator, equal in all buckets
     ID [BUCKET] / d ENCODED_ID             a document as BSON
     ID [BUCKET] / e                        what the last changes of documents were, for change streams
@@ -15,7 +16,10 @@ are in one shard, and an atomic batch on them costs one log entry:
     HASH transactions/ SESSION             the outcome of a session's last transaction
     catalogue/ n DATABASE NUL COLLECTION   the id and the buckets of a collection
     catalogue/ d ID                        the name of a dropped collection, while change streams can need it
+    catalogue/ f ID BUILD                  why another client has rolled a build back; it expires
     catalogue/ g ID                        a dropped collection or index with rows that must still be deleted
+    catalogue/ l NAME                      the lease on a build or on a temporary collection; it expires
+    catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
 """
 
 from typing import Final
@@ -26,10 +30,15 @@ DELIMITER: Final = "/"
 SPLITS: Final = tuple(f"{digit:x}" for digit in range(2, 16, 2))  # of the new table: ids are spread over 8 shards
 BUCKETS: Final = 16  # of a sharded collection
 
+CATALOGUE: Final = b"catalogue/"
 CATALOGUE_NAMES: Final = b"catalogue/n"
 CATALOGUE_DROPPED: Final = b"catalogue/d"
 CATALOGUE_GARBAGE: Final = b"catalogue/g"
+CATALOGUE_FAILURES: Final = b"catalogue/f"
+CATALOGUE_LEASES: Final = b"catalogue/l"
+CATALOGUE_DATABASE_DROPS: Final = b"catalogue/x"
 
+BUILD: Final = b"b"
 INDEXES: Final = b"c"
 DOCUMENT: Final = b"d"
 DESCRIPTION: Final = b"e"
@@ -88,4 +97,9 @@ def index_number_of(key: bytes) -> int:
 
 def index_prefix(number: int, *, is_unique: bool) -> bytes:
     """What follows the prefix of the bucket in all entries of an index."""
-    return (UNIQUE_ENTRY if is_unique else ENTRY) + number.to_bytes(INDEX_NUMBER_BYTES, "big")
+    return (UNIQUE_ENTRY if is_unique else ENTRY) + index_number_bytes(number)
+
+
+def index_number_bytes(number: int) -> bytes:
+    """The number of an index or a build within a key."""
+    return number.to_bytes(INDEX_NUMBER_BYTES, "big")

@@ -20,6 +20,9 @@ RANGES_AT_ONCE = 16  # of an index, in one round trip
 RANGES_MAX = 2_000  # of an index, for one query
 SORT_TRIM_ROWS = 1_000  # a sort with a limit keeps this many documents more than it needs
 SAMPLE_ROWS = 100  # from which the size of a collection is estimated
+MOMENT_ROWS = 900  # a read that needs more documents or index entries does not check that they are of one moment
+MOMENT_BYTES = 16 * 1024 * 1024  # the same for their size
+MOMENT_ATTEMPTS = 16  # of such a check
 CHANGES_AT_ONCE = 25  # of a change stream; between these, other operations of the process go on
 
 # Writing. A log entry also has conditions, counts and the rows of sessions.
@@ -31,6 +34,7 @@ QUEUE_JOBS = 100  # changes of one document by several callers in one log entry
 BUILD_PAGE_ROWS = 450  # documents whose index entries are built together
 GARBAGE_PAGE_ROWS = 100  # dropped collections and indexes that are listed at once
 DROP_REQUESTS = 20  # with which a drop deletes rows; garbage collection deletes the others
+LEASE_MS = 30_000  # after so long without its client, others finish an index build or roll back `$out`
 
 # Large values. Stored headers depend on ROW_BYTES: it must not change while a table exists.
 ROW_BYTES = limits.VALUE_BYTES_MAX - 64 * 1024  # larger values are written in pieces of this size, at most 256

@@ -111,3 +111,17 @@ def _send(wanted: Sequence[Request[Any]]) -> Steps[list[Any]]:
         [next(answers) for _ in request.requests] if isinstance(request, Together) else next(answers)
         for request in wanted
     ]
+
+
+def each(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
+    """Run operations one after the other, also after one has failed. Raises the first ZkvError at the end."""
+    results: list[T] = []
+    errors: list[ZkvError] = []
+    for operation in operations:
+        try:
+            results.append((yield from operation))
+        except ZkvError as error:
+            errors.append(error)
+    if errors:
+        raise errors[0]
+    return results

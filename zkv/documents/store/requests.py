@@ -21,8 +21,9 @@ from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
 from zkv.core.shard.key_layout import Row, unpack_row
+from zkv.documents.errors import DocumentError
 from zkv.documents.store.keys import DELIMITER, SLASH, SPLITS, TABLE, group_of
-from zkv.errors import NoSuchTable, TooLarge
+from zkv.errors import NoSuchTable, TooLarge, ZkvError
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[Request[Any], Any, T]
@@ -78,6 +79,16 @@ def if_table(steps: Callable[[], Steps[T]], nothing: T) -> Steps[T]:
         return (yield from steps())
     except NoSuchTable:
         return nothing
+
+
+def unfinished(steps: Steps[T], advice: str) -> Steps[T]:
+    """Do later steps of a command that has written. If the cluster fails them, the error does not deny that effect."""
+    try:
+        return (yield from steps)
+    except ZkvError as error:
+        if not isinstance(error, DocumentError):
+            error.effect, error.advice = "unknown", advice
+        raise
 
 
 def create_table(random: Callable[[], float]) -> Request[None]:

@@ -18,7 +18,7 @@ from zkv.documents.store.sessions import Sessions
 class StoreState(NamedTuple):
     """The caches of a client, and what it needs from the outside. `validates`: collections can refuse documents.
 
-    `collation`: that of the command.
+    `collation`: that of the command. `is_in_transaction`: the writes wait for a commit, which checks all reads.
     """
 
     catalogue: Catalogue
@@ -31,6 +31,7 @@ class StoreState(NamedTuple):
     queues: dict[tuple[Namespace, bytes], list[Any]]  # the jobs of each document that is being changed
     validates: bool = True
     collation: Collation | None = None
+    is_in_transaction: bool = False
 
 
 def attempts() -> Iterator[int]:

@@ -29,7 +29,6 @@ from zkv.documents.store.state import StoreState
 from zkv.errors import HistoryGone, NoSuchTable, TableExists
 
 _FINAL: Final = {"errorLabels": ["NonResumableChangeStreamError"]}
-_QUERY_PLAN_KILLED: Final = 175
 _INVALIDATE: Final = "invalidate"
 
 
@@ -118,7 +117,7 @@ class ChangeStream:
         namespace = yield from self._name(event.collection)
         if event.type == SHARD and self._prefix:
             what = f"{namespace} was sharded while it was empty: open the change stream again"
-            raise DocumentError(what, _QUERY_PLAN_KILLED, details=_FINAL)
+            raise DocumentError(what, Code.QueryPlanKilled, details=_FINAL)
         if event.type == RENAME:
             self._names[event.collection] = Namespace(**event.fields["to"])
             namespace = Namespace(**event.fields["ns"])
@@ -210,8 +209,7 @@ def _prefix(state: StoreState, scope: Scope) -> Steps[bytes]:
     """The beginning of all keys whose changes the stream needs: the id of the collection, if there is one."""
     if not scope.collection:
         return b""
-    state.catalogue.forget(Namespace(*scope))
-    collection = yield from state.catalogue.find(Namespace(*scope))
+    collection = yield from state.catalogue.current(Namespace(*scope))
     return collection.id if collection is not None else b""
 
 

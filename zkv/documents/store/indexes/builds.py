@@ -1,64 +1,162 @@
 """Creates and drops indexes while other clients write.
 
-A new index first appears in the index rows as not ready. From then on, every write maintains it, since a write requires
-the present index rows. Then the entries of the documents that were there before are added, each on condition that the
-document has not changed. Only then do queries use the index.
+The new indexes of a command are one build. They first appear in the index rows as not ready. From then on, every write
+maintains them, since a write requires the present index rows. Then the entries of the older documents are added. At
+last, all indexes of the build become ready in one commit, or all are dropped. Any client can do each of these steps.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from contextlib import suppress
+from itertools import product
+from typing import Any, Final
 
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
-from zkv.core.shard.commands import Put, PutIf
+from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
+from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits, requests
-from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.bson_codec import Document, decode, encode
+from zkv.documents.store.catalogue import read_rows
 from zkv.documents.store.collection import ID_INDEX, Collection, Index, Namespace
-from zkv.documents.store.indexes.entries import entries_of
-from zkv.documents.store.indexes.specs import new_indexes
-from zkv.documents.store.keys import CATALOGUE_GARBAGE
-from zkv.documents.store.reading.large_documents import complete_some
-from zkv.documents.store.reading.sources import BucketSource, ChangedCollection, KeyRange
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.garbage import delete_some
+from zkv.documents.store.indexes.backfill import Backfill, CannotBuild, progress_key
+from zkv.documents.store.indexes.specs import is_related, new_indexes
+from zkv.documents.store.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
+from zkv.documents.store.leases import Lease
+from zkv.documents.store.reading.open_collection import ChangedCollection
+from zkv.documents.store.requests import Steps, unfinished
 from zkv.documents.store.state import StoreState, attempts
-from zkv.documents.store.stored_documents import Stored, document_key
-from zkv.documents.store.writing.changes import NewMultikey, duplicate, entry_key, put_entry
-from zkv.documents.store.writing.commits import commit, mark_multikey
+from zkv.errors import NoSuchTable
+
+_SHARDED_BUILD_MAX: Final = 60  # indexes: their rollback is one transaction with a row for each bucket and index
+_FAILURE_BYTES_MAX: Final = 16 * 1024
 
 
 def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
-    """Create the indexes that do not exist yet, and wait until they are ready."""
-    is_new = (yield from state.catalogue.find(namespace)) is None
+    """Create the indexes that do not exist yet, and wait until they are ready. After a DocumentError, none stays."""
+    is_new = False
     for _ in attempts():
-        collection = yield from state.catalogue.find_or_create(namespace)
+        collection = yield from state.catalogue.current(namespace)
+        if collection is None:
+            is_new = yield from state.catalogue.create(namespace)
+            continue
         added = new_indexes(collection, specs)
-        before = len(collection.indexes) + 1
-        if not added and all(index.is_ready for index in collection.indexes):
-            return {"numIndexesBefore": before, "numIndexesAfter": before, "note": "all indexes already exist"}
-        next_index = collection.next_index + len(added)
-        if (yield from state.catalogue.change_indexes(collection, [*collection.indexes, *added], next_index)):
+        before = len(collection.ready_indexes) + 1
+        reply: Document = {"numIndexesBefore": before, "numIndexesAfter": before + len(added)}
+        if not added:
+            return reply | {"note": "all indexes already exist"}
+        other = next((index for index in collection.indexes if not index.is_ready and is_related(index, added)), None)
+        if other is not None:  # the outcome of that build decides what this command has to do
+            yield from _Build(state, collection, other.build).help()
+            continue
+        if collection.is_sharded and len(added) > _SHARDED_BUILD_MAX:
+            what = f"one command creates at most {_SHARDED_BUILD_MAX} indexes of a sharded collection"
+            raise DocumentError(what, Code.CannotCreateIndex)
+        indexes = (*collection.indexes, *added)
+        if (yield from state.catalogue.change_indexes(collection, indexes, collection.next_index + len(added))):
+            build = _Build(state, collection._replace(indexes=indexes), added[0].build)
+            yield from unfinished(build.complete(), "a gateway finishes the build; repeat the command to wait for it")
             break
-    collection = yield from state.catalogue.find_or_create(namespace)
-    for index in collection.indexes:
-        if not index.is_ready:
-            yield from _build(state, namespace, index)
-    return {
-        "numIndexesBefore": before,
-        "numIndexesAfter": before + len(added),
-        **({"createdCollectionAutomatically": True} if is_new else {}),
-    }
+    return reply | ({"createdCollectionAutomatically": True} if is_new else {})
+
+
+def finish_builds(state: StoreState, collection: Collection) -> Steps[None]:
+    """Finish or roll back the builds of the collection that no client works on."""
+    for number in dict.fromkeys(index.build for index in collection.indexes if not index.is_ready):
+        build = _Build(state, collection, number)
+        if not (yield from build.lease.is_held()):
+            yield from build.help()
 
 
 def drop_indexes(state: StoreState, namespace: Namespace, wanted: object) -> Steps[int]:
-    """Drop indexes by name, by fields, or all of them (`*`). Returns the number of indexes before."""
+    """Drop indexes by name, by fields, or all of them (`*`). Returns the number of indexes before.
+
+    An unready index is dropped with the others of its build.
+    """
     for _ in attempts():
-        collection = yield from state.catalogue.find(namespace)
+        collection = yield from state.catalogue.current(namespace)
         if collection is None:
             raise DocumentError(f"ns not found {namespace}", Code.NamespaceNotFound)
         dropped = _chosen(collection, wanted)
         if not dropped or (yield from _remove(state, collection, dropped)):
-            return len(collection.indexes) + 1
+            return len(collection.ready_indexes) + 1
     return 0
+
+
+class _Build:
+    """The unready indexes of one command."""
+
+    def __init__(self, state: StoreState, collection: Collection, number: int) -> None:
+        name = collection.id + index_number_bytes(number)
+        self.lease = Lease(state, name)
+        self._state = state
+        self._collection = collection
+        self._number = number
+        self._failure_key = CATALOGUE_FAILURES + name
+
+    def complete(self) -> Steps[None]:
+        """Make the indexes ready for the command that has added them. Raises DocumentError if they were dropped."""
+        wanted = self._unready(self._collection)
+        error = yield from self._run(is_own=True)
+        if error is not None:
+            raise error
+        collection = yield from self._state.catalogue.follow(self._collection)
+        ready = collection.ready_indexes if collection is not None else []
+        if {index[:3] for index in wanted} <= {index[:3] for index in ready}:  # the number, the name and the fields
+            return
+        row = (yield from read_rows([self._failure_key]))[self._failure_key]
+        if row is not None:
+            failure = decode(row.value)
+            raise DocumentError(failure["what"], failure["code"], details=failure["details"])
+        what = f"Index build aborted: {wanted[0].name} or the collection {self._collection.namespace} was dropped"
+        raise DocumentError(what, Code.IndexBuildAborted)
+
+    def help(self) -> Steps[None]:
+        """Make the indexes of another command ready, or drop them."""
+        yield from self._run(is_own=False)
+
+    def _run(self, *, is_own: bool) -> Steps[DocumentError | None]:
+        """Work until the build has ended. The result: the error for which this client has rolled it back."""
+        catalogue = self._state.catalogue
+        error: DocumentError | None = None
+        while error is None and (collection := (yield from catalogue.follow(self._collection))) is not None:
+            self._collection = collection
+            if not self._unready(collection):
+                break
+            with suppress(ChangedCollection, NoSuchTable):
+                error = yield from self._attempt(is_own=is_own)
+        yield from self.lease.release()
+        return error
+
+    def _attempt(self, *, is_own: bool) -> Steps[DocumentError | None]:
+        """Try to end the build with the collection as it was read last."""
+        unready = self._unready(self._collection)
+        try:
+            for bucket, index in product(range(len(self._collection.prefixes)), unready):
+                backfill = Backfill(self._state, self._collection, bucket, index)
+                yield from backfill.run(self.lease)
+                self._collection = backfill.collection
+        except CannotBuild as failure:
+            if not is_own:
+                yield from self._report(failure.error)
+            return failure.error if (yield from _remove(self._state, backfill.collection, unready)) else None
+        indexes = [
+            index._replace(is_ready=True, build=0) if index in unready else index for index in self._collection.indexes
+        ]
+        deletes = _progress_deletes(self._collection, [self._number])
+        yield from self._state.catalogue.change_indexes(self._collection, indexes, also=deletes)
+        return None
+
+    def _unready(self, collection: Collection) -> list[Index]:
+        return [index for index in collection.indexes if not index.is_ready and index.build == self._number]
+
+    def _report(self, error: DocumentError) -> Steps[None]:
+        """Keep the error for the command that has added the indexes, if it still runs."""
+        failure = {"what": error.what[:1_000], "code": error.code}
+        value = encode({**failure, "details": dict(error.details)})
+        if len(value) > _FAILURE_BYTES_MAX:
+            value = encode({**failure, "details": {}})
+        if not self._state.is_in_transaction:
+            yield requests.write([PutWithTtl(self._failure_key, value, limits.LEASE_MS)])
 
 
 def _chosen(collection: Collection, wanted: object) -> list[Index]:
@@ -73,106 +171,21 @@ def _chosen(collection: Collection, wanted: object) -> list[Index]:
         if not found:
             raise DocumentError(f"index not found with name [{one}]", Code.IndexNotFound)
         chosen += found
-    return chosen
+    builds = {index.build for index in chosen if not index.is_ready}
+    return [index for index in collection.indexes if index in chosen or index.build in builds]
 
 
 def _remove(state: StoreState, collection: Collection, dropped: Sequence[Index]) -> Steps[bool]:
     """Drop the indexes. Their entries become garbage in the same commit."""
     kept = [index for index in collection.indexes if index not in dropped]
     prefixes = [prefix + index.prefix for index in dropped for prefix in collection.prefixes]
-    garbage = [Put(CATALOGUE_GARBAGE + prefix, b"") for prefix in prefixes]
-    return (yield from state.catalogue.change_indexes(collection, kept, garbage=garbage))
+    builds = list(dict.fromkeys(index.build for index in dropped if not index.is_ready))
+    also = [*[Put(CATALOGUE_GARBAGE + prefix, b"") for prefix in prefixes], *_progress_deletes(collection, builds)]
+    if not (yield from state.catalogue.change_indexes(collection, kept, also=also)):
+        return False
+    yield from delete_some(state, prefixes)
+    return True
 
 
-def _build(state: StoreState, namespace: Namespace, index: Index) -> Steps[None]:
-    """Add the entries of all documents, then let queries use the index."""
-    collection = yield from state.catalogue.find(namespace)
-    try:
-        for bucket in range(len(collection.prefixes) if collection is not None else 0):
-            yield from _build_bucket(state, namespace, index.number, bucket)
-    except DocumentError:
-        yield from _abandon(state, namespace, index.number)
-        raise
-    for _ in attempts():
-        collection = yield from state.catalogue.find(namespace)
-        if collection is None or index.number not in [one.number for one in collection.indexes]:
-            raise DocumentError(f"the index {index.name} was dropped while it was built", Code.IndexNotFound)
-        indexes = [one._replace(is_ready=one.is_ready or one.number == index.number) for one in collection.indexes]
-        if (yield from state.catalogue.change_indexes(collection, indexes)):
-            return
-
-
-def _abandon(state: StoreState, namespace: Namespace, number: int) -> Steps[None]:
-    """Drop an index that cannot be built."""
-    for _ in attempts():
-        collection = yield from state.catalogue.find(namespace)
-        dropped = [index for index in collection.indexes if index.number == number] if collection is not None else []
-        if collection is None or not dropped or (yield from _remove(state, collection, dropped)):
-            return
-
-
-def _build_bucket(state: StoreState, namespace: Namespace, number: int, bucket: int) -> Steps[None]:
-    """Add the entries of the documents of a bucket, page by page."""
-    after = b""
-    while True:
-        collection = yield from state.catalogue.find(namespace)
-        index = next((one for one in collection.indexes if one.number == number), None) if collection else None
-        if collection is None or index is None:
-            return
-        source = BucketSource(collection, bucket, KeyRange(after), reverse=False)
-        try:
-            page, unread = yield from complete_some(collection, (yield from source.next_page(limits.BUILD_PAGE_ROWS)))
-            done = yield from _add_entries(state, collection, index, page)
-        except NewMultikey as found:
-            yield from mark_multikey(state, collection, found)
-            continue
-        except ChangedCollection:
-            state.catalogue.forget(namespace)
-            continue
-        if done:
-            after = page[done - 1].encoded_id + b"\0"
-        elif source.is_finished and not page and not unread:
-            return
-
-
-def _add_entries(state: StoreState, collection: Collection, index: Index, page: Sequence[Stored]) -> Steps[int]:
-    """Add the entries of as many documents as fit into one log entry. Returns how many; 0: read the page again."""
-    present = (yield from _unique_entries(collection, index, page)) if index.is_unique else {}
-    operations: list[AtomicOperation] = []
-    done = 0
-    for stored in page:
-        entries = entries_of(index, stored.document)
-        if entries.is_multikey and not index.is_multikey:
-            raise NewMultikey(index)
-        part: list[AtomicOperation] = [
-            CheckVersion(document_key(collection, stored.bucket, stored.encoded_id), stored.row.version)
-        ]
-        for values in sorted(entries.values):
-            entry = put_entry(collection, stored.bucket, index, values, stored.encoded_id)
-            if entry.key not in present:
-                part.append(entry)
-            elif present[entry.key] != stored.encoded_id:
-                raise duplicate(collection, entry.key, stored.document)
-        if operations and len(operations) + len(part) > limits.WRITE_OPERATIONS:
-            break
-        operations += part
-        present |= {entry.key: stored.encoded_id for entry in part[1:] if isinstance(entry, PutIf)}
-        done += 1
-    if not operations:
-        return done
-    failed = yield from commit(state, collection, [page[0].bucket], operations)
-    return done if failed is None else 0
-
-
-def _unique_entries(collection: Collection, index: Index, page: Sequence[Stored]) -> Steps[dict[bytes, bytes]]:
-    """The entries that exist for the values of these documents: the key, and the encoded `_id` of the owner."""
-    keys = [
-        entry_key(collection, stored.bucket, index, values, stored.encoded_id)
-        for stored in page
-        for values in entries_of(index, stored.document).values
-    ]
-    present: dict[bytes, bytes] = {}
-    for start in range(0, len(keys), limits.READ_ROWS):
-        rows = yield requests.read_rows(keys[start : start + limits.READ_ROWS])
-        present |= {key: row.value for key, row in rows.items() if row is not None}
-    return present
+def _progress_deletes(collection: Collection, builds: Sequence[int]) -> list[AtomicOperation]:
+    return [Delete(progress_key(prefix, build)) for build in builds for prefix in collection.prefixes]

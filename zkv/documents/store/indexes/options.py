@@ -6,17 +6,15 @@ from typing import Any, Final
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.collection import Collection, Index
 from zkv.documents.store.indexes.specs import check_options
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState, attempts
 
 _CHANGEABLE: Final = ("expireAfterSeconds", "hidden")
 _NAMES: Final = ("name", "keyPattern")
 
 
-def modify_index(state: StoreState, namespace: Namespace, given: Any) -> Steps[Document]:
-    """Change `expireAfterSeconds` or `hidden`. Returns the old and new values as MongoDB's reply has them."""
+def modified_indexes(collection: Collection, given: Any) -> tuple[list[Index], Document]:
+    """The indexes after a change of `expireAfterSeconds` or `hidden`, and the old and new values for the reply."""
     if not isinstance(given, Mapping) or not any(name in given for name in _NAMES):
         raise DocumentError("the field 'collMod.index' needs a name or a keyPattern", Code.InvalidOptions)
     refused = [name for name in given if name not in (*_CHANGEABLE, *_NAMES)]
@@ -26,18 +24,12 @@ def modify_index(state: StoreState, namespace: Namespace, given: Any) -> Steps[D
     if not changes:
         raise DocumentError("no expireAfterSeconds or hidden field", Code.InvalidOptions)
     wanted = given.get("name", given.get("keyPattern"))
-    for _ in attempts():
-        collection = yield from state.catalogue.find(namespace)
-        if collection is None:
-            raise DocumentError("ns does not exist", Code.NamespaceNotFound)
-        found = next((index for index in collection.indexes if wanted in (index.name, index.key_pattern)), None)
-        if found is None:
-            raise DocumentError(f"cannot find index {shown(wanted)} for ns {namespace}", Code.IndexNotFound)
-        changed = found._replace(options={**found.options, **changes})
-        check_options(changed.options, changed.fields)
-        indexes = [changed if index is found else index for index in collection.indexes]
-        if (yield from state.catalogue.change_indexes(collection, indexes)):
-            before = {"hidden": False, **found.options}
-            old = {f"{name}_old": before[name] for name in changes if name in before}
-            return old | {f"{name}_new": value for name, value in changes.items()}
-    return {}
+    found = next((index for index in collection.ready_indexes if wanted in (index.name, index.key_pattern)), None)
+    if found is None:
+        raise DocumentError(f"cannot find index {shown(wanted)} for ns {collection.namespace}", Code.IndexNotFound)
+    changed = found._replace(options={**found.options, **changes})
+    check_options(changed.options, changed.fields)
+    before = {"hidden": False, **found.options}
+    old = {f"{name}_old": before[name] for name in changes if name in before}
+    new = {f"{name}_new": value for name, value in changes.items()}
+    return [changed if index is found else index for index in collection.indexes], old | new

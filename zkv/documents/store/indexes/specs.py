@@ -19,16 +19,21 @@ _SECONDS_MAX: Final = 2**31 - 1
 
 
 def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> list[Index]:
-    """The indexes that the collection does not have yet, with their numbers. Raises DocumentError."""
+    """The indexes that are not among the ready ones, with their numbers, as one build. Raises DocumentError."""
     added: list[Index] = []
     for spec in specs:
-        index = _index(collection.next_index + len(added), spec)
+        index = _index(collection.next_index + len(added), spec)._replace(build=collection.next_index)
         if collection.is_sharded and index.is_unique:
             what = "cannot create a unique index on a sharded collection: only _id is unique there"
             raise DocumentError(what, Code.CannotCreateIndex)
-        if index.fields != (("_id", False),) and not _exists(index, [*collection.indexes, *added]):
+        if index.fields != (("_id", False),) and not _exists(index, [*collection.ready_indexes, *added]):
             added.append(index)
     return added
+
+
+def is_related(index: Index, others: Sequence[Index]) -> bool:
+    """Whether one of the others equals the index or conflicts with it."""
+    return any(index.name == other.name or _identity(index) == _identity(other) for other in others)
 
 
 def default_name(key: Mapping[str, Any]) -> str:

@@ -58,8 +58,8 @@ class CombinedSource:
         end = min(open_ends, default=None)
         merged: list[Stored] = []
         for place, page in enumerate(self._pages):
-            ready = [one for one in page if end is None or not end < sort_key(one.document)]
-            self._pages[place] = page[len(ready) :]
-            merged += ready
+            self._pages[place] = []
+            for stored in page:
+                (self._pages[place] if end is not None and end < sort_key(stored.document) else merged).append(stored)
         merged.sort(key=lambda one: sort_key(one.document))
         return merged

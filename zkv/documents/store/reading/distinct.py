@@ -4,7 +4,6 @@ from typing import Any
 
 from zkv.documents.collation import Collation, fold
 from zkv.documents.query import distinct_values
-from zkv.documents.store import limits
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.requests import Steps
 from zkv.documents.values import sort_key
@@ -15,7 +14,7 @@ def distinct(matches: Matches, path: str, collation: Collation | None) -> Steps[
     """The values at the path in all documents that match, each once, in their order."""
     found: dict[SortKey, Any] = {}
     while not matches.is_finished:
-        page = yield from matches.next_page(limits.PAGE_ROWS)
+        page = yield from matches.next_page()
         for value in distinct_values([stored.document for stored in page], path):
             key = value if collation is None else fold(value, collation)
             found.setdefault(sort_key(key), value)

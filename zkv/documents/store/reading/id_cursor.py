@@ -2,17 +2,15 @@
 
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store import requests
-from zkv.documents.store.catalogue import is_current
-from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.collection import Namespace
 from zkv.documents.store.keys import INDEXES
 from zkv.documents.store.large_values import is_header
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
-from zkv.documents.store.reading.large_documents import complete_content
-from zkv.documents.store.reading.sources import ChangedCollection
+from zkv.documents.store.reading.large_documents import complete_some
+from zkv.documents.store.reading.open_collection import OpenCollection, read_checked
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState, attempts
-from zkv.documents.store.stored_documents import document_key
-from zkv.errors import NoSuchTable
+from zkv.documents.store.state import StoreState
+from zkv.documents.store.stored_documents import Stored, document_key
 
 
 class IdCursor:
@@ -26,34 +24,25 @@ class IdCursor:
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
         """See Cursor."""
-        catalogue = self._state.catalogue
         if not count or self.is_exhausted:
             return []
-        for _ in attempts():
-            collection = yield from catalogue.find(self._namespace)
-            if collection is None:
-                break
-            try:
-                found = yield from self._read(collection)
-            except (ChangedCollection, NoSuchTable):
-                catalogue.forget(self._namespace)
-                continue
-            self.is_exhausted = True
-            return [found] if found is not None else []
+        nothing: list[bytes] = []
+        found = yield from read_checked(self._state.catalogue, self._namespace, self._read, nothing)
         self.is_exhausted = True
-        return []
+        return found
 
-    def _read(self, collection: Collection) -> Steps[bytes | None]:
-        """The document, if there is one. Raises ChangedCollection."""
+    def _read(self, opened: OpenCollection) -> Steps[list[bytes]]:
+        """The document, if there is one."""
+        collection = opened.collection
         bucket = collection.bucket(self._encoded_id)
         key, index_key = document_key(collection, bucket, self._encoded_id), collection.prefixes[bucket] + INDEXES
         rows = yield requests.read_rows([index_key, key])
-        if not is_current(collection, bucket, rows[index_key]):
-            raise ChangedCollection
+        yield from opened.confirm(bucket, rows[index_key])
         row: Row | None = rows[key]
         if row is None:
-            return None
+            return []
         if is_header(row.value):
-            return (yield from complete_content(key, row.value))
+            found, _ = yield from complete_some(opened, [Stored(bucket, self._encoded_id, row)])
+            return [stored.row.value for stored in found]
         self._state.recent.add(key, row)  # an update often follows, and then needs no read
-        return row.value
+        return [row.value]

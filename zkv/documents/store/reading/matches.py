@@ -1,28 +1,27 @@
 """The documents that a query finds, in the wanted order, page by page.
 
-Between two pages nothing is kept but the filter and the position, so a cursor costs no shard anything. Documents that
-are written meanwhile may be found or not, as in MongoDB.
+Between two pages, no shard keeps anything for the cursor. The first page shows one moment: see `at_one_moment`. Later
+ones may have documents that were written meanwhile, as in MongoDB.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple
+from functools import partial
+from typing import Any, NamedTuple
 
 from zkv.documents.collation import Collation, compile_collated_filter, fold
-from zkv.documents.errors import DocumentError
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.reading.bounds import Hint
+from zkv.documents.store.reading.moments import at_one_moment
+from zkv.documents.store.reading.open_collection import OpenCollection, read_checked, read_on
 from zkv.documents.store.reading.plans import Plan, make_plan
 from zkv.documents.store.reading.sorting import SortedDocuments
-from zkv.documents.store.reading.sources import ChangedCollection, Source
+from zkv.documents.store.reading.sources import Source
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState, attempts
+from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
-from zkv.errors import NoSuchTable
-
-_QUERY_PLAN_KILLED: Final = 175
 
 Matcher = Callable[[Mapping[str, Any]], bool]
 SortKey = Callable[[Mapping[str, Any]], Any]
@@ -45,6 +44,10 @@ class Query(NamedTuple):
             return compile_collated_filter(self.filter, self.collation)
         return compile_filter(self.filter, self.variables)
 
+    def plan(self, collection: Collection) -> Plan:
+        """How to read the documents. Raises DocumentError."""
+        return make_plan(collection, self.filter, self.sort, self.hint, self.collation)
+
     def compile_sort(self) -> SortKey | None:
         """Compile the order; None: any. Raises DocumentError."""
         if not self.sort:
@@ -64,9 +67,11 @@ class Matches:
         self._state = state
         self._namespace = namespace
         self._query = query
+        self._bytes = 0  # of the examined documents, while they are few
         self._sort_key = query.compile_sort()
         self._skip = query.skip
         self._left = query.limit or None
+        self._opened: OpenCollection | None = None
         self._source: Source | None = None
         self._sorted: SortedDocuments | None = None
         self._page_rows = limits.FIRST_PAGE_ROWS
@@ -78,12 +83,22 @@ class Matches:
             self._filter = self._query.compile_filter()
         return self._filter
 
-    def next_page(self, wanted: int) -> Steps[list[Stored]]:
-        """Further documents, about `wanted`; none if there are none yet, or no more."""
-        if self._source is None:
-            page = yield from self._first_page(wanted)
+    @property
+    def collection(self) -> Collection | None:
+        """The collection as the last page has found it; None: there is none, or no page was read."""
+        return self._opened.collection if self._opened is not None else None
+
+    def next_page(self, wanted: int | None = None) -> Steps[list[Stored]]:
+        """Further documents, about `wanted`; none if there are none yet, or no more. None: the caller reads all."""
+        page: list[Stored] | None
+        if self._opened is not None:
+            page = yield from read_on(self._opened, self._following_page(self._opened, wanted))
         else:
-            page = yield from self._following_page(wanted)
+            read = partial(self._first_page, wanted)
+            page = yield from read_checked(self._state.catalogue, self._namespace, read, None)
+        if page is None:
+            self.is_finished, self.plan, self._opened = True, None, None
+            return []
         skipped = min(self._skip, len(page))
         self._skip -= skipped
         page = page[skipped:]
@@ -93,35 +108,48 @@ class Matches:
             self.is_finished = self.is_finished or not self._left
         return page
 
-    def _first_page(self, wanted: int) -> Steps[list[Stored]]:
-        for _ in attempts():
-            collection = yield from self._state.catalogue.find(self._namespace)
-            if collection is None:
-                self.is_finished = True
-                return []
-            self._begin(collection)
-            try:
-                return (yield from self._page(wanted))
-            except (ChangedCollection, NoSuchTable):
-                self._state.catalogue.forget(self._namespace)
-        return []
+    def _first_page(self, wanted: int | None, opened: OpenCollection) -> Steps[list[Stored] | None]:
+        self.plan = self._query.plan(opened.collection)
+        self._opened = opened
+        return at_one_moment(self._state, partial(self._begin, opened, wanted), self._needs_moment)
 
-    def _following_page(self, wanted: int) -> Steps[list[Stored]]:
-        try:
-            return (yield from self._page(wanted))
-        except ChangedCollection:
-            what = f"the indexes of {self._namespace} were changed, or it was dropped, while the cursor was open"
-            raise DocumentError(what, _QUERY_PLAN_KILLED) from None
+    def _begin(self, opened: OpenCollection, wanted: int | None) -> Steps[list[Stored] | None]:
+        """Read from the beginning until there are enough documents, or too many for one moment."""
+        assert self.plan is not None
+        recent = self._state.entries if self._wants_one else None
+        self._source = self.plan.source(opened, self._sort_key, self._state.run_all, recent)
+        self.is_finished, self.examined, self._bytes, self._sorted = False, 0, 0, None
+        self._page_rows = limits.FIRST_PAGE_ROWS
+        goal = self._needed(wanted or limits.MOMENT_ROWS)
+        found = yield from self._page(self._needed(wanted))
+        while not self.is_finished and len(found) < goal and self._is_small:
+            found += yield from self._page(min(goal - len(found), limits.PAGE_ROWS))
+        return found
 
-    def _begin(self, collection: Collection) -> None:
-        query = self._query
-        self.plan = make_plan(collection, query.filter, query.sort, query.hint, query.collation)
-        self._source = self.plan.source(collection, self._sort_key, self._state.run_all, self._state.entries)
-        self._sorted = None
+    @property
+    def _wants_one(self) -> bool:
+        return self._left == 1 and not self._skip
+
+    @property
+    def _is_small(self) -> bool:
+        return self.examined < limits.MOMENT_ROWS and self._bytes <= limits.MOMENT_BYTES
+
+    def _needs_moment(self, found: list[Stored] | None) -> bool:
+        """Whether the requests must be of one moment. A single document that matches is right by itself."""
+        return self._is_small and not (found and self._wants_one and self._sorted is None)
+
+    def _needed(self, wanted: int | None) -> int:
+        """How many documents to read for `wanted` results."""
+        wanted = wanted or limits.PAGE_ROWS
+        return self._skip + (wanted if self._left is None else min(wanted, self._left))
+
+    def _following_page(self, opened: OpenCollection, wanted: int | None) -> Steps[list[Stored]]:
+        if self._sorted is not None:
+            yield from opened.check()
+        return (yield from self._page(self._needed(wanted)))
 
     def _page(self, wanted: int) -> Steps[list[Stored]]:
         assert self.plan is not None
-        wanted = self._skip + (wanted if self._left is None else min(wanted, self._left))
         if self._sort_key is None or self.plan.is_sorted:
             return (yield from self._filtered_page(wanted))
         if self._sorted is None:
@@ -139,6 +167,8 @@ class Matches:
             self._page_rows = min(2 * self._page_rows, limits.PAGE_ROWS)
         found = yield from self._source.next_page(wanted)
         self.examined += len(found)
+        if self._is_small:
+            self._bytes += sum([len(one.row.value) for one in found])
         if self.plan.needs_filter:
             matches = self.filter.matches
             found = [one for one in found if matches(one.document)]

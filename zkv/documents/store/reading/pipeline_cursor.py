@@ -50,7 +50,7 @@ class PipelineCursor:
 
     def _compute_more(self) -> Steps[None]:
         if self._first or not (self._matches.is_finished or self._run.is_full):
-            page, self._first = self._first or (yield from self._matches.next_page(limits.PAGE_ROWS)), []
+            page, self._first = self._first or (yield from self._matches.next_page()), []
             self._ready.extend((yield from self._compute(partial(self._feed, page))))
             return
         last = yield from self._compute(lambda: list(map(encode, islice(self._last, limits.PAGE_ROWS))))

@@ -12,6 +12,8 @@ from zkv.documents.store.reading.bounds import Bounds, Hint, key_range
 from zkv.documents.store.reading.combined_source import CombinedSource, SortKey
 from zkv.documents.store.reading.index_ranges import IndexUse, order_of, use_index
 from zkv.documents.store.reading.large_documents import CompleteSource
+from zkv.documents.store.reading.open_collection import OpenCollection
+from zkv.documents.store.reading.ordered_source import OrderedSource
 from zkv.documents.store.reading.sources import (
     BucketSource,
     IdSource,
@@ -31,6 +33,7 @@ class Plan(NamedTuple):
 
     `ids`: these documents. Else `ranges` of the index, or of `_id` if `by_index` is None. `is_sorted`: they come in the
     order of the query. `is_exact`: each of them matched when its entry was read. `needs_filter`: some may not match.
+    `is_bounded`: the query has `min` or `max`.
     """
 
     ids: tuple[bytes, ...] | None = None
@@ -40,24 +43,31 @@ class Plan(NamedTuple):
     is_sorted: bool = False
     is_exact: bool = False
     needs_filter: bool = True
+    is_bounded: bool = False
 
     def source(
-        self, collection: Collection, sort_key: SortKey | None, run_all: RunAll, recent: RecentEntries
+        self, opened: OpenCollection, sort_key: SortKey | None, run_all: RunAll, recent: RecentEntries | None
     ) -> Source:
-        """Begin to read."""
+        """Begin to read. `recent`: any one document that matches is wanted."""
+        opened.index = self.by_index
         if self.ids is not None:
-            return CompleteSource(collection, IdSource(collection, self.ids))
-        sources = [self._in_bucket(collection, bucket, run_all, recent) for bucket in range(len(collection.prefixes))]
+            return CompleteSource(opened, IdSource(opened, self.ids))
+        buckets = range(len(opened.collection.prefixes))
+        sources = [self._in_bucket(opened, bucket, run_all, recent) for bucket in buckets]
         if len(sources) == 1:
             return sources[0]
         return CombinedSource(sources, sort_key if self.is_sorted else None, run_all)
 
-    def _in_bucket(self, collection: Collection, bucket: int, run_all: RunAll, recent: RecentEntries) -> Source:
-        if self.by_index is not None:
-            entries = IndexSource(collection, bucket, self.by_index, self.ranges, run_all, reverse=self.reverse)
-            is_lookup = len(self.ranges) == 1 and not self.by_index.is_multikey
-            return CompleteSource(collection, LookupSource(entries, recent) if is_lookup else entries)
-        return CompleteSource(collection, BucketSource(collection, bucket, self.ranges[0], reverse=self.reverse))
+    def _in_bucket(self, opened: OpenCollection, bucket: int, run_all: RunAll, recent: RecentEntries | None) -> Source:
+        if self.by_index is None:
+            return CompleteSource(opened, BucketSource(opened, bucket, self.ranges[0], reverse=self.reverse))
+        is_ordered = self.is_sorted or self.is_bounded
+        entries = IndexSource(opened, bucket, self.ranges, run_all, reverse=self.reverse, keeps_entries=is_ordered)
+        if is_ordered:
+            return OrderedSource(CompleteSource(opened, entries), entries, self.ranges)
+        if recent is not None and len(self.ranges) == 1 and not self.by_index.is_multikey:
+            return CompleteSource(opened, LookupSource(entries, recent))
+        return CompleteSource(opened, entries)
 
 
 def make_plan(
@@ -81,7 +91,7 @@ def make_plan(
         hinted = _hinted(collection, hint)
         found = _use(hinted, spec, sort, collation) if hinted is not None else None
         return by_id if found is None else _by_index(found)
-    usable = [index for index in collection.indexes if index.is_ready and not index.options.get("hidden")]
+    usable = [index for index in collection.ready_indexes if not index.options.get("hidden")]
     uses = [_use(index, spec, sort, collation) for index in usable]
     best = max((one for one in uses if one is not None), key=_value, default=None)
     if best is None or by_id.ids is not None or (by_id.ranges != _EVERYTHING and not best.points):
@@ -118,7 +128,7 @@ def _within_bounds(collection: Collection, spec: Mapping[str, Any], sort: Mappin
     else:
         order = 0 if index.is_multikey else order_of(index, sort, set())
         plan = Plan(by_index=index, ranges=ranges, reverse=order < 0, is_sorted=order != 0)
-    return plan._replace(is_exact=not spec, needs_filter=bool(spec))
+    return plan._replace(is_exact=not spec, needs_filter=bool(spec), is_bounded=True)
 
 
 def single_id(spec: Mapping[str, Any]) -> bytes | None:
@@ -164,8 +174,8 @@ def _hinted(collection: Collection, hint: str | Mapping[str, Any]) -> Index | No
     """The index of a hint; None: read by `_id`."""
     if hint == ID_INDEX or (isinstance(hint, Mapping) and next(iter(hint), "") in ("_id", "$natural")):
         return None
-    for index in collection.indexes:
-        if index.is_ready and hint in (index.name, index.key_pattern):
+    for index in collection.ready_indexes:
+        if hint in (index.name, index.key_pattern):
             return index
     raise DocumentError("hint provided does not correspond to an existing index")
 

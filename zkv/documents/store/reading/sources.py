@@ -1,19 +1,20 @@
 """Reads the documents of a collection page by page: by `_id`, in the order of `_id`, or by an index.
 
-Each first page checks the index row, so that a query never uses what another client has dropped or changed.
+Each page is confirmed by the index row, which is read with it or after it: see OpenCollection.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
 from zkv.core.client.scan import ScanPage
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store import limits, requests
-from zkv.documents.store.catalogue import is_current
 from zkv.documents.store.collection import Collection, Index, index_row_keys
 from zkv.documents.store.keys import BUCKETS, DOCUMENT, INDEXES
 from zkv.documents.store.parallel import RunAll
+from zkv.documents.store.reading.open_collection import ChangedCollection as ChangedCollection
+from zkv.documents.store.reading.open_collection import OpenCollection
 from zkv.documents.store.recent_entries import RecentEntries
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import Stored, document_key
@@ -24,10 +25,6 @@ class KeyRange(NamedTuple):
 
     low: bytes = b""
     high: bytes = b""
-
-
-class ChangedCollection(Exception):
-    """Another client has changed the indexes or dropped the collection."""
 
 
 class Source(Protocol):
@@ -46,9 +43,9 @@ class Source(Protocol):
 class IdSource:
     """The documents with these encoded `_id`s, in this order."""
 
-    def __init__(self, collection: Collection, ids: Sequence[bytes]) -> None:
+    def __init__(self, opened: OpenCollection, ids: Sequence[bytes]) -> None:
         self.is_finished = False
-        self._collection = collection
+        self._opened = opened
         self._ids = ids
         self._size = _ReadSize()
 
@@ -57,7 +54,10 @@ class IdSource:
         count = min(limit, self._size.count)
         wanted, self._ids = self._ids[:count], self._ids[count:]
         self.is_finished = not self._ids
-        found = yield from read_stored(self._collection, [(self._collection.bucket(one), one) for one in wanted])
+        if not wanted:
+            return []
+        bucket = self._opened.collection.bucket
+        found = yield from read_stored(self._opened, [(bucket(one), one) for one in wanted])
         self._size.learn(found)
         return found
 
@@ -65,91 +65,103 @@ class IdSource:
 class BucketSource:
     """The documents of one bucket in the order of `_id`, within a range."""
 
-    def __init__(self, collection: Collection, bucket: int, ids: KeyRange, *, reverse: bool) -> None:
+    def __init__(self, opened: OpenCollection, bucket: int, ids: KeyRange, *, reverse: bool) -> None:
         self.is_finished = False
-        self._collection = collection
+        self._opened = opened
         self._bucket = bucket
         self._reverse = reverse
-        prefix = collection.prefixes[bucket]
+        self._prefix = prefix = opened.collection.prefixes[bucket]
         self._start = prefix + DOCUMENT + ids.low
         self._end = prefix + DOCUMENT + ids.high if ids.high else after_prefix(prefix + DOCUMENT)
         self._position: bytes | None = None
-        self._is_first = True
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """See Source. The index row lies directly before the documents, so a scan of all reads it at no cost."""
-        prefix = self._collection.prefixes[self._bucket]
-        start, is_first = self._start, self._is_first
-        self._is_first = False
-        if is_first and not self._reverse and start == prefix + DOCUMENT:
-            start = prefix + INDEXES
-        elif is_first:
-            yield from check_indexes(self._collection, [self._bucket])
+        has_index_row = self._position is None and not self._reverse and self._start == self._prefix + DOCUMENT
+        start = self._prefix + INDEXES if has_index_row else self._start
         page: ScanPage = yield requests.scan_page(
-            start, self._end, limit=limit + (start != self._start), reverse=self._reverse, position=self._position
+            start, self._end, limit=limit + has_index_row, reverse=self._reverse, position=self._position
         )
         self._position = page.position
         self.is_finished = page.position is None
         rows = page.rows
-        if start != self._start:
-            row = Row(rows[0][1], rows[0][2]) if rows and rows[0][0] == start else None
-            _require_current(self._collection, self._bucket, row)
+        if has_index_row and rows and rows[0][0] == start:
+            yield from self._opened.confirm(self._bucket, Row(rows[0][1], rows[0][2]))
             rows = rows[1:]
-        skipped = len(prefix) + 1
+        elif has_index_row:
+            raise ChangedCollection
+        else:
+            yield from self._opened.check([self._bucket])
+        skipped = len(self._prefix) + 1
         return [Stored(self._bucket, key[skipped:], Row(version, value)) for key, version, value in rows]
 
 
 class IndexSource:
-    """The documents of one bucket by an index, within ranges of its values, in order."""
+    """The documents of one bucket by an index, within ranges of its values, in the order of their entries.
+
+    Each comes once, also if it has several entries or gets another one. `keeps_entries`: for `take_entry`.
+    """
 
     def __init__(
         self,
-        collection: Collection,
+        opened: OpenCollection,
         bucket: int,
-        index: Index,
         ranges: Sequence[KeyRange],
         run_all: RunAll,
         *,
         reverse: bool = False,
+        keeps_entries: bool = False,
     ) -> None:
-        self._collection = collection
-        self._bucket = bucket
-        self._index = index
-        self._ranges = list(reversed(ranges)) if reverse else list(ranges)
+        assert opened.index is not None
+        self.by: Index = opened.index
         self.run_all = run_all
-        self._reverse = reverse
+        self.reverse = reverse
+        self._unread: Sequence[bytes] = ()  # the encoded `_id`s of documents whose entries were read
+        self._opened = opened
+        self._bucket = bucket
+        self._prefix = opened.collection.prefixes[bucket] + self.by.prefix
+        self._ranges = list(reversed(ranges)) if reverse else list(ranges)
         self._position: bytes | None = None
-        self.unread: Sequence[bytes] = ()  # the encoded `_id`s of documents whose entries were read
         self._size = _ReadSize()
-        self._seen: set[bytes] | None = set() if index.is_multikey else None
+        self._seen: set[bytes] = set()
+        self._entries: dict[bytes, tuple[bytes, int]] | None = {} if keeps_entries else None
 
     @property
     def is_finished(self) -> bool:
         """See Source."""
-        return not self._ranges and not self.unread
+        return not self._ranges and not self._unread
 
     @property
     def lookup(self) -> tuple[bytes, bytes]:
         """The first range of keys."""
         (low, high), *_ = self._ranges
-        prefix = self._collection.prefixes[self._bucket] + self._index.prefix
-        return prefix + low, high
+        return self._prefix + low, high
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """See Source."""
+        unread = self._unread or (yield from self.next_ids(min(limit, self._size.count)))
+        return (yield from self.page_of(unread, limit))
+
+    def page_of(self, unread: Sequence[bytes], limit: int) -> Steps[list[Stored]]:
+        """The first documents of these results of `next_ids`. The others follow in the next pages."""
         count = min(limit, self._size.count)
-        unread = self.unread or (yield from self.next_ids(count))
-        ids, self.unread = unread[:count], unread[count:]
+        ids, self._unread = unread[:count], unread[count:]
         if not ids:
-            yield from check_indexes(self._collection, [self._bucket])
+            yield from self._opened.check([self._bucket])
             return []
         return (yield from self.read(ids))
 
     def read(self, ids: Sequence[bytes]) -> Steps[list[Stored]]:
         """The documents with these encoded `_id`s. Raises ChangedCollection."""
-        found = yield from read_stored(self._collection, [(self._bucket, one) for one in ids])
+        found = yield from read_stored(self._opened, [(self._bucket, one) for one in ids])
         self._size.learn(found)
         return found
+
+    def count(self) -> Steps[int]:
+        """The number of documents, by their entries alone. The caller checks the index row afterwards."""
+        while self._ranges:
+            yield from self.next_ids(limits.PAGE_ROWS)
+        return len(self._seen)
 
     def next_ids(self, limit: int) -> Steps[list[bytes]]:
         """The encoded `_id`s of the next entries, each once. The caller checks the index row afterwards.
@@ -163,37 +175,45 @@ class IndexSource:
         pages = yield from self.run_all(reads)
         ids: list[bytes] = []
         for page in pages:
-            ids += self._new(self._ids_in(page))
+            ids += self._new_ids(page)
             self._position = page.position
             if page.position is not None:
                 break  # the order requires the rest of this range first
             del self._ranges[0]
         return ids
 
+    def take_entry(self, encoded_id: bytes) -> tuple[bytes, int]:
+        """The encoded values and the version of the entry by which a document was found."""
+        assert self._entries is not None
+        return self._entries.pop(encoded_id)
+
     def _read_range(self, one: KeyRange, position: bytes | None, limit: int) -> Steps[ScanPage]:
-        prefix = self._collection.prefixes[self._bucket] + self._index.prefix
-        end = prefix + one.high if one.high else after_prefix(prefix)
+        end = self._prefix + one.high if one.high else after_prefix(self._prefix)
         page: ScanPage = yield requests.scan_page(
-            prefix + one.low, end, limit=limit, reverse=self._reverse, position=position
+            self._prefix + one.low, end, limit=limit, reverse=self.reverse, position=position
         )
         return page
 
-    def _ids_in(self, page: ScanPage) -> Iterator[bytes]:
-        skipped = len(self._collection.prefixes[self._bucket] + self._index.prefix)
-        if self._index.is_unique:
-            return (value for _, _, value in page.rows)
-        return (key[skipped + int.from_bytes(value, "big") :] for key, _, value in page.rows)
-
-    def _new(self, ids: Iterable[bytes]) -> Iterator[bytes]:
-        for one in ids:
-            if self._seen is None or one not in self._seen:
-                yield one
-            if self._seen is not None:
-                self._seen.add(one)
+    def _new_ids(self, page: ScanPage) -> list[bytes]:
+        ids: list[bytes] = []
+        start, is_unique = len(self._prefix), self.by.is_unique
+        for key, version, value in page.rows:
+            end = len(key) if is_unique else start + int.from_bytes(value, "big")
+            encoded = value if is_unique else key[end:]
+            if encoded in self._seen:
+                continue
+            self._seen.add(encoded)
+            ids.append(encoded)
+            if self._entries is not None:
+                self._entries[encoded] = key[start:end], version
+        return ids
 
 
 class LookupSource:
-    """The documents of an IndexSource with one range. Those that it had the last time are read with the index."""
+    """The documents of an IndexSource with one range. Those that it had the last time are read with the index.
+
+    They can be older than their entries, so this serves only queries for any one document.
+    """
 
     def __init__(self, source: IndexSource, recent: RecentEntries) -> None:
         self._source = source
@@ -220,35 +240,29 @@ class LookupSource:
         ids, page = yield from self._source.run_all(steps)
         if tuple(ids) != guessed:
             self._recent.learn(lookup, ids)
-            self._source.unread = ids
-            page = yield from self._source.next_page(limit)
+            page = yield from self._source.page_of(ids, limit)
         return page
 
 
-def read_stored(collection: Collection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:
+def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:
     """The documents with these buckets and encoded `_id`s, in this order, without those that do not exist.
 
     Large ones are not complete.
     """
+    collection = opened.collection
     buckets = sorted({bucket for bucket, _ in wanted})
     keys = {place: document_key(collection, *place) for place in wanted}
-    rows = yield requests.read_rows([*index_row_keys([collection.prefixes[one] for one in buckets]), *keys.values()])
-    for bucket in buckets:
-        _require_current(collection, bucket, rows[collection.prefixes[bucket] + INDEXES])
+    index_keys = index_row_keys([collection.prefixes[one] for one in buckets])
+    rows = yield requests.read_rows([*index_keys, *keys.values()])
+    for bucket, key in zip(buckets, index_keys, strict=True):
+        yield from opened.confirm(bucket, rows[key])
     found = [(bucket, encoded, rows[key]) for (bucket, encoded), key in keys.items()]
     return [Stored(bucket, encoded, row) for bucket, encoded, row in found if row is not None]
 
 
 def check_indexes(collection: Collection, buckets: Sequence[int]) -> Steps[None]:
     """Raise ChangedCollection unless the index rows are those that the collection was read with."""
-    rows = yield requests.read_rows(index_row_keys([collection.prefixes[bucket] for bucket in buckets]))
-    for bucket, row in zip(buckets, rows.values(), strict=True):
-        _require_current(collection, bucket, row)
-
-
-def _require_current(collection: Collection, bucket: int, row: Row | None) -> None:
-    if not is_current(collection, bucket, row):
-        raise ChangedCollection
+    return OpenCollection(collection).check(buckets)
 
 
 class _ReadSize:

@@ -1,0 +1,180 @@
+"""Adds the entries of the documents that a bucket had before a new index.
+
+Each log entry requires the versions of its documents and of the index row, and stores how far the build has come. So
+any number of clients can do this at once, and one that was paused writes nothing that is old.
+"""
+
+from collections.abc import Sequence
+from typing import Final, cast
+
+from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.commands import Put, PutIf
+from zkv.core.shard.key_layout import Row
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.errors import DocumentError
+from zkv.documents.store import limits, requests
+from zkv.documents.store.catalogue import check, index_rows
+from zkv.documents.store.collection import Collection, Index
+from zkv.documents.store.indexes.entries import entries_of
+from zkv.documents.store.keys import BUILD, DOCUMENT, INDEX_NUMBER_BYTES, index_number_bytes
+from zkv.documents.store.leases import Lease
+from zkv.documents.store.reading.large_documents import complete_some, read_documents
+from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
+from zkv.documents.store.reading.sources import BucketSource, KeyRange, read_stored
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.state import StoreState
+from zkv.documents.store.stored_documents import Stored, document_key
+from zkv.documents.store.writing.changes import duplicate, put_entry
+
+_CHECK_BYTES: Final = 100  # of the condition on a document, beside its encoded `_id`
+
+
+class CannotBuild(Exception):
+    """The index cannot have a document. `error` says why."""
+
+    def __init__(self, error: DocumentError) -> None:
+        super().__init__(error.what)
+        self.error = error
+
+
+def progress_key(prefix: bytes, build: int) -> bytes:
+    """The row with the number of the index that is being filled in a bucket, and the encoded `_id` to continue at."""
+    return prefix + BUILD + index_number_bytes(build)
+
+
+class Backfill:
+    """Fills one index in one bucket. `collection` gets the versions that this writes."""
+
+    def __init__(self, state: StoreState, collection: Collection, bucket: int, index: Index) -> None:
+        self.collection = collection
+        self._state = state
+        self._bucket = bucket
+        self._index = index
+        self._key = progress_key(collection.prefixes[bucket], index.build)
+        self._version = 0  # of that row
+        self._after: bytes | None = b""  # None: the bucket is at a later index of the build
+        self._rows = limits.BUILD_PAGE_ROWS
+
+    def run(self, lease: Lease) -> Steps[None]:
+        """Continue where any client has stopped. Raises ChangedCollection and CannotBuild."""
+        yield from self._read_progress()
+        end = yield from self._end()
+        while self._after is not None and self._after < end:
+            yield from lease.renew()
+            opened = OpenCollection(self.collection)
+            source = BucketSource(opened, self._bucket, KeyRange(self._after, end), reverse=False)
+            page: list[Stored] = []
+            unread: Sequence[Stored] = ()
+            while not page and (unread or not source.is_finished):
+                page, unread = yield from complete_some(opened, unread or (yield from source.next_page(self._rows)))
+            if not page:
+                return
+            was_single = self._rows == 1
+            if (yield from self._add(page)):
+                continue
+            version = self._version
+            yield from self._read_progress()
+            if was_single and version == self._version:
+                yield from self._add_before_writers(page[0])
+
+    def _read_progress(self) -> Steps[None]:
+        row: Row | None = (yield requests.read_rows([self._key]))[self._key]
+        self._version, value = row if row is not None else (0, b"")
+        own, number = index_number_bytes(self._index.number), value[:INDEX_NUMBER_BYTES]
+        self._after = value[INDEX_NUMBER_BYTES:] if number == own else b"" if number < own else None
+
+    def _end(self) -> Steps[bytes]:
+        """The encoded `_id` after the last document. Those that are inserted from now on get their entries at once."""
+        start = self.collection.prefixes[self._bucket] + DOCUMENT
+        page = yield requests.scan_page(start, after_prefix(start), limit=1, reverse=True)
+        while not page.rows and page.position is not None:
+            page = yield requests.scan_page(start, after_prefix(start), limit=1, reverse=True, position=page.position)
+        return page.rows[0][0].removeprefix(start) + b"\0" if page.rows else b""
+
+    def _add_before_writers(self, stored: Stored) -> Steps[None]:
+        """Add a document that changes all the time. A new version of the index row delays its writers."""
+        outcome = yield requests.write([index_rows(self.collection)[self._bucket]])
+        if outcome.failed is not None:
+            raise ChangedCollection
+        versions = list(self.collection.versions)
+        versions[self._bucket] = outcome.results[0]
+        self.collection = self.collection._replace(versions=tuple(versions))
+        page = yield from read_documents(self.collection, [(self._bucket, stored.encoded_id)])
+        if page:
+            yield from self._add(page)
+
+    def _add(self, page: Sequence[Stored]) -> Steps[bool]:
+        """Add the entries of as many documents as fit into one log entry. The result: whether that was done."""
+        parts = yield from self._parts(page)
+        if not parts:
+            return False
+        after = page[len(parts) - 1].encoded_id + b"\0"
+        progress = PutIf(self._key, index_number_bytes(self._index.number) + after, self._version)
+        batch = [check(self.collection, self._bucket), progress, *[one for part in parts for one in part]]
+        outcome: requests.Outcome = yield requests.write(batch)
+        if outcome.failed is None:
+            self._version, self._after = cast(int, outcome.results[1]), after
+            self._rows = min(2 * self._rows, limits.BUILD_PAGE_ROWS)
+        elif outcome.failed > 1:  # the next page ends before the document that has changed
+            self._rows = max(1, next(place for place, part in enumerate(parts) if batch[outcome.failed] in part))
+        return outcome.failed is None
+
+    def _parts(self, page: Sequence[Stored]) -> Steps[list[list[AtomicOperation]]]:
+        """The operations for each of the first documents; none: read the page again."""
+        entries = yield from self._entries(page)
+        owners = yield from self._owners([entry.key for some in entries for entry in some])
+        parts: list[list[AtomicOperation]] = []
+        for stored, some in zip(page, entries, strict=False):
+            taken = [entry.key for entry in some if owners.get(entry.key, stored.encoded_id) != stored.encoded_id]
+            if taken:
+                # An owner among the documents before counts only when its entry is stored.
+                if not parts:
+                    yield from self._refuse(stored, duplicate(self.collection, taken[0], stored.document))
+                break
+            key = document_key(self.collection, self._bucket, stored.encoded_id)
+            parts.append([CheckVersion(key, stored.row.version), *[one for one in some if one.key not in owners]])
+            owners |= {entry.key: stored.encoded_id for entry in some}
+        return parts
+
+    def _entries(self, page: Sequence[Stored]) -> Steps[list[list[Put | PutIf]]]:
+        """The entries of as many documents as fit into one log entry."""
+        found: list[list[Put | PutIf]] = []
+        count = size = 0
+        for stored in page:
+            try:
+                values, is_multikey = entries_of(self._index, stored.document)
+            except DocumentError as error:
+                raise CannotBuild(error) from error
+            if is_multikey and not self._index.is_multikey:
+                yield from self._mark_multikey()
+            some = [
+                put_entry(self.collection, self._bucket, self._index, one, stored.encoded_id) for one in sorted(values)
+            ]
+            count += len(some) + 1
+            size += sum(map(operation_bytes, some)) + len(stored.encoded_id) + _CHECK_BYTES
+            if found and (count > limits.WRITE_OPERATIONS or size > limits.WRITE_BYTES):
+                break
+            found.append(some)
+        return found
+
+    def _mark_multikey(self) -> Steps[None]:
+        marked = self._index._replace(is_multikey=True)
+        indexes = [marked if index.number == marked.number else index for index in self.collection.indexes]
+        yield from self._state.catalogue.change_indexes(self.collection, indexes)
+        raise ChangedCollection
+
+    def _owners(self, keys: Sequence[bytes]) -> Steps[dict[bytes, bytes]]:
+        """The encoded `_id`s in those entries of a unique index that exist."""
+        owners: dict[bytes, bytes] = {}
+        for start in range(0, len(keys) if self._index.is_unique else 0, limits.READ_ROWS):
+            rows = yield requests.read_rows(keys[start : start + limits.READ_ROWS])
+            owners |= {key: row.value for key, row in rows.items() if row is not None}
+        return owners
+
+    def _refuse(self, stored: Stored, error: DocumentError) -> Steps[None]:
+        """Raise CannotBuild if the document still had its value when the entry of the other one was read."""
+        found = yield from read_stored(OpenCollection(self.collection), [(self._bucket, stored.encoded_id)])
+        if found and found[0].row.version == stored.row.version:
+            raise CannotBuild(error)
+        self._rows = 1

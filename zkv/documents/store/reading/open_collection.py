@@ -1,0 +1,101 @@
+"""The one place where reads check the cached collection that they began with.
+
+A read shows the index row of each page to its OpenCollection, with the page or after it. The first row must have the
+cached version, or the read begins again. Later ones may differ, as long as the collection and the index that is read
+exist: their rows are deleted only after a drop.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+from zkv.core.shard.key_layout import Row
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import requests
+from zkv.documents.store.catalogue import Catalogue, is_current
+from zkv.documents.store.collection import Collection, Index, Namespace, index_row_keys
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.state import attempts
+from zkv.errors import NoSuchTable
+
+T = TypeVar("T")
+
+
+class ChangedCollection(Exception):
+    """Another client has changed the indexes or dropped the collection."""
+
+
+class OpenCollection:
+    """A collection that is being read. `index`: the one that the read needs. Without a `catalogue`, nothing may change.
+
+    `is_confirmed`: the collection was current at some moment of the read.
+    """
+
+    __slots__ = ("_catalogue", "collection", "index", "is_confirmed")
+
+    def __init__(self, collection: Collection, catalogue: Catalogue | None = None) -> None:
+        self.collection = collection
+        self.index: Index | None = None
+        self.is_confirmed = False
+        self._catalogue = catalogue
+
+    def confirm(self, bucket: int, row: Row | None) -> Steps[None]:
+        """Raise ChangedCollection unless what was read up to this index row is valid."""
+        if is_current(self.collection, bucket, row):
+            self.is_confirmed = True
+            return
+        if not self.is_confirmed or self._catalogue is None:
+            raise ChangedCollection
+        known = self.collection
+        found = yield from self._catalogue.current(known.namespace)
+        if found is None or not found.continues(known):
+            raise ChangedCollection
+        if self.index is not None and found.index_numbered(self.index.number) is None:
+            raise ChangedCollection
+        self.collection = found
+
+    def check(self, buckets: Sequence[int] = (0,)) -> Steps[None]:
+        """Read index rows, and see `confirm`."""
+        keys = index_row_keys([self.collection.prefixes[bucket] for bucket in buckets])
+        rows = yield requests.read_rows(keys)
+        for bucket, key in zip(buckets, keys, strict=True):
+            yield from self.confirm(bucket, rows[key])
+
+
+def read_checked(
+    catalogue: Catalogue, namespace: Namespace, read: Callable[[OpenCollection], Steps[T]], nothing: T
+) -> Steps[T]:
+    """Begin a read. Its result or DocumentError counts only if the collection was current; else it is repeated.
+
+    Without a collection, the result is `nothing`.
+    """
+    for _ in attempts():
+        collection = yield from catalogue.find(namespace)
+        if collection is None:
+            break
+        try:
+            return (yield from _confirmed(OpenCollection(collection, catalogue), read))
+        except (ChangedCollection, NoSuchTable):
+            catalogue.forget(namespace)
+    return nothing
+
+
+def _confirmed(opened: OpenCollection, read: Callable[[OpenCollection], Steps[T]]) -> Steps[T]:
+    try:
+        result = yield from read(opened)
+    except DocumentError:
+        if not opened.is_confirmed:
+            yield from opened.check()
+        raise
+    if not opened.is_confirmed:
+        yield from opened.check()
+    return result
+
+
+def read_on(opened: OpenCollection, steps: Steps[T]) -> Steps[T]:
+    """Continue a read whose first results were returned. Raises DocumentError if its collection or index is gone."""
+    try:
+        return (yield from steps)
+    except (ChangedCollection, NoSuchTable):
+        index = f", or its index {opened.index.name} was dropped" if opened.index is not None else ""
+        what = f"the collection {opened.collection.namespace} was dropped, renamed or replaced{index}"
+        raise DocumentError(f"{what}, while the query was read; repeat the query", Code.QueryPlanKilled) from None

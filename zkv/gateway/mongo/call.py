@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from typing import Any, Final, NamedTuple, TypeVar
 
 import bson
@@ -20,11 +21,12 @@ from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
+from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursors import Cursors
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import OPTIONS, Request
 from zkv.gateway.mongo.replica_set import ReplicaSet
-from zkv.gateway.mongo.steps import run_steps
+from zkv.gateway.mongo.steps import Allowance, run_steps
 from zkv.gateway.mongo.transactions import Transactions
 from zkv.net import machine
 
@@ -32,7 +34,7 @@ T = TypeVar("T")
 _NO_FIELDS: Final[Mapping[str, Any]] = {}
 Reply = dict[str, Any]
 _SESSION_BYTES: Final = 16
-_OPERATION_S: Final = 20.0  # without maxTimeMS; a failover of a shard takes 2 s
+_READS: Final = frozenset({"find", "getMore", "count", "distinct", "aggregate", "explain"})
 # Fields that each command has. They advise, or zkv meets them in any case: reads are linearizable.
 GENERIC_FIELDS: Final = frozenset(
     {"$db", "lsid", "txnNumber", "$clusterTime", "$readPreference", "readConcern", "writeConcern", "maxTimeMS"}
@@ -61,7 +63,7 @@ class Counters:
 
 @dataclass(slots=True)
 class Gateway:
-    """The state that all connections share."""
+    """The state that all connections share. `is_stopping`: no command begins. `is_stopped`: none goes on."""
 
     client: AsyncClient
     replica_set: ReplicaSet
@@ -72,6 +74,7 @@ class Gateway:
     fail_points: FailPoints | None = None  # None: without --test-commands
     access: Access = field(default_factory=Access)
     is_stopping: bool = False
+    is_stopped: bool = False
 
 
 @dataclass(slots=True)
@@ -79,6 +82,7 @@ class Peer:
     """A connection. `address` is the gateway's own, as drivers know it; `remote` that of the driver.
 
     `conversation`: a login in progress. `has_last_message`: the driver ends it with one more message.
+    `closed_s`: the monotonic time at which the connection has closed.
     """
 
     id: int
@@ -88,6 +92,7 @@ class Peer:
     login: Login | None = None
     conversation: ServerLogin | None = None
     has_last_message: bool = False
+    closed_s: float | None = None
 
     @property
     def host(self) -> str:
@@ -96,9 +101,9 @@ class Peer:
 
 
 class Call:
-    """One command. `deadline` is a time of the event loop. Methods that read a field raise DocumentError.
+    """One command. Methods that read a field raise DocumentError.
 
-    `transaction`: the one that the command is part of.
+    `transaction`: the one that the command is part of. `deadline`: the end of `maxTimeMS` on the event loop's clock.
     """
 
     __slots__ = ("command", "deadline", "gateway", "name", "peer", "request", "transaction")
@@ -110,10 +115,30 @@ class Call:
         self.name = request.name
         self.command: Mapping[str, Any] = request.body
         self.transaction: DocumentTransaction | None = None
-        self.deadline = asyncio.get_running_loop().time() + (self._time_limit_s() or _OPERATION_S)
+        self.deadline = inf
+        # For getMore, the field is the time to wait for events.
+        if "maxTimeMS" in self.command and self.name != "getMore" and (limit_ms := self.number("maxTimeMS", 0)):
+            self.deadline = asyncio.get_running_loop().time() + limit_ms / 1_000
 
-    def _time_limit_s(self) -> float:
-        return 0.0 if self.name == "getMore" else self.number("maxTimeMS", 0) / 1_000
+    @property
+    def allowance(self) -> Allowance:
+        """How long the command may go on."""
+        return Allowance(self.deadline, self._interruption)
+
+    def _interruption(self) -> str:
+        """Why the command must end. Without its client a read is of no use, but a write should be whole."""
+        if self.gateway.is_stopped:
+            return "the gateway is shutting down"
+        closed_s = self.peer.closed_s
+        if closed_s is None or (not self._is_read and machine.monotonic_s() < closed_s + limits.ORPHANED_WRITE_S):
+            return ""
+        return "its connection has closed"
+
+    @property
+    def _is_read(self) -> bool:
+        stages = self.command.get("pipeline")
+        last = stages[-1] if isinstance(stages, list) and stages else None
+        return self.name in _READS and not (isinstance(last, Mapping) and ("$out" in last or "$merge" in last))
 
     @property
     def caller(self) -> Caller:
@@ -198,13 +223,15 @@ class Call:
     def inner(self, command: Mapping[str, Any]) -> "Call":
         """A command that is a field of this one."""
         body = {**command, "$db": self.database}
-        return Call(self.gateway, self.peer, self.request._replace(name=next(iter(body)), body=body))
+        inner = Call(self.gateway, self.peer, self.request._replace(name=next(iter(body)), body=body))
+        inner.deadline = self.deadline = min(self.deadline, inner.deadline)
+        return inner
 
     def run(self, steps: Steps[T]) -> Coroutine[Any, Any, T]:
-        """Run an operation on documents until the deadline of the command. Raises ZkvError."""
+        """Run an operation on documents. Raises ZkvError."""
         if self.transaction is not None:
             steps = self.transaction.within(steps)
-        return run_steps(self.gateway.client, steps, self.deadline)
+        return run_steps(self.gateway.client, steps, self.allowance)
 
 
 class Command(NamedTuple):

@@ -70,7 +70,8 @@ class Connection(asyncio.Protocol):
             transport.abort()
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Commands that have arrived are still run: they can be writes without a reply."""
+        """Commands that have arrived are still run: they can be writes without a reply. See `Call.allowance`."""
+        self._peer.closed_s = machine.monotonic_s()
         self._silence.cancel()
         self._gateway.counters.connections -= 1
         self._metrics.connections = self._gateway.counters.connections

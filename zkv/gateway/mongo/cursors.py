@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from math import inf
 from typing import Generic, TypeVar
 
 from zkv.documents.errors import Code, DocumentError
@@ -13,13 +14,14 @@ C = TypeVar("C")
 
 @dataclass(slots=True)
 class OpenCursor(Generic[C]):
-    """`cursor` gives the next documents. `used`: when the client last asked."""
+    """`cursor` gives the next documents. `used`: when the client last asked. `left_s`: the rest of `maxTimeMS`."""
 
     cursor: C
     namespace: str
     session: bytes
     never_expires: bool = False
     used: float = field(default=0.0)
+    left_s: float = inf
 
 
 class Cursors(Generic[C]):

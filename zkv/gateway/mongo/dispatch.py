@@ -72,6 +72,7 @@ def _times(now_s: int) -> Mapping[str, Any]:
 
 async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     counts = gateway.counters.commands
+    call = None
     try:
         command = _find(request)
         counts[request.name] = counts.get(request.name, 0) + 1
@@ -85,7 +86,7 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
             check_rights(call)  # again: it can have waited long
         return reply | await concern_error(call) if "writeConcern" in request.body else reply
     except ZkvError as error:
-        return error_reply(error, _repetition(request), has_time_limit="maxTimeMS" in request.body)
+        return error_reply(error, _repetition(request), has_time_limit=call is not None and call.allowance.is_expired)
 
 
 def _is_in_transaction(request: Request) -> bool:

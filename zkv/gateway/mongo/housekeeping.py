@@ -1,28 +1,35 @@
-"""Work that no client asks for: the primary deletes expired documents and what dropped collections have left."""
+"""Work that no client asks for. The primary does it, so that the gateways do not repeat each other."""
 
 import asyncio
 import logging
-from typing import Final
+from collections.abc import Callable
 
+from zkv.documents.store.requests import Steps
 from zkv.errors import ZkvError
+from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Gateway
-from zkv.gateway.mongo.steps import run_steps
-
-_INTERVAL_S: Final = 10.0
-_ROUND_S: Final = 60.0
+from zkv.gateway.mongo.steps import Allowance, run_steps
 
 log = logging.getLogger("zkv")
 
 
 async def keep_tidy(gateway: Gateway) -> None:
-    """Repeat the work every 10 seconds while this gateway is the primary."""
-    loop = asyncio.get_running_loop()
+    """Repeat each kind of work on its own, so that a long or failing one does not delay the others."""
+    store = gateway.store
+    await asyncio.gather(
+        _repeat(gateway, store.expire, "delete expired documents"),
+        _repeat(gateway, store.finish_builds, "finish an index build"),
+        _repeat(gateway, store.collect_garbage, "delete what was dropped"),
+    )
+
+
+async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:
     while True:
-        await asyncio.sleep(_INTERVAL_S)
+        await asyncio.sleep(limits.HOUSEKEEPING_S)
         if not gateway.replica_set.is_primary:
             continue
-        try:
-            await run_steps(gateway.client, gateway.store.expire(), loop.time() + _ROUND_S)
-            await run_steps(gateway.client, gateway.store.collect_garbage(), loop.time() + _ROUND_S)
-        except ZkvError as error:
-            log.warning("mongo: cannot delete expired documents and the rows of dropped collections: %s", error)
+        (outcome,) = await asyncio.gather(run_steps(gateway.client, work(), Allowance()), return_exceptions=True)
+        if isinstance(outcome, ZkvError):
+            log.warning("mongo: cannot %s: %s", what, outcome)
+        elif isinstance(outcome, BaseException):  # a bug must not end the work for the life of the process
+            log.error("mongo: cannot %s", what, exc_info=outcome)

@@ -20,6 +20,11 @@ AWAIT_MS: Final = 1_000  # how long a request waits for the next event of a chan
 AWAIT_MS_MAX: Final = 60_000
 FIRST_AWAIT_MS: Final = 50  # the same for the first request, after which a driver sends the next one
 
+REQUEST_S = 20.0  # of one request to the cluster; a failover of a shard takes 2 s
+ORPHANED_WRITE_S = 600.0  # how long a command that writes goes on after its connection has closed
+STOP_S = 5.0  # how long commands go on when the gateway stops
+HOUSEKEEPING_S = 10.0  # between two rounds of expiry, of index builds and of garbage collection
+
 SESSION_MINUTES: Final = 30
 HELLO_WAIT_S_MAX: Final = 60.0
 

@@ -7,6 +7,7 @@ from typing import Final
 from zkv.client.aio import AsyncClient
 from zkv.errors import StartError
 from zkv.gateway.access.access import Access
+from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
@@ -15,7 +16,7 @@ from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.service import Listener
 
 _ANY_ADDRESS: Final = ("*", "0.0.0.0", "[::]")
-_STOP_S: Final = 5.0  # for commands in progress
+_REPLY_S: Final = 1.0  # for the replies to interrupted commands
 
 
 class MongoService:
@@ -64,9 +65,12 @@ class MongoService:
         return connection
 
     async def stop(self) -> None:
-        """Refuse further commands, finish those in progress, and close the connections."""
+        """Refuse further commands, finish or interrupt those in progress, and close the connections."""
         self._gateway.is_stopping = True
         self._housekeeping.cancel()
         await self._gateway.replica_set.stop()
         if ending := [asyncio.ensure_future(connection.end()) for connection in self._connections]:
-            await asyncio.wait(ending, timeout=_STOP_S)
+            await asyncio.wait(ending, timeout=limits.STOP_S)
+        self._gateway.is_stopped = True
+        if ending:
+            await asyncio.wait(ending, timeout=_REPLY_S)

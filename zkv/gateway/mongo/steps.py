@@ -1,21 +1,55 @@
 """Runs operations on documents: generators that yield requests to zkv and are sent the results."""
 
 import asyncio
+from collections.abc import Callable
+from math import inf
 from typing import Any, TypeVar
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client.request import KeyRequest, Request
 from zkv.documents.store.parallel import Computation, TimeLimited, Together
 from zkv.documents.store.requests import Steps
-from zkv.errors import ZkvError
+from zkv.errors import Timeout, Unavailable, ZkvError
+from zkv.gateway.mongo import limits
 
 T = TypeVar("T")
-_LAST_REQUEST_S = 0.001  # after the deadline, a request fails at once
+_EARLY_S = 0.01  # the timer of a request counts whole milliseconds
 
 
-async def run_steps(client: AsyncClient, steps: Steps[T], deadline: float) -> T:
-    """Run an operation until `deadline`, a time of the event loop. Raises ZkvError."""
-    loop = asyncio.get_running_loop()
+class Allowance:
+    """How long an operation may go on. `deadline`: a time of the event loop that the user has set.
+
+    `interruption` says why the operation must end, or returns an empty text.
+    """
+
+    __slots__ = ("deadline", "interruption")
+
+    def __init__(self, deadline: float = inf, interruption: Callable[[], str] = str) -> None:
+        self.deadline = deadline
+        self.interruption = interruption
+
+    @property
+    def left_s(self) -> float:
+        """The time until the deadline."""
+        return self.deadline if self.deadline == inf else self.deadline - asyncio.get_running_loop().time()
+
+    @property
+    def is_expired(self) -> bool:
+        """Whether a timeout at this moment is that of the deadline."""
+        return self.left_s < _EARLY_S
+
+    def next_timeout_s(self) -> float:
+        """The time that the next step has at most. Raises ZkvError if none may begin."""
+        if reason := self.interruption():
+            raise Unavailable(f"the command was interrupted: {reason}", advice="repeat it")
+        left_s = self.left_s
+        if left_s <= 0:
+            raise Timeout("operation exceeded time limit", advice="give a larger maxTimeMS")
+        return left_s
+
+
+async def run_steps(client: AsyncClient, steps: Steps[T], allowance: Allowance) -> T:
+    """Run an operation. After the end of its allowance, each of its requests fails. Raises ZkvError."""
     given: Any = None
     error: ZkvError | None = None
     while True:
@@ -24,22 +58,23 @@ async def run_steps(client: AsyncClient, steps: Steps[T], deadline: float) -> T:
         except StopIteration as end:
             result: T = end.value
             return result
-        left_s = max(deadline - loop.time(), _LAST_REQUEST_S)
         given = error = None
         try:
+            left_s = allowance.next_timeout_s()
             if isinstance(request, KeyRequest):  # the usual case, for speed
-                given = await client.ask(request, timeout_s=left_s)
+                given = await client.ask(request, timeout_s=min(left_s, limits.REQUEST_S))
             else:
                 given = await _answer(client, request, left_s)
         except ZkvError as raised:
             error = raised
 
 
-async def _answer(client: AsyncClient, request: Request[Any], timeout_s: float) -> Any:
+async def _answer(client: AsyncClient, request: Request[Any], left_s: float) -> Any:
     if isinstance(request, Computation):
         return await asyncio.to_thread(request.run)
     if isinstance(request, TimeLimited):
-        return await client.ask(request.request, timeout_s=min(request.timeout_s, timeout_s))
+        return await client.ask(request.request, timeout_s=min(request.timeout_s, left_s))
+    timeout_s = min(left_s, limits.REQUEST_S)
     if not isinstance(request, Together):
         return await client.ask(request, timeout_s=timeout_s)
     answers = [client.ask(one, timeout_s=timeout_s) for one in request.requests]

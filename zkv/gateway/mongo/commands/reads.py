@@ -1,5 +1,6 @@
 """Commands that find documents, and the cursors that they leave."""
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -48,6 +49,8 @@ async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, An
         return cursor_reply(namespace, 0, batch)
     never_expires = bool(options.get("noCursorTimeout"))
     opened = OpenCursor(cursor, namespace, call.session, never_expires=never_expires)
+    if not isinstance(cursor, ChangeStream):  # it waits most of the time
+        opened.left_s = call.allowance.left_s
     return cursor_reply(namespace, call.gateway.cursors.add(opened), batch, fields=_position(cursor))
 
 
@@ -77,11 +80,12 @@ async def get_more(call: Call) -> Reply:
     count = call.number("batchSize", 0) or limits.NEXT_BATCH
     cursor = opened.cursor
     wait_ms = min(call.number("maxTimeMS", limits.AWAIT_MS), limits.AWAIT_MS_MAX)
-    call.deadline += wait_ms / 1_000
+    call.deadline = asyncio.get_running_loop().time() + opened.left_s
     batch = await call.run(_next_batch(cursor, count, wait_ms))
     if opened.cursor.is_exhausted:
         cursor_id = 0
     else:
+        opened.left_s = call.allowance.left_s
         cursors.put_back(cursor_id, opened)
     return cursor_reply(namespace, cursor_id, batch, is_first=False, fields=_position(cursor))
 

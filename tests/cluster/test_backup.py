@@ -4,6 +4,7 @@ import asyncio
 import json
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
@@ -95,11 +96,45 @@ def test_backup_during_transfers_restores_one_moment(client: zkv.Client, zkv_clu
     assert entry is not None
     assert entry.ttl_s is not None
     with client.snapshot(*TABLES) as view:
-        assert all(entry.version > newest for table in TABLES for entry in view.entries(table))
+        assert all(entry.version > newest + 2**32 for table in TABLES for entry in view.entries(table))
     assert all(client.put(f"new {number}", "row", table="west") > newest for number in range(10))
     shard_map = client.shard_map()
     east = next(info for info in shard_map.tables if info.name == "east")
     assert [info.start for info in shard_map.shards if info.table == east.table] == [b"", b"g", b"m"]
+
+
+@pytest.mark.release
+def test_tokens_rise_across_restores(tmp_path: Path) -> None:
+    path = str(tmp_path / "backup.zkv")
+    with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client:
+        client.put("stock", "0")
+        assert run(["backup", path, "--address", cluster.address]) == 0
+        tokens = []
+        for _ in range(3):
+            client.mput({f"row {number}": "v" for number in range(500)})
+            with client.lock("nightly") as lock:
+                tokens.append(lock.token)
+            assert run(["restore", path, "--replace", "--address", cluster.address]) == 0
+            assert client.get_entry("stock").version > max(tokens)
+    assert tokens == sorted(set(tokens))
+
+
+def test_new_table_continues_versions_and_ends_waits(client: zkv.Client, zkv_cluster: Cluster) -> None:
+    client.create_table("again", shards=1)
+    version = client.put("key", "old", table="again")
+    changes = client.watch("key", table="again", timeout_s=20)
+    with zkv_cluster.client(timeout_s=30) as other, ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(client.wait, "key", version=version, table="again", timeout_s=20)
+        other.drop_table("again")
+        other.create_table("again", shards=1)
+        assert version < other.put("key", "new", table="again") < 2**53
+        assert isinstance(waiting.exception(), zkv.NoSuchTable) or waiting.result()
+    assert client.wait("key", version=version, table="again", timeout_s=20)
+    with pytest.raises(zkv.ConditionFailed):
+        client.put("key", "stale", table="again", if_version=version)
+    with pytest.raises((zkv.HistoryGone, zkv.NoSuchTable)):
+        next(changes)
+    client.drop_table("again")
 
 
 def test_damaged_backup_changes_nothing(

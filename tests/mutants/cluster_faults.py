@@ -9,6 +9,9 @@ _TEST_SCENARIOS = "tests/scenarios/test_scenarios.py"
 _FOLLOWER = "zkv/core/shardmap/follower.py"
 _SHARD_MAP = "zkv/core/shardmap/shard_map.py"
 _REPLACE_OPERATOR = "zkv/core/coordinator/operators/replace.py"
+_TEST_DROPS = "tests/core/coordinator/test_drops.py"
+_FIRST_VERSIONS = "zkv/core/coordinator/admin/first_versions.py"
+_DROP = "zkv/core/coordinator/operators/drop.py"
 _MULTIRAFT = "zkv/core/multiraft/multiraft.py"
 _STATE_MACHINE = "zkv/core/shard/state_machine.py"
 
@@ -42,6 +45,33 @@ FAULTS = (
         seeds=0,
         tests=("tests/core/coordinator/test_upgrade.py",),
         why="the simulator runs one version",
+    ),
+    Mutant(
+        "versions begin again after a drop",
+        "37",
+        "a cached row or a fencing token of the dropped table matches a row of the new one",
+        (Edit(_FIRST_VERSIONS, "return max(changeset.version_floor, self._reported) + 1", "return 1"),),
+        seeds=0,
+        tests=(_TEST_DROPS,),
+        why="the simulator's clients keep no version across a drop",
+    ),
+    Mutant(
+        "unapplied entries ignored at a drop",
+        "37",
+        "a new table gives versions that an unreachable leader of the dropped one has given",
+        (Edit("zkv/core/node/deleted_versions.py", "for entry in unapplied:", "for entry in ():"),),
+        seeds=0,
+        tests=("tests/core/node/test_deleted_versions.py",),
+        why="the simulator's clients keep no version across a drop",
+    ),
+    Mutant(
+        "table dropped while its majority is unreachable",
+        "38",
+        "a client with an old map reads and writes the dropped table",
+        (Edit(_DROP, "if self._has_majority(info, self._may_exist):", "if False:"),),
+        seeds=0,
+        tests=(_TEST_DROPS,),
+        why="the simulator's clients do not write tables that are dropped",
     ),
     Mutant(
         "shard state from a deposed leader accepted",

@@ -13,7 +13,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.archive.format import ArchivedAccess, ArchivedRow, ArchivedTable, ArchiveWriter, Header, Rows, read_archive
 from zkv.cli.archive.row_writer import RowWriter
-from zkv.cli.archive.tables import archived_table, create_table, raise_versions
+from zkv.cli.archive.tables import archived_table, create_table, raise_versions, restored_version_floor
 from zkv.cli.archive.users import archived_access, restore_access
 from zkv.cli.file_progress import ReportProgress, progress, writing
 from zkv.cli.interrupts import InterruptFlag
@@ -153,7 +153,8 @@ def _present_tables(client: zkv.Client, tables: Sequence[ArchivedTable], *, repl
 
 
 def _prepare_tables(client: zkv.Client, header: Header, present: _Present, timeout_s: float, *, replace: bool) -> None:
-    """Create the tables. Each version from now on is above all versions of the archive."""
+    """Create the tables. Each version from now on is above all that the cluster of the backup has given."""
+    floor = restored_version_floor(header, int(time.time()))
     with _incomplete_after_failure():
         for table in header.tables:
             if table.name in present.dropped:
@@ -161,7 +162,7 @@ def _prepare_tables(client: zkv.Client, header: Header, present: _Present, timeo
             if table.name not in present.usable:
                 _create(client, table, timeout_s, replace=replace)
         for table in header.tables:
-            raise_versions(client, table.name, header.newest, timeout_s)
+            raise_versions(client, table.name, floor, timeout_s)
 
 
 def _create(client: zkv.Client, table: ArchivedTable, timeout_s: float, *, replace: bool) -> None:

@@ -21,7 +21,8 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 
 ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 ToNode: TypeAlias = ClientFrame | PeerFrame
-NodeFrame = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | m.ShardStatsReport | m.UnreachablePeers | PolicyAnswer
+ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion
+NodeFrame = m.Register | ReplicaReport | m.ShardStatsReport | m.UnreachablePeers | PolicyAnswer
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
 SessionFrame = m.Hello | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame

@@ -308,8 +308,11 @@ class FakeShards:
 
     def _drop(self, command: m.DropTable) -> Message:
         existing = self.tables.get(command.name)
-        if existing is None:
+        by_id = isinstance(command, m.DropTableById)
+        if existing is None or (by_id and command.table_id not in (0, existing.table)):
             return m.AdminError(command.id, "NoSuchTable", f"there is no table {command.name!r}", 0)
+        if by_id and not command.table_id:
+            return m.AdminOk(command.id, self.version)
         dropped = tuple(number for number, shard in self.shards.items() if shard.info.table == existing.table)
         self.last_dropped = max(dropped)
         self.publish(MapDelta(1, self.version + 1, dropped_tables=(existing.table,), dropped_shards=dropped))

@@ -12,7 +12,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.admin import remove_coordinator
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
-from zkv.core.shardmap.messages import MapSnapshot
+from zkv.core.shardmap.messages import MapSnapshot, Partitioner
 from zkv.ids import NodeId
 
 
@@ -96,6 +96,39 @@ def test_drop_with_lost_reply_succeeds_on_retry(cluster: FakeCluster) -> None:
     lose_replies(cluster, m.DropTable, times=1)
     assert cluster.result(admin.drop_table("new")) is None
     assert list(cluster.tables) == ["default"]
+
+
+def test_retry_of_drop_spares_later_table_of_that_name(cluster: FakeCluster) -> None:
+    cluster.result(admin.create_table("new", 5 << 20))
+    first, usual = cluster.tables["new"].table, cluster.reply_to
+
+    def recreate_and_lose_reply(address: str, frame: Message) -> Message | None:
+        reply = usual(address, frame)
+        if "new" in cluster.tables:
+            return reply
+        usual(address, m.CreateTable(0, 6 << 20, "new", Partitioner.HASH, 3, 1))
+        return None
+
+    cluster.reply_to = recreate_and_lose_reply
+    assert cluster.result(admin.drop_table("new")) is None
+    assert cluster.tables["new"].table > first
+
+
+def test_drop_with_outdated_map_drops_the_present_table(cluster: FakeCluster) -> None:
+    cluster.result(admin.create_table("new", 5 << 20))
+    cluster.broadcasting = False
+    cluster.reply_to(COORDINATOR, m.DropTable(0, "new"))
+    cluster.reply_to(COORDINATOR, m.CreateTable(0, 6 << 20, "new", Partitioner.HASH, 3, 1))
+    lose_replies(cluster, m.DropTable, times=1)
+    assert cluster.result(admin.drop_table("new")) is None
+    assert list(cluster.tables) == ["default"]
+
+
+def test_older_coordinator_gets_drop_by_name(cluster: FakeCluster) -> None:
+    cluster.result(admin.create_table("new", 5 << 20))
+    cluster.router.endpoints.by_address[COORDINATOR].protocol = 3
+    assert cluster.result(admin.drop_table("new")) is None
+    assert (cluster.count(m.DropTable), cluster.count(m.DropTableById)) == (1, 0)
 
 
 def test_coordinator_error_keeps_its_type(cluster: FakeCluster) -> None:

@@ -16,7 +16,7 @@ from zkv.core.coordinator.placement_driver import PlacementDriver
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, decode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.versions import PROTOCOL_VERSION
+from zkv.core.protocol.versions import PROTOCOL_VERSION, VERSION_FLOOR_SINCE
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge import MergeState, merged_descriptor, source_reject_reason
@@ -83,6 +83,7 @@ class FakeNode:
     zone: str = ""
     weight: float = 1.0
     protocol: int = PROTOCOL_VERSION
+    highest_version: int = 0  # that its deleted replicas have given
     generation: int = 0  # number of the connection, part of the routing id
     replicas: dict[ReplicaId, ShardId] = field(default_factory=dict)
     tombstones: set[ReplicaId] = field(default_factory=set)  # ids of deleted replicas
@@ -237,8 +238,13 @@ class FakeCluster:
         node.number += 1
         changed = tuple([report for report in reports if node.sent_reports.get(report.replica) != report])
         node.sent_reports.update((report.replica, report) for report in changed)
-        messages: list[IncomingMessage] = [m.NodeHeartbeat(NodeId(node.name), node.incarnation, node.number, changed)]
-        messages.extend(m.ReplicaDeleted(NodeId(node.name), shard, replica) for shard, replica in node.deleted)
+        name = NodeId(node.name)
+        messages: list[IncomingMessage] = [m.NodeHeartbeat(name, node.incarnation, node.number, changed)]
+        for shard, replica in node.deleted:
+            if node.protocol < VERSION_FLOOR_SINCE:
+                messages.append(m.ReplicaDeleted(name, shard, replica))
+            else:
+                messages.append(m.VersionedDeletion(name, shard, replica, node.highest_version))
         node.deleted.clear()
         return messages
 
@@ -323,7 +329,8 @@ class FakeCluster:
         self.groups[right.shard] = Group(right)
         group.info = left_of(group.info, order.split)
         for member in right.membership.voters:
-            if self.is_alive(member) and member.node not in self.without_split:
+            is_applied = self.is_alive(member) and member.node not in self.without_split
+            if is_applied and member.replica not in self.nodes[member.node].tombstones:
                 self.nodes[member.node].replicas[member.replica] = right.shard
 
     def merge_groups(self, order: m.MergeShard) -> None:

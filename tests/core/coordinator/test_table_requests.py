@@ -307,4 +307,4 @@ def test_repeated_create_and_drop_uses_bounded_memory() -> None:
         cluster.run_until(lambda: not cluster.shards_of("t"))
     cluster.run(1_000)
     assert len(cluster.coordinator.reports.leading) <= len(cluster.map.shards)
-    assert not cluster.coordinator.dispatcher.deleted_replicas
+    assert not cluster.coordinator.dispatcher.drops.deleted

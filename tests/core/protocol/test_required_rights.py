@@ -63,6 +63,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.StatsRequest(1), USERS),
     (m.CreateTable(1, 1, "orders", Partitioner.HASH, 3, 0), TABLE_ADMINS),
     (m.DropTable(1, "orders"), TABLE_ADMINS),
+    (m.DropTableById(1, "orders", 2), TABLE_ADMINS),
     (m.SplitTable(1, "orders", b"k"), TABLE_ADMINS),
     (m.MergeTable(1, "orders", b"k"), TABLE_ADMINS),
     (m.SetSplitThresholds(1, 0), ADMINS),

@@ -5,16 +5,19 @@ from secrets import randbits
 
 import zkv
 from zkv import limits
-from zkv.cli.archive.format import ArchivedTable
+from zkv.cli.archive.format import ArchivedTable, Header
 from zkv.core.client import admin
 from zkv.core.client.request import WRITE, AtomicRequest
 from zkv.core.client.transactions.open_snapshot import ShardPin
 from zkv.core.shard.atomic_batch import RaiseVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.recovery import COUNTER_STEP
 from zkv.core.shardmap.creation_options import delimiter_of, replicas_grow
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import partition_key
+
+_VERSIONS_PER_S = 100_000  # more than one shard gives
 
 
 def archived_table(info: TableInfo, pins: Sequence[ShardPin]) -> ArchivedTable:
@@ -47,10 +50,15 @@ def create_table(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> 
     client.ask(request, timeout_s=timeout_s).result()
 
 
+def restored_version_floor(header: Header, now_s: int) -> int:
+    """A version above all that the cluster may have given since the backup. That cluster may be lost."""
+    return header.newest + COUNTER_STEP + max(now_s - header.created_s, 0) * _VERSIONS_PER_S
+
+
 def raise_versions(client: zkv.Client, name: str, newest: int, timeout_s: float) -> None:
     """Let all later versions in the table be above `newest`.
 
-    Otherwise `if_version` with a version from before the backup could match a row that was written after the restore.
+    Otherwise `if_version` with a version from before the restore could match a row that was written after the restore.
     """
     done: dict[int, int] = {}  # shard -> its range version
     while True:

@@ -8,14 +8,17 @@ from zkv import errors
 from zkv.core.access.rules import AccessRules
 from zkv.core.client.admin import Statistics
 from zkv.core.client.attempts import NEVER
+from zkv.core.client.endpoints import Endpoint
 from zkv.core.client.request import AdminCommand, AdminRequest
 from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, pause_ms
 from zkv.core.client.state import ClientState
 from zkv.core.protocol import messages as m
+from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.errors import Effect, NoSuchTable, ProtocolError, Timeout, Unavailable, ZkvError
+from zkv.ids import TableId
 
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
@@ -47,12 +50,14 @@ class _Call:
     __slots__ = (
         "coordinator",
         "detail",
+        "finds_table",
         "maybe_applied",
         "next_ms",
         "redirects",
         "request",
         "stats",
         "submitted_ms",
+        "table",
         "tries",
         "unanswered",
         "version",
@@ -68,6 +73,8 @@ class _Call:
         self.detail = ""  # the message of the last rejection
         self.maybe_applied = False  # an attempt ended and its effect is unknown
         self.version: int | None = None  # the command is done; the map must reach this version
+        self.finds_table = False  # the attempts of a drop so far have only asked for the id of the table
+        self.table = TableId(0)  # the id that a drop has found
         self.stats: dict[str, Statistics | None] = {}
         self.unanswered: set[int] = set()  # ids of requests for statistics that await a reply
 
@@ -129,8 +136,12 @@ class AdminCalls:
             return
         kind = _ERRORS.get(answer.error, Unavailable)
         effect = _EFFECTS.get(answer.effect, "unknown")
+        if call.finds_table:
+            effect = "none"
         if kind is NoSuchTable and call.maybe_applied and isinstance(call.request.command, m.DropTable):
             call.version = 0  # an earlier attempt without a reply has dropped the table
+        elif kind is NoSuchTable and call.table:
+            self._continue_drop(call, TableId(0), now_ms)  # another client was faster, and may have created a table
         elif kind is Unavailable and effect != "done":
             call.maybe_applied = call.maybe_applied or effect == "unknown"
             call.detail = answer.what
@@ -192,6 +203,10 @@ class AdminCalls:
         elif request.command is not None:
             if call.version is None or shard_map.version < call.version:
                 return False
+            if call.finds_table and isinstance(request.command, m.DropTable):
+                found = shard_map.table(request.command.name)
+                self._continue_drop(call, found.table if found is not None else TableId(0), now_ms)
+                return False
             self._results.complete(request.token, None)
         elif request.all_nodes:
             if call.tries == 0 or (call.unanswered and now_ms < call.next_ms):
@@ -200,6 +215,11 @@ class AdminCalls:
         else:
             self._results.complete(request.token, shard_map.snapshot())
         return True
+
+    def _continue_drop(self, call: _Call, table: TableId, now_ms: int) -> None:
+        """Drop the table with this id next. 0: ask for the id again."""
+        self._in_flight = {number: other for number, other in self._in_flight.items() if other is not call}
+        call.table, call.finds_table, call.version, call.next_ms = table, False, None, now_ms
 
     def _advance(self, call: _Call, now_ms: int) -> None:
         if self._map_cache.map is None:
@@ -215,17 +235,33 @@ class AdminCalls:
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)
             return
         if call.tries and self._awaits_reply(call):
-            call.maybe_applied = True
+            call.maybe_applied = call.maybe_applied or not call.finds_table
             self._endpoints.suspect(call.coordinator, now_ms)
             coordinator = self._endpoints.coordinator() or coordinator
         if isinstance(command, PolicyRequest):
             command = PolicyRequest(0, self._rules.version)
+        elif isinstance(command, m.DropTable):
+            if not coordinator.protocol:  # its Welcome is on the way, or was lost
+                self._outbox.add_message(coordinator.address, m.Hello(0, versions.PROTOCOL_VERSION, 0))
+                call.next_ms = now_ms + pause_ms(1, 0, self._rng)
+                return
+            command = self._drop_command(call, command, coordinator, now_ms)
         number = self._new_id()
         self._in_flight[number] = call
         self._outbox.add_message(coordinator.address, msgspec.structs.replace(command, id=number))
         call.coordinator = coordinator.address
         call.tries += 1
         call.next_ms = now_ms + ATTEMPT_MS
+
+    def _drop_command(self, call: _Call, command: m.DropTable, coordinator: Endpoint, now_ms: int) -> m.DropTable:
+        """The next attempt of a drop. It names the table by its id, unless the coordinator is too old for that."""
+        is_first_step = not call.table and not call.maybe_applied
+        if coordinator.protocol < versions.DROP_BY_ID_SINCE or not (call.table or is_first_step):
+            if call.finds_table:
+                self._continue_drop(call, TableId(0), now_ms)
+            return command
+        call.finds_table = is_first_step
+        return m.DropTableById(0, command.name, call.table)
 
     def _request_stats(self, call: _Call, now_ms: int) -> None:
         shard_map = self._map_cache.map
@@ -257,12 +293,13 @@ class AdminCalls:
 
     def _deadline_error(self, call: _Call, now_ms: int) -> ZkvError:
         waited = f"{(now_ms - call.submitted_ms) / 1000:g} s"
-        if call.version is not None:
+        if call.version is not None and not call.finds_table:
             return Timeout(f"the change is done, but the map did not show it within {waited}", effect="done")
         if call.maybe_applied or self._awaits_reply(call):
-            effect: Effect = "unknown" if call.request.command is not None else "none"
+            effect: Effect = "unknown" if call.request.command is not None and not call.finds_table else "none"
             detail = f": {call.detail}" if call.detail else ""
-            return Timeout(f"no answer from a coordinator within {waited}{detail}", effect=effect)
+            what = "no success" if detail else "no answer from a coordinator"
+            return Timeout(f"{what} within {waited}{detail}", effect=effect)
         unreachable = self._endpoints.unreachable_reason()
         reason = unreachable or call.detail or "no coordinator can be reached"
         if self._endpoints.all_rejected:

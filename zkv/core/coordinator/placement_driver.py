@@ -88,7 +88,10 @@ class PlacementDriver:
         self.replica_scheduler = ReplicaScheduler(self.liveness)
         self.merge_timeouts = MergeTimeouts()
         schedulers = (self.replica_scheduler, self.leader_scheduler)
-        self.requests = AdminRequests(state, *schedulers, self.liveness, self._node_view, rng)
+        self.requests = AdminRequests(
+            state, *schedulers, self.liveness, self._node_view, drops=self.dispatcher.drops, rng=rng
+        )
+        self.first_versions = self.requests.tables.first_versions
         self.dispatcher.requested_transfers = self.requests.moves.orders
         self.access = CoordinatorAccess(state, self.liveness, self.requests.users, rng)
         self.received: dict[str, int] = {}  # number of received messages by type
@@ -294,8 +297,10 @@ class PlacementDriver:
                 self._outbox.extend(self.node_registry.register(source, message))
             case m.NodeHeartbeat():
                 self._outbox.extend(self.node_registry.heartbeat(source, message))
+                self.first_versions.record(message)
             case m.ReplicaDeleted():
-                self.dispatcher.deleted_replicas.add(message.replica)
+                self.dispatcher.drops.record(message)
+                self.first_versions.record(message)
                 self.reports.replica_deleted(message.node, message.replica)
                 self._has_changes = True
         # Most heartbeats contain no change. They must stay cheap with any number of shards.
@@ -356,7 +361,7 @@ class PlacementDriver:
         self.merge_timeouts.apply_to(changeset, self.liveness.now_ms)
         self.requests.nodes.apply_to(changeset)
         view = self._node_view(changeset)
-        update_creating_shards(changeset, self.state.map, view, self.reports.has)
+        update_creating_shards(changeset, self.state.map, view, self.reports.has, self.first_versions.lost_versions())
         self.replica_scheduler.schedule(changeset, view)
         self.requests.users.apply_to(changeset)
         self.requests.moves.apply_to(changeset)
@@ -364,7 +369,8 @@ class PlacementDriver:
         self.requests.merges.apply_to(changeset)
         self.merge_scheduler.schedule(changeset, self.state.map.version, self.replica_scheduler.is_excluded)
         self.split_scheduler.schedule(changeset, self.replica_scheduler.is_excluded)
-        remove_dropped_tables(changeset, self.state, self.dispatcher.is_dropped)
+        self.first_versions.begin(changeset)
+        remove_dropped_tables(changeset, self.state, self.dispatcher.drops, self.first_versions)
         is_stable, now_ms = self.replica_scheduler.is_stable, self.liveness.now_ms
         update_tables(changeset, self.requests.tables, self.default_table, now_ms, is_stable=is_stable)
         return changeset.command()
@@ -387,7 +393,7 @@ class PlacementDriver:
         is_merge_due = self.merge_scheduler.check(state, self.split_scheduler.latest, now_ms)
         if self.replica_scheduler.update_nodes(state.map.nodes, state.map.tuning.grace_ms) or is_merge_due:
             return True
-        if self.requests or self._current_addresses() != self.state.coordinators:
+        if self.requests or self.first_versions.can_begin or self._current_addresses() != self.state.coordinators:
             return True
         return has_unfinished_changes(state, self.reports)
 

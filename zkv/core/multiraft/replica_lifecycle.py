@@ -108,7 +108,8 @@ class ReplicaLifecycle(Generic[M]):
         space = self.new_space()
         changes = self.turn.effects.changes
         changes[prefixed_key(b"d", replica)] = records.encode(records.ReplicaRecord(info, space))
-        changes[prefixed_key(b"a", replica)] = records.encode(records.Applied(*FIRST, 0, b"\0" * 6))
+        counter = max(info.range_version - 1, 0)  # rule 37
+        changes[prefixed_key(b"a", replica)] = records.encode(records.Applied(*FIRST, counter, b"\0" * 6))
         self.after_engine_flush(lambda: self.log_creation(replica))
         return True
 

@@ -1,6 +1,6 @@
 """Executes the coordinator's commands on the replicas of a node. The shard decides (rule 24)."""
 
-from zkv.core.multiraft.multiraft import MultiRaft
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.registration import CoordinatorSession
 from zkv.core.node.split_proposer import SplitProposer
@@ -82,7 +82,7 @@ class CoordinatorOrders:
             return ""
         if members.version == message.version and find(members, message.target) is not None:
             return ""
-        lifecycle.destroy(hosted)
+        self._destroy(hosted)
         return f"shard {message.shard}: replica {message.target} was removed from its group and deleted"
 
     def _drop(self, command: m.DropShard) -> str:
@@ -97,8 +97,12 @@ class CoordinatorOrders:
             return ""
         if hosted.installing:
             return ""  # the rows that are being installed would stay; the coordinator sends the command again
-        lifecycle.destroy(hosted)
+        self._destroy(hosted)
         return f"shard {command.shard}: replica {command.replica} dropped with its table"
+
+    def _destroy(self, hosted: LocalReplica[ShardStateMachine]) -> None:
+        self._registration.deleted_versions.add(hosted, self._host.effects.changes)
+        self._host.lifecycle.destroy(hosted)
 
     def _promote(self, command: m.PromoteReplica) -> str:
         """Make a local replica the only voter of its shard."""

@@ -20,6 +20,7 @@ from zkv.core.node.clients.frames import ClientFrames
 from zkv.core.node.clients.user_access import UserAccess
 from zkv.core.node.conditions import NodeConditions, Turn
 from zkv.core.node.coordinator_orders import CoordinatorOrders
+from zkv.core.node.deleted_versions import DeletedVersions
 from zkv.core.node.leader_cache import LeaderCache
 from zkv.core.node.leader_drain import LeaderDrain
 from zkv.core.node.local_map import StoredMap, contains_node, local_map
@@ -121,7 +122,7 @@ class Node:
         self.transactions = TransactionResolver(self.host, sender, self.service)
         self.snapshot_streams = SnapshotStreams(self.host, self.row_counter.bytes_of, self.links.protocol_of)
         self.sizes = ShardStatsCollector(self.host, self.row_counter, self.request_sampler, lambda: self.follower.map)
-        self.registration = CoordinatorSession(identity, self.sizes)
+        self.registration = CoordinatorSession(identity, self.sizes, DeletedVersions(rows))
         self.counts: dict[str, int] = {}
         self._gauges = gauges
         self.access = UserAccess(rng, rows, self.host, self.follower)
@@ -147,6 +148,7 @@ class Node:
         if stored is not None:
             self.follower.on_snapshot(stored)
         self.access.load()
+        self.registration.deleted_versions.load()
         self.host.load(recovered, now_ms)
 
     # A turn ---------------------------------------------------------------------------------------------------------

@@ -12,6 +12,7 @@ import msgspec
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.multiraft.multiraft import LocalReplica
+from zkv.core.node.deleted_versions import DeletedVersions
 from zkv.core.protocol import versions
 from zkv.core.protocol.messages import (
     HeartbeatAck,
@@ -21,6 +22,8 @@ from zkv.core.protocol.messages import (
     ShardReport,
     ShardStats,
     ShardStatsReport,
+    VersionedDeletion,
+    VersionedHeartbeat,
 )
 from zkv.core.raft.replica import Role
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -46,12 +49,19 @@ class NodeIdentity:
 class CoordinatorSession:
     """The node's registration, heartbeats and reports. `sizes` returns the statistics of the shards that it leads."""
 
-    def __init__(self, identity: NodeIdentity, shard_stats: Callable[[], tuple[ShardStats, ...]]) -> None:
+    def __init__(
+        self,
+        identity: NodeIdentity,
+        shard_stats: Callable[[], tuple[ShardStats, ...]],
+        deleted_versions: DeletedVersions,
+    ) -> None:
         self.identity = identity
+        self.deleted_versions = deleted_versions
         self.registered = False
         self.was_accepted = False  # since the process started
         self._refusal = ""  # why the last registration was refused; "" after an accepted one
         self._number = 0
+        self._first_number: int | None = 1  # of the heartbeats since the registration; None: one is acknowledged
         self._scan_at_ms = 0
         self._send_at_ms = 0
         self._has_changes = True
@@ -108,6 +118,8 @@ class CoordinatorSession:
         if not message.known:
             self.restart()
             return
+        if self._first_number is not None and message.number >= self._first_number:
+            self._first_number = None
         for number in [number for number in self._sent if number <= message.number]:
             self._acknowledged |= self._sent.pop(number)
 
@@ -115,6 +127,7 @@ class CoordinatorSession:
         """The coordinator has accepted this node and its reports. `protocol`: the coordinator's version."""
         self.coordinator_protocol = protocol
         self.registered = self.was_accepted = True
+        self._first_number = self._number + 1
         # A late Register overwrites the reports that were sent after it, so all of them are sent again.
         self._acknowledged.clear()
         self._sent.clear()
@@ -159,7 +172,14 @@ class CoordinatorSession:
         if len(self._sent) > _UNACKNOWLEDGED_MAX:
             oldest, following = list(self._sent)[:2]
             self._sent[following] = self._sent.pop(oldest) | self._sent[following]
-        return NodeHeartbeat(self.identity.node, self.identity.incarnation, self._number, tuple(reports))
+        fields = (self.identity.node, self.identity.incarnation, self._number, tuple(reports))
+        if self._first_number is not None and self.deleted_versions.highest and self._reports_versions:
+            return VersionedHeartbeat(*fields, self.deleted_versions.highest)
+        return NodeHeartbeat(*fields)
+
+    @property
+    def _reports_versions(self) -> bool:
+        return self.coordinator_protocol >= versions.VERSION_FLOOR_SINCE
 
     def _stats_report(self, now_ms: int) -> list[Message]:
         if now_ms < self._stats_at_ms or self.coordinator_protocol < versions.SPLITS_SINCE:
@@ -172,7 +192,10 @@ class CoordinatorSession:
         if not self._deleted:
             return []
         deleted, self._deleted = self._deleted, {}
-        return [ReplicaDeleted(self.identity.node, shard, replica) for replica, shard in deleted.items()]
+        node, highest = self.identity.node, self.deleted_versions.highest
+        if self._reports_versions:
+            return [VersionedDeletion(node, shard, replica, highest) for replica, shard in deleted.items()]
+        return [ReplicaDeleted(node, shard, replica) for replica, shard in deleted.items()]
 
     def _last_sent(self, replica: ReplicaId) -> _Key | None:
         for number in reversed(self._sent):

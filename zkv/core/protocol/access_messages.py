@@ -88,7 +88,8 @@ class ChangeGrant(Message, tag=103, frozen=True, gc=False):
 
 
 PolicyChange = PutUser | RemoveUser | ChangeGrant
-TableFrame = m.CreateTable | m.DropTable | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
+DropFrame = m.DropTable | m.DropTableById
+TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeFrame = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | m.RecoverMap | m.RecoverShard
 AdminFrame = TableFrame | ChangeFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyRequest | PolicyChange
 ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | AdminFrame

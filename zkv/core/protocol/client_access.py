@@ -12,6 +12,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, LoginReply, UserRequest, request_id
 from zkv.core.protocol.frames import RequestFrame
+from zkv.core.protocol.messages import DropTable
 from zkv.core.protocol.required_rights import MESSAGES, Sender, table_of
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
@@ -125,7 +126,8 @@ def refused_event(source: bytes, user: str, right: Right, table: str) -> AccessE
 def command_event(source: bytes, user: str, command: Message) -> AccessEvent:
     """Return the event of an administrative command, without keys, values and secrets."""
     fields = {name: value for name in _SHOWN if (value := getattr(command, name, None)) not in (None, "")}
-    return AccessEvent(source, "command", user, {"command": type(command).__name__, **fields})
+    kind = DropTable if isinstance(command, DropTable) else type(command)
+    return AccessEvent(source, "command", user, {"command": kind.__name__, **fields})
 
 
 def no_right(user: str, right: Right, table: str) -> str:

@@ -14,7 +14,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge import Merge
 from zkv.core.shard.split import Split
 from zkv.core.shardmap.messages import Address, MapSnapshot, Name, Partitioner
-from zkv.ids import NodeId, ReplicaId, ShardId
+from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 
 class Hello(Message, tag=40, frozen=True, gc=False):
@@ -82,6 +82,15 @@ class DropTable(Message, tag=45, frozen=True, gc=False):
 
     id: int
     name: Name
+
+
+class DropTableById(DropTable, tag=108, frozen=True, gc=False):
+    """Drop the table only if it has this id, so that a retry cannot drop a later table of that name.
+
+    `table_id` 0: drop nothing; the reply names a map version that has the id. Protocol version 4.
+    """
+
+    table_id: TableId
 
 
 class AdminOk(Message, tag=46, frozen=True, gc=False):
@@ -275,6 +284,15 @@ class NodeHeartbeat(Message, tag=63, frozen=True, gc=False):
     reports: tuple[ShardReport, ...] = ()
 
 
+class VersionedHeartbeat(NodeHeartbeat, tag=106, frozen=True, gc=False):
+    """A heartbeat before the first acknowledged one, for a coordinator that has lost its map. Protocol version 4.
+
+    `highest_version`: as in VersionedDeletion.
+    """
+
+    highest_version: int = 0
+
+
 _Key = bytes  # within the class below, `bytes` is a field; annotations are evaluated there from Python 3.14 on
 
 
@@ -334,7 +352,10 @@ class HeartbeatAck(Message, tag=64, frozen=True, gc=False):
 
 
 class CreateReplica(Message, tag=65, frozen=True, gc=False):
-    """Coordinator to node: create this replica of a new shard. Valid once, while the map shows CREATING (rule 1)."""
+    """Coordinator to node: create this replica of a new shard. Valid once, while the map shows CREATING (rule 1).
+
+    The range version of `info` is the first version that the shard gives (rule 37).
+    """
 
     incarnation: int
     replica: ReplicaId
@@ -413,3 +434,9 @@ class ReplicaDeleted(Message, tag=68, frozen=True, gc=False):
     node: NodeId
     shard: ShardId
     replica: ReplicaId
+
+
+class VersionedDeletion(ReplicaDeleted, tag=107, frozen=True, gc=False):
+    """No replica that the node has deleted can have given a version above `highest_version`. Protocol version 4."""
+
+    highest_version: int

@@ -42,6 +42,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     RequestFrame: Sender.USER,  # each group needs its own right
     m.CreateTable: Right.ADMIN,
     m.DropTable: Right.ADMIN,
+    m.DropTableById: Right.ADMIN,
     m.SplitTable: Right.ADMIN,
     m.MergeTable: Right.ADMIN,
     m.SetSplitThresholds: Right.ADMIN,
@@ -63,7 +64,9 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     a.PolicyAnswer: Sender.SERVER,
     m.Register: Sender.SERVER,
     m.NodeHeartbeat: Sender.SERVER,
+    m.VersionedHeartbeat: Sender.SERVER,
     m.ReplicaDeleted: Sender.SERVER,
+    m.VersionedDeletion: Sender.SERVER,
     m.ShardStatsReport: Sender.SERVER,
     m.UnreachablePeers: Sender.SERVER,
     PeerFrame: Sender.SERVER,

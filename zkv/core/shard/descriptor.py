@@ -20,7 +20,8 @@ class ShardDescriptor(Message, frozen=True, gc=False):
 
     The range is start <= partition key < end. An `end` of b"" means no end. `range_version` and `membership.version`
     are the shard's epoch, and never fall. `leader` is 0 if unknown. Reports are ordered by (`range_version`,
-    `membership.version`, `term`) (rule 24).
+    `membership.version`, `term`) (rule 24). The shards of a new table begin to count versions at their range version
+    (rule 37).
     """
 
     shard: ShardId

@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from zlib import crc32
 
+from zkv.core.coordinator.admin.tables import is_dropping
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.turn_state import M
@@ -287,7 +288,10 @@ class RaftInvariants:
         if descriptor is not None:
             group.was_in_map = True
             return descriptor.state == ShardState.DROPPING
-        return group.was_in_map or (isinstance(machine, ShardStateMachine) and machine.descriptor.table not in tables)
+        if group.was_in_map or not isinstance(machine, ShardStateMachine):
+            return group.was_in_map
+        table = machine.descriptor.table
+        return table not in tables or is_dropping(self._state().map, table)
 
     def _on_disk(self, node: str, replica: ReplicaId, index: int, term: int | None) -> bool:
         """Whether the node's disk has the entry, or had it when the disk was lost."""

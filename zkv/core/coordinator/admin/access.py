@@ -62,7 +62,10 @@ class CoordinatorAccess:
 
     def handled(self, source: bytes, message: AdmittedMessage, user: str) -> None:
         """Note an administrative command for the audit log. `user` "": an administrator's key."""
-        if MESSAGES[type(message)] is Right.ADMIN and not isinstance(message, m.PlanRequest):
+        only_reads = isinstance(message, m.PlanRequest) or (
+            isinstance(message, m.DropTableById) and not message.table_id
+        )
+        if MESSAGES[type(message)] is Right.ADMIN and not only_reads:
             self.clients.record(command_event(source, user, message))
 
     def _handle_policy_request(self, source: bytes, request: PolicyRequest) -> Admission:

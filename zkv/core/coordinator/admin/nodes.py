@@ -32,6 +32,7 @@ from zkv.core.protocol.messages import (
 )
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
+from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import NodeAdminState, NodeInfo, NodeState
 from zkv.core.shardmap.shard_map import is_live
 from zkv.ids import NodeId, ShardId
@@ -255,6 +256,8 @@ class NodeRequests(PendingRequests[Change]):
     def _removal_reject_reason(self, node: NodeInfo) -> str | None:
         """Return an error if a shard would lose its majority, and with it its rows."""
         for shard in self._shards_on(node.node):
+            if self._state.map.shards[shard].state == ShardState.DROPPING:
+                continue  # the drop may wait for this removal (rule 38)
             voters = self._state.map.shards[shard].membership.voters
             live = [voter for voter in voters if voter.node != node.node and is_live(self._state.map, voter)]
             if len(live) < majority(len(voters)):

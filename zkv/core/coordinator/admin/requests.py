@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from zkv.core.coordinator.admin.coordinators import CoordinatorRequests
+from zkv.core.coordinator.admin.first_versions import FirstVersions
 from zkv.core.coordinator.admin.merges import MergeRequests
 from zkv.core.coordinator.admin.moves import MoveRequests
 from zkv.core.coordinator.admin.nodes import NodeRequests
@@ -14,6 +15,7 @@ from zkv.core.coordinator.admin.users import UserRequests
 from zkv.core.coordinator.incoming import PendingMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.operators.drop import TableDrops
 from zkv.core.coordinator.schedulers.leaders import LeaderScheduler
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
 from zkv.core.coordinator.state.changeset import Changeset
@@ -35,9 +37,11 @@ class AdminRequests:
         leader_scheduler: LeaderScheduler,
         liveness: Liveness,
         view: Callable[[Changeset], NodeView],
+        *,
+        drops: TableDrops,
         rng: Rng,
     ) -> None:
-        self.tables = TableRequests(state)
+        self.tables = TableRequests(state, FirstVersions(state, liveness), drops)
         self.splits = SplitRequests(state)
         self.merges = MergeRequests(state)
         self.nodes = NodeRequests(state, replica_scheduler, liveness)
@@ -59,7 +63,7 @@ class AdminRequests:
 
     def set_protocols(self, protocols: Callable[[], Mapping[str, int]]) -> None:
         """`protocols` returns the protocol version of each process, see `stated_protocols`."""
-        self.tables.protocols = self.moves.protocols = protocols
+        self.tables.protocols = self.tables.first_versions.protocols = self.moves.protocols = protocols
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
         """Keep a request until its reply is due. Return an error if there are too many."""

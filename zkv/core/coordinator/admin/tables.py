@@ -5,12 +5,14 @@ from typing import Final
 
 from msgspec import structs
 
+from zkv.core.coordinator.admin.first_versions import FirstVersions
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.admin.table_options import is_supported, unsupported_reason
+from zkv.core.coordinator.operators.drop import TableDrops
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.state import CoordinatorState, TableSettings
+from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, CoordinatorState, TableSettings
 from zkv.core.placement.table_placement import DEFAULT_SHARDS, Placement, ReplicaCounts, place_table
-from zkv.core.protocol.messages import AdminError, AdminOk, CreateTable, DropTable
+from zkv.core.protocol.messages import AdminError, AdminOk, CreateTable, DropTable, DropTableById
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
@@ -25,7 +27,6 @@ from zkv.limits import DEFAULT_REPLICAS
 
 ADMIN_WAIT_MS: Final = 10_000  # then the reply is Timeout; the change itself continues
 FIRST_NODES_MS: Final = 3_000  # the default table waits this long for DEFAULT_REPLICAS nodes
-DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 
 
 def requested_ranges(request: CreateTable) -> tuple[KeyRange, ...]:
@@ -87,10 +88,9 @@ def count_replicas(shards: Sequence[ShardDescriptor]) -> dict[NodeId, ReplicaCou
     return {node: ReplicaCounts(count, leaders.get(node, 0)) for node, count in replicas.items()}
 
 
-def add_table(
-    changeset: Changeset, request: CreateTable, ranges: tuple[KeyRange, ...], nodes: Sequence[NodeInfo]
-) -> None:
+def add_table(changeset: Changeset, request: CreateTable, nodes: Sequence[NodeInfo], first_version: int = 1) -> None:
     """Add a table and its shards in state CREATING, placed on the given nodes."""
+    ranges = requested_ranges(request)
     table = changeset.new_table()
     replicas = min(request.replicas, len(nodes)) if replicas_grow(request.nonce) else request.replicas
     loads = count_replicas(changeset.shards())
@@ -104,7 +104,8 @@ def add_table(
         voters = tuple(changeset.new_member(by_id[owner]) for owner in owners)
         membership = Membership(1, voters)
         shard, by, new = changeset.new_shard(), request.partitioner, ShardState.CREATING
-        changeset.put_shard(ShardDescriptor(shard, table, start, end, 1, membership, state=new, partitioner=by))
+        info = ShardDescriptor(shard, table, start, end, first_version, membership, state=new, partitioner=by)
+        changeset.put_shard(info)
 
 
 def raise_default_replicas(changeset: Changeset, up: Sequence[NodeInfo]) -> None:
@@ -134,7 +135,7 @@ class DefaultTable:
         if len(up) >= DEFAULT_REPLICAS or now_ms - self._first_node_ms >= FIRST_NODES_MS:
             replicas = min(DEFAULT_REPLICAS, len(up))
             request = CreateTable(0, 0, self._name, Partitioner.HASH, replicas, self.shards)
-            add_table(changeset, request, requested_ranges(request), up)
+            add_table(changeset, request, up)
 
 
 class TableRequests(PendingRequests[CreateTable | DropTable]):
@@ -143,8 +144,10 @@ class TableRequests(PendingRequests[CreateTable | DropTable]):
     limit = 1_000
     kind = "table requests"
 
-    def __init__(self, state: CoordinatorState) -> None:
+    def __init__(self, state: CoordinatorState, first_versions: FirstVersions, drops: TableDrops) -> None:
         super().__init__(state)
+        self.first_versions = first_versions
+        self._drops = drops
         self.protocols: Callable[[], Mapping[str, int]] = dict  # by process, see `stated_protocols`
 
     def apply_to(self, changeset: Changeset, up: Sequence[NodeInfo]) -> None:
@@ -154,7 +157,9 @@ class TableRequests(PendingRequests[CreateTable | DropTable]):
             if isinstance(request, DropTable):
                 self._apply_drop(changeset, request, pending.plan)
             elif self._can_create(changeset, request) and len(up) >= replicas_needed(request):
-                add_table(changeset, request, requested_ranges(request), up)
+                first_version = self.first_versions.of_new_table(changeset, request.name, up)
+                if first_version is not None:
+                    add_table(changeset, request, up, first_version)
 
     def _can_create(self, changeset: Changeset, request: CreateTable) -> bool:
         is_new = not changeset.has_table(request.name)
@@ -220,9 +225,17 @@ class TableRequests(PendingRequests[CreateTable | DropTable]):
         table = self._state.map.table(request.name)
         if pending.plan and (table is None or table.table != pending.plan):
             return AdminOk(request.id, self._state.map.version)
-        if table is None:
+        if table is None or (isinstance(request, DropTableById) and request.table_id not in (0, table.table)):
             return AdminError(request.id, "NoSuchTable", f"there is no table {request.name!r}", EFFECT_NONE)
+        if isinstance(request, DropTableById) and not request.table_id:
+            return AdminOk(request.id, self._state.map.version)
         pending.plan = table.table
+        if awaited := self._drops.awaited_nodes(table.table):
+            what = (
+                f"table {request.name} is being dropped, but a majority of its replicas is on nodes that are down: "
+                f"start or remove {', '.join(awaited)}"
+            )
+            return AdminError(request.id, "Unavailable", what, EFFECT_UNKNOWN)
         if is_late:
             what = f"table {request.name} was dropped, but some replicas are not deleted yet"
             return AdminError(request.id, "Timeout", what, EFFECT_DONE)
@@ -241,14 +254,15 @@ def _is_same_request(settings: TableSettings, request: CreateTable) -> bool:
 
 
 def remove_dropped_tables(
-    changeset: Changeset, state: CoordinatorState, is_deleted: Callable[[ShardDescriptor], bool]
+    changeset: Changeset, state: CoordinatorState, drops: TableDrops, first_versions: FirstVersions
 ) -> None:
     """Remove dropped tables without remaining shards. The last DROPPED_SETTINGS_MAX creation requests are kept."""
     dropped = [settings.table for settings in state.settings.values() if settings.dropped]
     for table in state.map.tables.values():
         shards = state.map.shards_of(table.table)
-        if not is_dropping(state.map, table.table) or not all(map(is_deleted, shards)):
+        if not is_dropping(state.map, table.table) or not drops.is_gone(table.table):
             continue
+        first_versions.table_dropped(changeset, shards, is_known=drops.are_versions_known(table.table))
         changeset.drop_table(table.table)
         for info in shards:
             changeset.drop_shard(info.shard)

@@ -5,6 +5,7 @@ from typing import Final
 
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
+from zkv.core.coordinator.operators.drop import TableDrops, members_of
 from zkv.core.coordinator.operators.limits import runnable_plans
 from zkv.core.coordinator.state.merge_plan import order_for_merge
 from zkv.core.coordinator.state.replace_plan import order_for
@@ -19,9 +20,9 @@ from zkv.core.protocol.messages import (
     SplitShard,
     TransferLeader,
 )
+from zkv.core.protocol.versions import VERSION_FLOOR_SINCE
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shardmap.messages import NodeState
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 RETRY_MS: Final = 500  # a command is sent again until its effect is reported
@@ -40,8 +41,7 @@ class OrderDispatcher:
     def __init__(
         self, state: CoordinatorState, reports: ReplicaReports, liveness: Liveness, lost_replicas: Collection[ReplicaId]
     ) -> None:
-        # replicas of shards being dropped that their nodes reported as deleted
-        self.deleted_replicas: set[ReplicaId] = set()
+        self.drops = TableDrops(state, liveness)
         self._state = state
         self._reports = reports
         self._liveness = liveness
@@ -52,14 +52,13 @@ class OrderDispatcher:
 
     def clear(self) -> None:
         """Forget all attempts and reported deletions."""
-        self.deleted_replicas.clear()
+        self.drops.clear()
         self._sent_ms.clear()
 
     def due(self) -> Iterator[tuple[bytes, NodeCommand]]:
         """Yield the commands to send now, with the routing id of the node."""
         now_ms = self._liveness.now_ms
-        if self.deleted_replicas:  # forget replicas of shards that have left the map
-            self.deleted_replicas &= {member.replica for info in self._dropping() for member in _members(info)}
+        self.drops.forget_finished()
         before, self._sent_ms = self._sent_ms, {}
         for node, order in self._commands():
             key = _key(node, order)
@@ -75,23 +74,6 @@ class OrderDispatcher:
         session = self._liveness.connections.get(member.node)
         return session is not None and session.incarnation == member.incarnation and self._is_up(member.node)
 
-    def is_dropped(self, info: ShardDescriptor) -> bool:
-        """Whether all replicas on live nodes are deleted.
-
-        Other replicas are deleted as orphans when their node returns.
-        """
-        return not any(self._may_exist(member) for member in _members(info))
-
-    def _dropping(self) -> Iterator[ShardDescriptor]:
-        return (info for info in self._state.map.shards.values() if info.state == ShardState.DROPPING)
-
-    def _may_exist(self, member: Member) -> bool:
-        """Whether the node is believed up with the same data directory and has not reported the replica as deleted."""
-        node = self._state.map.nodes.get(member.node)
-        if node is None or node.incarnation != member.incarnation or member.replica in self.deleted_replicas:
-            return False
-        return self._liveness.state_of(node) == NodeState.UP
-
     def _is_up(self, node: NodeId) -> bool:
         return self._liveness.is_up(node)
 
@@ -99,8 +81,8 @@ class OrderDispatcher:
         for info in self._state.map.shards.values():
             if info.state == ShardState.CREATING:
                 yield from self._creations(info)
-            elif info.state == ShardState.DROPPING:
-                yield from self._deletions(info)
+        for info in self.drops.shards():
+            yield from self._deletions(info)
         yield from self._replica_changes()
         yield from self._splits()
         yield from self._merges()
@@ -117,12 +99,15 @@ class OrderDispatcher:
     def _creations(self, info: ShardDescriptor) -> Iterator[tuple[NodeId, NodeCommand]]:
         for member in info.membership.voters:
             is_lost = member.replica in self._lost_replicas
-            if self.is_live(member) and not is_lost and not self._reports.has(member):
+            if not self.is_live(member) or is_lost or self._reports.has(member):
+                continue
+            # An older node would count versions from 1, unlike the other replicas (rule 37).
+            if info.range_version == 1 or self._liveness.connections[member.node].protocol >= VERSION_FLOOR_SINCE:
                 yield member.node, CreateReplica(member.incarnation, member.replica, info)
 
     def _deletions(self, info: ShardDescriptor) -> Iterator[tuple[NodeId, NodeCommand]]:
-        for member in _members(info):
-            if self.is_live(member) and member.replica not in self.deleted_replicas:
+        for member in members_of(info):
+            if self.is_live(member) and member.replica not in self.drops.deleted:
                 yield member.node, DropShard(member.incarnation, info.shard, member.replica)
 
     def _replica_changes(self) -> Iterator[tuple[NodeId, NodeCommand]]:
@@ -160,10 +145,6 @@ class OrderDispatcher:
             leader = info.leader_member()
             if leader is not None and self.is_live(leader) and self.is_live(member):
                 yield leader.node, NotifyRemovedReplica(info.shard, member)
-
-
-def _members(info: ShardDescriptor) -> tuple[Member, ...]:
-    return (*info.membership.voters, *info.membership.learners)
 
 
 def _key(node: NodeId, order: NodeCommand) -> _Key:

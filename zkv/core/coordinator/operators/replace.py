@@ -231,18 +231,18 @@ def _remove_extra_member(changeset: Changeset, info: ShardDescriptor, member: Me
 
 
 def update_creating_shards(
-    changeset: Changeset, shard_map: ShardMap, view: NodeView, is_reported: Callable[[Member], bool]
+    changeset: Changeset, shard_map: ShardMap, view: NodeView, is_reported: Callable[[Member], bool], skipped: int
 ) -> None:
     """Update each shard that is being created. See `update_creating_shard`."""
     for shard, info in shard_map.shards.items():
         if info.state == ShardState.CREATING:
             current = changeset.shard(shard)
             assert current is not None, "a shard that is being created is in the map"
-            update_creating_shard(changeset, current, view, is_reported)
+            update_creating_shard(changeset, current, view, is_reported, skipped)
 
 
 def update_creating_shard(
-    changeset: Changeset, info: ShardDescriptor, view: NodeView, has_reported: Callable[[Member], bool]
+    changeset: Changeset, info: ShardDescriptor, view: NodeView, has_reported: Callable[[Member], bool], skipped: int
 ) -> None:
     """Make a CREATING shard ACTIVE once every voter is created, or a majority is and the others are declared dead.
 
@@ -250,11 +250,13 @@ def update_creating_shard(
     The shard is therefore recreated only if a majority of the disks is lost, never because nodes do not answer (promise
     1). It also becomes ACTIVE late: a missing voter of a CREATING shard can still be created. A missing voter of an
     ACTIVE shard can only be replaced, which needs a majority of the others.
+
+    `skipped`: how many versions a recreated shard skips, because the lost one may have given them (rule 37).
     """
     voters = info.membership.voters
     failed = [voter for voter in voters if view.is_permanently_lost(voter)]
     if len(voters) - len(failed) < majority(len(voters)):
-        _recreate_shard(changeset, info, view)
+        _recreate_shard(changeset, structs.replace(info, range_version=info.range_version + skipped), view)
         return
     created = [voter for voter in voters if voter not in failed and has_reported(voter)]
     unavailable = [voter for voter in voters if view.is_lost(voter) or view.is_dead(voter.node)]

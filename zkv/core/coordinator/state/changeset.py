@@ -53,6 +53,7 @@ class Changeset:
         self._forgotten: dict[TableId, None] = {}
         self._coordinators: tuple[CoordinatorInfo, ...] = ()
         self._access: AccessPolicy | None = None
+        self._version_floor: int | None = None
 
     def node(self, node: NodeId) -> NodeInfo | None:
         """Return the node with pending changes. None: it is unknown or dropped."""
@@ -201,6 +202,16 @@ class Changeset:
         if policy != self.access:
             self._access = msgspec.structs.replace(policy, version=self._state.map.version + 1)
 
+    @property
+    def version_floor(self) -> int | None:
+        """The version floor with pending changes. None: the state has none yet."""
+        return self._state.version_floor if self._version_floor is None else self._version_floor
+
+    def put_version_floor(self, version: int) -> None:
+        """Replace the version floor."""
+        if version != self.version_floor:
+            self._version_floor = version
+
     def finish_split(self, plan: SplitPlan) -> None:
         """Remove a finished split plan."""
         self._finished_splits[plan.id] = None
@@ -283,6 +294,7 @@ class Changeset:
             merges=tuple(plan for number, plan in self._merges.items() if number not in self._finished_merges),
             finished_merges=tuple(self._finished_merges),
             access=self._access,
+            version_floor=self._version_floor,
             **self._bounds,
         )
         empty = MapCommand(MapDelta(delta.incarnation, delta.version), counters)

@@ -29,7 +29,9 @@ _GROUP: Final = b"cc"
 _TABLE, _NODE, _SHARD, _OPERATOR, _SETTINGS, _SPLIT = b"ct", b"cn", b"cs", b"co", b"cg", b"cp"
 _MERGE: Final = b"cj"
 _ACCESS: Final = b"ca"
+_VERSION_FLOOR: Final = b"cv"
 _START, _END = b"c", b"d"
+DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recoveries of its map
 
 
@@ -116,6 +118,7 @@ class MapCommand(Message, frozen=True, gc=False):
     cold_ms: int | None = None
     hot_ms: int | None = None
     access: AccessPolicy | None = None
+    version_floor: int | None = None
 
     def bounds(self) -> dict[str, int]:
         """Return the changed thresholds by name."""
@@ -146,9 +149,9 @@ _access = msgspec.msgpack.Decoder(AccessPolicy)
 
 
 def encode_command(command: MapCommand) -> bytes:
-    """Encode a log entry. Without `access`, coordinators of protocol version 2 can decode it."""
+    """Encode a log entry. Without `version_floor`, coordinators of protocol version 3 can decode it."""
     fields = msgspec.structs.astuple(command)
-    return encode(fields if command.access is not None else fields[:-1])
+    return encode(fields if command.version_floor is not None else fields[:-1])
 
 
 def decode_command(payload: bytes) -> MapCommand:
@@ -176,6 +179,7 @@ class CoordinatorState:
         self.merges: dict[int, MergePlan] = {}
         self.thresholds = SplitMergeThresholds()
         self.access = AccessPolicy()
+        self.version_floor: int | None = None  # see `first_versions`
 
     @classmethod
     def load(cls, rows: KvReader) -> "CoordinatorState":
@@ -201,6 +205,8 @@ class CoordinatorState:
                     state.coordinators = {info.name: info for info in _group.decode(value)}
                 case b"ca":
                     state.access = _access.decode(value)
+                case b"cv":
+                    state.version_floor = int.from_bytes(value, "big")
                 case b"ct":
                     tables.append(_table.decode(value))
                 case b"cn":
@@ -275,6 +281,8 @@ class CoordinatorState:
             self.merges.pop(done, None)
         self.thresholds = self.thresholds._replace(**command.bounds())
         self.access = command.access or self.access
+        if command.version_floor is not None:
+            self.version_floor = command.version_floor
         return True
 
     def dropped_tables(self) -> set[TableId]:
@@ -316,6 +324,8 @@ class CoordinatorState:
         changes.update((prefixed_key(_MERGE, number), None) for number in command.finished_merges)
         if command.access is not None:
             changes[_ACCESS] = encode(command.access)
+        if command.version_floor is not None:
+            changes[_VERSION_FLOOR] = command.version_floor.to_bytes(8, "big")
         changed = command.bounds()
         changes.update((key, changed[name].to_bytes(8, "big")) for key, name in _BOUNDS.items() if name in changed)
         return changes

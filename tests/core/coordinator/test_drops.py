@@ -1,0 +1,170 @@
+"""A table under the name of a dropped one: its versions (rule 37), and when the name is free (rule 38)."""
+
+import itertools
+
+import pytest
+
+from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serving_cluster
+from tests.core.coordinator.test_map_recovery import lose_map
+from zkv import limits
+from zkv.core.coordinator.admin import first_versions, tables
+from zkv.core.coordinator.admin.first_versions import UNKNOWN_VERSIONS
+from zkv.core.coordinator.state.state import encode_command
+from zkv.core.message import Message
+from zkv.core.protocol import messages as m
+from zkv.core.shard.commands import EFFECT_UNKNOWN
+from zkv.ids import NodeId, TableId
+
+NUMBERS = itertools.count(100)
+
+
+def reply(cluster: FakeCluster, request: m.CreateTable | m.DropTable | m.ChangeNode) -> Message | None:
+    cluster.ask(request)
+    cluster.run_until(lambda: cluster.answer_to(request.id) is not None)
+    return cluster.answer_to(request.id)
+
+
+def first_version(cluster: FakeCluster, name: str = "t", replicas: int = 3) -> int:
+    """Create the table, and return the version at which all its shards begin."""
+    number = next(NUMBERS)
+    assert isinstance(reply(cluster, create(number, name, nonce=number, shards=2, replicas=replicas)), m.AdminOk)
+    (version,) = {cluster.groups[info.shard].info.range_version for info in cluster.shards_of(name)}
+    return version
+
+
+def drop(cluster: FakeCluster, name: str = "t") -> None:
+    assert isinstance(reply(cluster, m.DropTable(next(NUMBERS), name)), m.AdminOk)
+
+
+def test_versions_continue_above_the_dropped_table_after_a_restart() -> None:
+    cluster = serving_cluster()
+    assert first_version(cluster) == 1
+    cluster.nodes["n2"].highest_version = 700
+    drop(cluster)
+    cluster.start_coordinator()
+    assert first_version(cluster) == 701
+    assert first_version(cluster, "other") == 1
+
+
+def test_forgotten_name_continues_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (tables, first_versions):
+        monkeypatch.setattr(module, "DROPPED_SETTINGS_MAX", 2)
+    cluster = serving_cluster()
+    cluster.nodes["n1"].highest_version = 700
+    for name in ("t", "a", "b", "c"):
+        first_version(cluster, name)
+        drop(cluster, name)
+    assert "t" not in [settings.name for settings in cluster.state.settings.values()]
+    assert 700 < first_version(cluster) < 710
+
+
+def test_drop_waits_for_the_lease_of_an_unreachable_replica() -> None:
+    cluster = serving_cluster()
+    first_version(cluster)
+    cluster.kill("n1")
+    cluster.run(2_000)
+    cluster.nodes["n2"].highest_version = 700
+    began_ms = cluster.now_ms
+    drop(cluster)
+    assert cluster.now_ms - began_ms > limits.LEASE_MS * 1.1
+    assert first_version(cluster, replicas=2) == 701
+
+
+def with_unreachable_majority() -> FakeCluster:
+    cluster = serving_cluster()
+    first_version(cluster)
+    for name in ("n1", "n2"):
+        cluster.kill(name)
+    cluster.run(2_000)
+    refused = reply(cluster, m.DropTable(next(NUMBERS), "t"))
+    assert isinstance(refused, m.AdminError)
+    assert (refused.effect, refused.what.endswith("start or remove n1, n2")) == (EFFECT_UNKNOWN, True)
+    cluster.ask(m.DropTable(next(NUMBERS), "t"))
+    cluster.run(3_000)
+    assert cluster.shards_of("t"), "the two nodes may still serve it"
+    return cluster
+
+
+def test_drop_waits_for_an_unreachable_majority() -> None:
+    cluster = with_unreachable_majority()
+    cluster.nodes["n1"].highest_version = 700
+    cluster.restart("n1")
+    cluster.run_until(lambda: not cluster.shards_of("t"))
+    assert first_version(cluster, replicas=2) == 701
+
+
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_versions_of_a_lost_majority_are_skipped(*, is_removed: bool) -> None:
+    cluster = with_unreachable_majority()
+    cluster.ask(m.DropTable(next(NUMBERS), "default"))  # it would lose its majority too
+    for name in ("n1", "n2"):
+        if is_removed:
+            cluster.ask(m.ChangeNode(next(NUMBERS), NodeId(name), "remove"))
+        else:
+            cluster.wipe(name)
+    cluster.run_until(lambda: not cluster.shards_of("t"))
+    assert first_version(cluster, replicas=1) > UNKNOWN_VERSIONS
+
+
+def test_shard_of_an_unreported_split_is_deleted_before_the_reply() -> None:
+    cluster = serving_cluster()
+    reply(cluster, create(1, "t", partitioner=RANGE))
+    cluster.ask(m.SplitTable(2, "t", b"m"))
+    (plan,) = cluster.state.splits.values()
+    assert not plan.is_applied
+    drop(cluster)
+    assert not [node for node in cluster.nodes.values() if plan.split.shard in node.replicas.values()]
+
+
+def test_versions_continue_after_a_recovery_of_the_map() -> None:
+    cluster = serving_cluster()
+    lose_map(cluster)
+    node = cluster.nodes["n3"]
+    cluster.run_until(lambda: cluster.map.version > 0 and node.registered)
+    node.alive = False
+    cluster.ask(create(1, "t"))
+    cluster.run(500)
+    assert not cluster.shards_of("t"), "the node has not reported its versions yet"
+    cluster.ask(m.VersionedHeartbeat(NodeId("n3"), node.incarnation, 1, (), 1 << 45), node.source)
+    cluster.run_until(lambda: bool(cluster.shards_of("t")))
+    assert {info.range_version for info in cluster.shards_of("t")} == {(1 << 45) + 1}
+
+
+def test_older_node_gets_no_shard_that_skips_versions() -> None:
+    cluster = FakeCluster("n1")
+    for name in ("n2", "n3"):
+        cluster.join(name, protocol=3)
+    cluster.run_until(lambda: cluster.serves("default"))
+    for _ in range(3):
+        assert first_version(cluster) == 1
+        drop(cluster)
+    for name in ("n2", "n3"):
+        cluster.nodes[name].protocol = 4
+        cluster.restart(name)
+    cluster.run(500)
+    assert UNKNOWN_VERSIONS < first_version(cluster) < 2 * UNKNOWN_VERSIONS
+
+
+def test_older_coordinator_gets_no_version_floor() -> None:
+    cluster = FakeCluster("n1", "n2", "n3")
+    protocols = {"coordinator c2": 3}
+    cluster.coordinator.requests.set_protocols(lambda: protocols)
+    cluster.run_until(lambda: cluster.serves("default"))
+    first_version(cluster)
+    drop(cluster)
+    assert {encode_command(command)[:3] for command in cluster.commands} == {b"\xdc\0\x12"}, "18 fields, as in 0.2.0"
+    protocols["coordinator c2"] = 4
+    cluster.run(500)
+    protocols["coordinator c2"] = 0  # it is down, and a new leader does not know its version
+    assert first_version(cluster) > UNKNOWN_VERSIONS
+
+
+def test_drop_by_id_spares_another_table() -> None:
+    cluster = serving_cluster()
+    first_version(cluster)
+    table = cluster.shards_of("t")[0].table
+    assert reply(cluster, m.DropTableById(1, "t", TableId(0))) == m.AdminOk(1, cluster.map.version)
+    assert isinstance(reply(cluster, m.DropTableById(2, "t", table)), m.AdminOk)
+    first_version(cluster)
+    assert reply(cluster, m.DropTableById(3, "t", table)).error == "NoSuchTable"
+    assert cluster.serves("t")

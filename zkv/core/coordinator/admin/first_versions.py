@@ -1,0 +1,89 @@
+"""The first version of a new table: above all versions of earlier tables with its name (rule 37).
+
+The replicated state has one number, the version floor: no dropped table has given a version above it. It exists from
+the moment at which all coordinators have stated a protocol that can read it. A shard begins to count at the range
+version that it is created with, so all its replicas agree on the first version, also after a recovery of the map.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from zkv.core.coordinator.admin.table_options import of_coordinators
+from zkv.core.coordinator.nodes.liveness import Liveness
+from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, IDS_PER_RECOVERY, CoordinatorState
+from zkv.core.protocol.messages import NodeHeartbeat, ReplicaDeleted, VersionedDeletion, VersionedHeartbeat
+from zkv.core.protocol.versions import VERSION_FLOOR_SINCE
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.recovery import COUNTER_STEP
+from zkv.core.shardmap.messages import NodeInfo
+from zkv.ids import NodeId
+
+UNKNOWN_VERSIONS: Final = 1 << 40  # skipped if no replica can report its versions: 100,000 a second for four months
+
+
+class FirstVersions:
+    """Keeps the version floor. `protocols`: the protocol version of each process, see `stated_protocols`."""
+
+    def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
+        self.protocols: Callable[[], Mapping[str, int]] = dict
+        self._state = state
+        self._liveness = liveness
+        self._reported = 0  # the highest version of a deleted replica
+        self._has_reported: set[NodeId] = set()
+
+    def record(self, message: NodeHeartbeat | ReplicaDeleted) -> None:
+        """Note the version in a node's message. Its first heartbeats have one, unless it is 0."""
+        if isinstance(message, VersionedHeartbeat | VersionedDeletion):
+            self._reported = max(self._reported, message.highest_version)
+        if isinstance(message, NodeHeartbeat) and message.node in self._liveness.connections:
+            self._has_reported.add(message.node)
+
+    @property
+    def can_begin(self) -> bool:
+        """Whether the state has no version floor yet, and all coordinators could read one."""
+        if self._state.version_floor is not None:
+            return False
+        return all(protocol >= VERSION_FLOOR_SINCE for protocol in of_coordinators(self.protocols()).values())
+
+    def begin(self, changeset: Changeset) -> None:
+        """Add the version floor to a state without one, if possible. Versions of earlier drops are unknown."""
+        if self.can_begin and changeset.nodes():
+            had_drops = self._was_recovered or bool(self._state.dropped_tables())
+            changeset.put_version_floor(self._reported + UNKNOWN_VERSIONS if had_drops else 0)
+
+    def table_dropped(self, changeset: Changeset, shards: Sequence[ShardDescriptor], *, is_known: bool) -> None:
+        """Raise the floor above the versions of these shards. `is_known`: nodes have reported all of them."""
+        if changeset.version_floor is not None:
+            highest = max([self._reported, *(info.range_version for info in shards)])
+            changeset.put_version_floor(max(changeset.version_floor, highest + (0 if is_known else UNKNOWN_VERSIONS)))
+
+    def of_new_table(self, changeset: Changeset, name: str, nodes: Sequence[NodeInfo]) -> int | None:
+        """The first version of a table on these nodes. None: wait for a message of each.
+
+        A node of an older protocol would begin at 1, so then all do.
+        """
+        if changeset.version_floor is None or not self._may_have_existed(name):
+            return 1
+        connections = [self._liveness.connections.get(node.node) for node in nodes]
+        protocols = [connection.protocol for connection in connections if connection is not None]
+        is_floor_stale = self._was_recovered and not self._has_reported.issuperset([node.node for node in nodes])
+        if len(protocols) < len(nodes) or is_floor_stale:
+            return None
+        if min(protocols) < VERSION_FLOOR_SINCE:
+            return 1
+        return max(changeset.version_floor, self._reported) + 1
+
+    def lost_versions(self) -> int:
+        """How many versions to skip for a shard that is lost during its creation. 0: a node cannot skip any."""
+        oldest = min([connection.protocol for connection in self._liveness.connections.values()], default=0)
+        return COUNTER_STEP if self._state.version_floor is not None and oldest >= VERSION_FLOOR_SINCE else 0
+
+    @property
+    def _was_recovered(self) -> bool:
+        return self._state.counters.table >= IDS_PER_RECOVERY
+
+    def _may_have_existed(self, name: str) -> bool:
+        """Whether a dropped table had this name, or the names of some dropped tables are forgotten."""
+        dropped = [settings.name for settings in self._state.settings.values() if settings.dropped]
+        return name in dropped or len(dropped) >= DROPPED_SETTINGS_MAX or self._was_recovered

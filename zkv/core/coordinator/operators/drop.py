@@ -1,0 +1,115 @@
+"""Decides when the shards of a dropped table can no longer serve, so that its name is free again (rule 38).
+
+A node that the coordinator cannot reach may still serve clients with an old map. So a shard is gone only when its
+remaining replicas are too few for a majority, and a lease of one of them has ended.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from zkv import limits
+from zkv.core.coordinator.nodes.liveness import Liveness
+from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol.messages import ReplicaDeleted, VersionedDeletion
+from zkv.core.raft.messages import Member
+from zkv.core.raft.quorum import majority
+from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shard.split import right_of
+from zkv.core.shardmap.messages import NodeAdminState, NodeState
+from zkv.ids import NodeId, ReplicaId, ShardId, TableId
+
+LEASE_WAIT_MS: Final = limits.ELECTION_MS_MIN  # longer than a lease, with the drift of clocks (rule 8)
+
+
+class TableDrops:
+    """The replicas of dropped tables that nodes have reported as deleted. A new leader asks for the reports again."""
+
+    def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
+        self.deleted: dict[ReplicaId, bool] = {}  # True: the report had a version
+        self._state = state
+        self._liveness = liveness
+        self._minority_since_ms: dict[ShardId, int] = {}
+
+    def clear(self) -> None:
+        """Forget all reports."""
+        self.deleted.clear()
+        self._minority_since_ms.clear()
+
+    def record(self, report: ReplicaDeleted) -> None:
+        """A node has deleted a replica."""
+        self.deleted[report.replica] = isinstance(report, VersionedDeletion) or self.deleted.get(report.replica, False)
+
+    def forget_finished(self) -> None:
+        """Forget the replicas of shards that are not being dropped."""
+        if self.deleted or self._minority_since_ms:
+            shards = self.shards()
+            members = {member.replica for info in shards for member in members_of(info)}
+            self.deleted = {replica: known for replica, known in self.deleted.items() if replica in members}
+            since = self._minority_since_ms
+            self._minority_since_ms = {info.shard: since[info.shard] for info in shards if info.shard in since}
+
+    def shards(self) -> list[ShardDescriptor]:
+        """The shards that are being dropped, with those that a split may have created without a report."""
+        dropping = {shard: info for shard, info in self._state.map.shards.items() if info.state == ShardState.DROPPING}
+        splits = [plan for plan in self._state.splits.values() if plan.shard in dropping and not plan.is_applied]
+        return [*dropping.values(), *(right_of(dropping[plan.shard], plan.split) for plan in splits)]
+
+    def shards_of(self, table: TableId) -> list[ShardDescriptor]:
+        """The `shards` of one table."""
+        return [info for info in self.shards() if info.table == table]
+
+    def is_gone(self, table: TableId) -> bool:
+        """Whether all replicas on live nodes are deleted, and the others cannot serve.
+
+        These are deleted as orphans when their nodes return.
+        """
+        are_gone = [self._is_gone(info) for info in self.shards_of(table)]  # each call may begin a wait
+        return all(are_gone)
+
+    def are_versions_known(self, table: TableId) -> bool:
+        """Whether each entry that the table has committed was in the log of a replica that reported a version."""
+        return not any(
+            self._has_majority(info, lambda member: not self.deleted.get(member.replica))
+            for info in self.shards_of(table)
+        )
+
+    def awaited_nodes(self, table: TableId) -> list[NodeId]:
+        """The nodes that are down and may still serve a shard of the table together."""
+        shards = [info for info in self.shards_of(table) if self._has_majority(info, self._is_unreachable)]
+        return sorted({member.node for info in shards for member in members_of(info) if self._is_unreachable(member)})
+
+    def _is_gone(self, info: ShardDescriptor) -> bool:
+        remaining = [member for member in members_of(info) if self._may_exist(member)]
+        if not remaining:
+            return True
+        if self._has_majority(info, self._may_exist):
+            return False
+        now_ms = self._liveness.now_ms
+        since_ms = self._minority_since_ms.setdefault(info.shard, now_ms)
+        return now_ms - since_ms >= LEASE_WAIT_MS and all(map(self._is_unreachable, remaining))
+
+    def _has_majority(self, info: ShardDescriptor, is_counted: Callable[[Member], bool]) -> bool:
+        """Whether the counted members are a majority, also after a change of one member that the map lacks."""
+        voters, learners = info.membership.voters, info.membership.learners
+        counted = sum(map(is_counted, voters))
+        may_shrink = len(voters) > min(self._state.map.tables[info.table].replicas, 2)
+        if counted >= majority(len(voters) - may_shrink):
+            return True
+        return counted + any(map(is_counted, learners)) >= majority(len(voters) + 1)
+
+    def _may_exist(self, member: Member) -> bool:
+        """Whether the node is in the cluster with the same data directory, and has not deleted the replica."""
+        node = self._state.map.nodes.get(member.node)
+        if node is None or node.incarnation != member.incarnation or member.replica in self.deleted:
+            return False
+        return node.admin_state != NodeAdminState.REMOVED
+
+    def _is_unreachable(self, member: Member) -> bool:
+        if not self._may_exist(member):
+            return False
+        return self._liveness.state_of(self._state.map.nodes[member.node]) != NodeState.UP
+
+
+def members_of(info: ShardDescriptor) -> tuple[Member, ...]:
+    """The voters and learners of the shard."""
+    return (*info.membership.voters, *info.membership.learners)

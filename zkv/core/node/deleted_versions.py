@@ -1,0 +1,61 @@
+"""The highest version that a deleted replica of this node may have given (rule 37)."""
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from zkv.core.multiraft.multiraft import LocalReplica
+from zkv.core.raft.messages import Entry, EntryKind, Membership
+from zkv.core.shard import merge, records
+from zkv.core.shard.atomic_batch import RaiseVersion
+from zkv.core.shard.key_layout import VERSION_BYTES, KvReader, WriteBatch
+from zkv.core.shard.recovery import counter_step
+from zkv.core.shard.state_machine import ShardStateMachine
+
+ENTRY_VERSIONS_MAX: Final = 1 << 23  # more than the rows that one entry can write or expire
+_ROW: Final = b"v"
+_membership = msgspec.msgpack.Decoder(Membership)
+
+
+class DeletedVersions:
+    """`highest` is stored together with the tombstone of each replica, so it is durable before a deletion is."""
+
+    def __init__(self, rows: KvReader) -> None:
+        self.highest = 0
+        self._rows = rows
+
+    def load(self) -> None:
+        """Read the stored version."""
+        self.highest = int.from_bytes(self._rows.get(_ROW) or b"", "big")
+
+    def add(self, hosted: LocalReplica[ShardStateMachine], changes: WriteBatch) -> None:
+        """The replica is deleted in this turn."""
+        if hosted.machine is None:
+            return
+        log = hosted.replica.log
+        bound = version_bound(hosted.machine, log.slice(hosted.machine.applied.index, log.last_index))
+        if bound > self.highest:
+            self.highest = bound
+            changes[_ROW] = bound.to_bytes(VERSION_BYTES, "big")
+
+
+def version_bound(machine: ShardStateMachine, unapplied: Iterable[Entry]) -> int:
+    """An upper bound of the version counter after these entries. Another replica may have applied them already."""
+    copying = machine.merging.state.copying
+    bound = max(machine.counter, copying.counter if copying is not None else 0)
+    for entry in unapplied:
+        if entry.kind == EntryKind.MEMBERSHIP:
+            bound += counter_step(machine.descriptor.membership, _membership.decode(entry.payload))
+        elif entry.kind != EntryKind.NOOP:
+            bound = max(bound, _raised_to(entry)) + ENTRY_VERSIONS_MAX
+    return bound
+
+
+def _raised_to(entry: Entry) -> int:
+    """The version that the entry can set the counter to; 0: it only counts on."""
+    if entry.kind == EntryKind.BATCH:
+        operations = [one for group in records.decode_batch(entry.payload) for one in group.operations]
+        return max([one.version for one in operations if isinstance(one, RaiseVersion)], default=0)
+    chunk = merge.decode_copy_entry(entry.payload) if entry.kind == EntryKind.ABSORB else None
+    return chunk.counter if isinstance(chunk, merge.MergeChunk) else 0

@@ -1,5 +1,6 @@
 import asyncio
 import threading
+from types import SimpleNamespace
 
 import hiredis
 import pytest
@@ -8,6 +9,7 @@ from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 from zkv.gateway.redis.sessions.session import Wire
+from zkv.net import machine
 
 
 class RedisClient:
@@ -16,7 +18,17 @@ class RedisClient:
     def __init__(self, server, loop):
         self._loop = loop
         self._reader = hiredis.Reader()
-        self.session = server.new_session(Wire(self._reader.feed, lambda: True, lambda: None, "client"))
+        self.is_open = True
+        self.session = server.new_session(Wire(self._reader.feed, lambda: self.is_open, self._close, "client"))
+
+    def _close(self):
+        self.is_open = False
+
+    async def ask(self, *words):
+        """As a call, in the running loop."""
+        self._reader.feed(await self.session.handle([str(word).encode() for word in words]))
+        reply = self.next()
+        return str(reply) if isinstance(reply, hiredis.ReplyError) else reply
 
     def start(self, *words):
         return self._loop.create_task(self.session.handle([str(word).encode() for word in words]))
@@ -29,8 +41,7 @@ class RedisClient:
         return self._reader.gets()
 
     def __call__(self, *words):
-        reply = self.finish(self.start(*words))
-        return str(reply) if isinstance(reply, hiredis.ReplyError) else reply
+        return self._loop.run_until_complete(self.ask(*words))
 
 
 @pytest.fixture
@@ -59,6 +70,21 @@ def redis(server, loop):
 def other(server, loop):
     """A second client of the same server."""
     return RedisClient(server, loop)
+
+
+@pytest.fixture
+def remote(rows, loop):
+    """A client of a second gateway."""
+    return RedisClient(RedisServer(rows, lambda database, version, pipeline: None, 6379, Channels()), loop)
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """The time of day and the monotonic time of the gateways, in `now_s`. It moves on by hand."""
+    clock = SimpleNamespace(now_s=1_800_000_000.0)
+    monkeypatch.setattr(machine, "wall_s", lambda: clock.now_s)
+    monkeypatch.setattr(machine, "monotonic_s", lambda: clock.now_s)
+    return clock
 
 
 @pytest.fixture

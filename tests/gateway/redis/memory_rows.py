@@ -1,35 +1,61 @@
 """The rows of a gateway in memory, so that many commands run in a short test."""
 
-from zkv.core.shard.atomic_batch import CheckVersion, PutWithTtl
+import asyncio
+
+from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete
-from zkv.gateway.redis.data.rows import key_of, type_name
-from zkv.gateway.redis.data.view import RowAddress, StoredRow
+from zkv.errors import TooLarge
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.store import Loaded, RowAddress, StoredRow, version_of
+from zkv.limits import BATCH_OPERATIONS_MAX
 
 
 class MemoryRows:
-    """Implements `zkv.gateway.redis.execution.Rows`. `now_s` moves on by hand."""
+    """Implements `zkv.gateway.redis.data.store.Rows`. `now_ms`, the clock of the shards, moves on by hand.
+
+    A load of more than LOAD_ROWS_MAX rows takes several requests. `between` is awaited before each request.
+    """
 
     def __init__(self):
         self.rows = {}
         self.ends_ms = {}
         self.now_ms = 0
         self.version = 0
-        self.commits = self.loads = 0
+        self.commits = self.loads = self.snapshots = 0
+
+    async def between(self):
+        """Tests replace it, to let other clients write."""
+        await asyncio.sleep(0)
 
     async def load(self, addresses):
         self.loads += 1
-        return {address: self._get(address) for address in addresses}
+        rows = {}
+        for start in range(0, len(addresses), limits.LOAD_ROWS_MAX):
+            await self.between()
+            rows |= {address: self._get(address) for address in addresses[start : start + limits.LOAD_ROWS_MAX]}
+        return Loaded(rows, len(addresses) <= limits.LOAD_ROWS_MAX)
 
     def _get(self, address):
         return None if self.ends_ms.get(address, self.now_ms + 1) <= self.now_ms else self.rows.get(address)
 
-    async def commit(self, checks, writes):
-        for database, check in checks:
-            assert isinstance(check, CheckVersion)
-            row = self._get(RowAddress(database, check.key))
-            if (row.version if row else 0) != check.version:
-                return None
-        self.commits += bool(writes)
+    async def snapshot(self, heads):
+        await self.between()
+        self.snapshots += 1
+        return {address: self._get(address) for address in (*heads, *self.rows)}
+
+    async def hold(self, versions):
+        await self.between()
+        return all(version_of(self._get(address)) == version for address, version in versions.items())
+
+    async def commit(self, required, writes, flushed=()):
+        if len(required) + len(writes) > BATCH_OPERATIONS_MAX:
+            count = len(required) + len(writes)
+            raise TooLarge(f"the transaction has {count} operations; the maximum is {BATCH_OPERATIONS_MAX}")
+        if not await self.hold(required):
+            return None
+        await self.flush(flushed)
+        self.commits += 1
         versions = [self.version + place + 1 for place in range(len(writes))]
         for database, write in writes:
             address = RowAddress(database, write.key)
@@ -43,13 +69,19 @@ class MemoryRows:
                 self.ends_ms[address] = self.now_ms + write.ttl_ms
         return versions
 
-    async def names(self, database, start, limit):
-        found = sorted((address.key, row.value) for address, row in self.rows.items() if address.database == database)
-        return [(key_of(key), type_name(value)) for key, value in found if key_of(key) is not None], 0
+    async def delete(self, versions):
+        for address, version in versions.items():
+            if version_of(self._get(address)) == version:
+                del self.rows[address]
 
-    async def clear(self, database):
-        self.rows = {address: row for address, row in self.rows.items() if address.database != database}
+    async def names(self, database, start, limit):
+        rows = sorted((one.key, row.value) for one in self.rows if one.database == database and (row := self._get(one)))
+        return [name for key, row in rows if (name := r.name_of(key, row, r.now_ms()))], 0
+
+    async def flush(self, databases):
+        for address in [one for one in self.rows if one.database in databases] if databases else ():
+            if not (r.is_head(address.key) and r.is_marker(self.rows[address].value)):
+                del self.rows[address]
 
     async def wait(self, address, version, timeout_s):
-        row = self._get(address)
-        return (row.version if row else 0) != version
+        return version_of(self._get(address)) != version

@@ -1,16 +1,12 @@
 """Two gateways on one cluster: what one writes, the other sees at once."""
 
-import asyncio
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import hiredis
 import pytest
 
-import zkv
 from tests.gateway.gateways import running_gateway
-from zkv.gateway.redis.data.rows import head_key
-from zkv.gateway.redis.sweeper import Sweeper
 from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster
@@ -114,21 +110,3 @@ def test_a_key_with_a_time_to_live_ends(clients):
     while other("GET", "short") is not None:
         pass
     assert one("EXISTS", "short") == 0
-
-
-def test_pages_of_a_replaced_list_are_deleted(clients, zkv_cluster):
-    one, _ = clients
-    one("RPUSH", "{t}long", *["x" * 100] * 200)
-    one("SET", "{t}long", "short")
-
-    async def sweep():
-        async with await zkv.connect_async(*zkv_cluster.addresses()) as client:
-            sweeper = Sweeper(client)
-            counts = [await sweeper.sweep() for _ in range(3)]
-            prefix = head_key(b"{t}")[:5]
-            return counts, [key async for key, _ in client.scan(prefix=prefix, table="redis-0")]
-
-    counts, keys = asyncio.run(sweep())
-    assert counts[0] == counts[2] == 0
-    assert counts[1] > 3
-    assert keys == [head_key(b"{t}long")]

@@ -13,7 +13,7 @@ from zkv.gateway.redis.plain_strings import PlainBatch
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 
-ONE, TWO = {b"row": b"$1\r\n1\r\n"}, {b"row": b"$1\r\n2\r\n"}  # results of requests
+ONE, TWO = [b"$1\r\n1\r\n"], [b"$1\r\n2\r\n"]  # results of requests
 
 
 class Transport(asyncio.Transport):
@@ -29,7 +29,7 @@ class Transport(asyncio.Transport):
         self.written += data
 
     def is_closing(self):
-        return False
+        return self.is_closed.is_set()
 
     def pause_reading(self):
         pass
@@ -50,7 +50,7 @@ def replies(pieces, requests=(), access=None):
             outcome = outcomes.pop(0)
             set_outcome = future.set_exception if isinstance(outcome, Exception) else future.set_result
             asyncio.get_running_loop().call_soon(set_outcome, outcome)
-            return PlainBatch([(b"row", None)], future, None, b"$-1\r\n")
+            return PlainBatch(future, 1, b"$-1\r\n")
 
         connection, transport = (
             RedisServer(MemoryRows(), start, 6379, Channels(), access=access).connection(),
@@ -171,3 +171,48 @@ def test_a_command_that_waits_or_fails_leaves_the_order_of_a_pipeline(sent, repl
 def test_a_command_past_a_limit_fails_alone(refused):
     replies = pipeline(b"INCR n\r\nSETRANGE a 999999 x\r\n" + refused + b"\r\nINCR n\r\n", MemoryRows())
     assert [reply[:8] for reply in replies.split(b"\r\n")] == [b":1", b":1000000", b"-ERR the", b":2", b""]
+
+
+def ended(sent, end):
+    """Sends commands, and calls `end` with the connection. Returns the replies and the keys, once it is closed."""
+
+    async def run():
+        rows, transport = MemoryRows(), Transport()
+        connection = RedisServer(rows, lambda *_: None, 6379, Channels()).connection()
+        connection.connection_made(transport)
+        connection.data_received(sent)
+        end(connection, transport)
+        await transport.is_closed.wait()
+        while connection.is_busy:
+            await asyncio.sleep(0)
+        return transport.written, len((await rows.names(0, 0, 0))[0])
+
+    return asyncio.run(run())
+
+
+def close_own_side(connection, transport):
+    assert connection.eof_received()
+
+
+def reset(connection, transport):
+    transport.close()
+    connection.connection_lost(ConnectionResetError())
+
+
+INCREMENTS = b"".join([b"INCR %d\r\n" % number for number in range(300)])
+
+
+def test_commands_before_the_client_closes_its_side_are_executed_and_answered():
+    assert ended(INCREMENTS, close_own_side) == (b":1\r\n" * 300, 300)
+
+
+def test_commands_before_the_connection_breaks_are_executed():
+    assert ended(INCREMENTS, reset) == (b"", 300)
+
+
+def test_a_blocked_command_ends_when_the_client_closes_its_side():
+    assert ended(b"INCR a\r\nBLPOP l 0\r\nINCR b\r\n", close_own_side) == (b":1\r\n", 1)
+
+
+def test_a_connection_that_the_gateway_closes_executes_no_further_commands():
+    assert ended(INCREMENTS, lambda connection, transport: connection.close()) == (b"", 0)

@@ -1,64 +1,210 @@
-import asyncio
+"""A message is delivered once and in order, or its subscriber is disconnected."""
 
-from zkv.errors import Unavailable
-from zkv.gateway.redis import peers
+import asyncio
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from tests.gateway.redis.conftest import RedisClient
+from zkv.core.client.scan import ScanPage
+from zkv.core.shardmap.messages import Partitioner
+from zkv.errors import HistoryGone, Timeout, TooLarge, Unavailable
+from zkv.gateway.redis import limits, peers
 from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.pubsub import Channels
+from zkv.gateway.redis.service import RedisServer
+from zkv.limits import VALUE_BYTES_MAX
 
 
-class StoppedCluster:
-    """Refuses each request. `attempts` counts them, and the third one ends the test."""
+class Table:
+    """The table of the channels, with the methods of a client. `error`: of each request.
+
+    `feed_errors`: the next feed that gets a change raises the first one.
+    """
 
     def __init__(self):
-        self.attempts = 0
-        self.is_enough = asyncio.Event()
+        self.gateways, self.messages = {}, []
+        self.error, self.feed_errors = None, []
+
+    async def _request(self):
+        await asyncio.sleep(0)
+        if self.error is not None:
+            raise self.error
 
     async def create_table(self, *arguments, **options):
-        self.attempts += 1
-        if self.attempts == 3:
-            self.is_enough.set()
-        raise Unavailable("no answer")
+        await self._request()
+
+    async def put(self, key, value, **options):
+        await self._request()
+        if len(value) > VALUE_BYTES_MAX:
+            raise TooLarge("the value is too large")
+        if key == b"messages/":
+            self.messages.append(value)
+        else:
+            self.gateways[key] = value
+        return len(self.messages)
+
+    async def get_entry(self, key, **options):
+        await self._request()
+        return SimpleNamespace(version=len(self.messages))
+
+    async def ask(self, scan, **options):
+        await self._request()
+        return ScanPage(tuple((key, 1, row) for key, row in self.gateways.items()), None, Partitioner.RANGE)
+
+    def watch(self, prefix, **options):
+        return Feed(self)
 
 
-def test_an_outage_of_the_cluster_is_reported_once(caplog, monkeypatch):
+class Feed:
+    def __init__(self, table):
+        self._table = table
+
+    async def begin(self):
+        self._version = len(self._table.messages)
+
+    async def __anext__(self):
+        while self._version == len(self._table.messages):
+            await asyncio.sleep(0)
+        if self._table.feed_errors:
+            raise self._table.feed_errors.pop(0)
+        self._version += 1
+        return SimpleNamespace(value=self._table.messages[self._version - 1], version=self._version)
+
+
+@pytest.fixture
+def table(monkeypatch):
     monkeypatch.setattr(peers, "_RETRY_S", 0)
+    monkeypatch.setattr(limits, "GATEWAYS_KNOWN_S", 0.02)
+    return Table()
 
-    async def follow():
-        cluster = StoppedCluster()
-        following = asyncio.create_task(peers.Peers(cluster, Channels()).run())
-        await cluster.is_enough.wait()
-        following.cancel()
 
-    asyncio.run(follow())
+@pytest.fixture
+def gateway(table, rows, loop):
+    """Starts a gateway, and returns a function that connects a client to it."""
+    tasks = []
+
+    def start():
+        channels = Channels()
+        relay = peers.Peers(table, channels)
+        tasks.append(loop.create_task(relay.run()))
+        server = RedisServer(rows, lambda *_: None, 6379, channels, relay=relay)
+        return lambda: RedisClient(server, loop)
+
+    yield start
+    for task in tasks:
+        task.cancel()
+    loop.run_until_complete(asyncio.wait(tasks))
+
+
+def subscribed(client):
+    assert client("SUBSCRIBE", "news") == [b"subscribe", b"news", 1]
+    return client
+
+
+def received(subscriber):
+    """Unsubscribes, and returns the texts of all messages before that."""
+    replies = [subscriber("UNSUBSCRIBE"), *iter(subscriber.next, False)]
+    assert replies.pop() == [b"unsubscribe", b"news", 0]
+    return [text.decode() for _, _, text in replies]
+
+
+def run_until(loop, is_reached):
+    while not is_reached():
+        loop.run_until_complete(asyncio.sleep(0))
+
+
+def test_a_gateway_without_others_writes_no_messages(gateway, table):
+    connect = gateway()
+    subscriber = subscribed(connect())
+    assert connect()("PUBLISH", "news", "hello") == 1
+    assert (received(subscriber), table.messages) == (["hello"], [])
+
+
+def test_a_subscriber_of_a_new_gateway_gets_the_first_message(gateway):
+    publisher = gateway()()
+    publisher("PUBLISH", "news", "before")
+    subscriber = subscribed(gateway()())
+    publisher("PUBLISH", "news", "after")
+    assert received(subscriber) == ["after"]
+
+
+def test_subscribers_of_all_gateways_get_one_order(gateway, table, loop):
+    gateways = [gateway(), gateway()]
+    subscribers = [subscribed(connect()) for connect in gateways]
+    tasks = [gateways[number % 2]().start("PUBLISH", "news", number) for number in range(100)]
+    loop.run_until_complete(asyncio.gather(*tasks))
+    one, other = map(received, subscribers)
+    assert one == other
+    assert sorted(map(int, one)) == list(range(100))
+    assert len(table.messages) == 2
+
+
+def test_a_message_can_be_larger_than_a_row(gateway, table):
+    publisher, subscriber = gateway()(), subscribed(gateway()())
+    texts = ["first", "x" * 1_200_000, "last"]
+    assert [publisher("PUBLISH", "news", text) for text in texts] == [0, 0, 0]
+    assert received(subscriber) == texts
+    as_released = msgspec.msgpack.Decoder(tuple[str, list[Message]])
+    assert [one.text for row in table.messages for one in as_released.decode(row)[1]] == [b"first", b"last"]
+
+
+@pytest.mark.parametrize(
+    ("error", "code"), [(Unavailable("no leader"), "LOADING"), (Timeout("no answer", effect="unknown"), "UNKNOWN")]
+)
+def test_a_message_that_cannot_be_sent_is_not_acknowledged(gateway, table, monkeypatch, error, code):
+    publisher = gateway()()
+    subscribed(gateway()())
+    publisher("PUBLISH", "news", "first")
+
+    async def put(*arguments, **options):
+        raise error
+
+    monkeypatch.setattr(table, "put", put)
+    assert publisher("PUBLISH", "news", "second").startswith(code)
+    script = "redis.call('INCR', 'n'); redis.call('PUBLISH', 'news', 'third')"
+    assert publisher("EVAL", script, 0).startswith("UNKNOWN")
+    assert publisher("GET", "n") == b"1"
+
+
+def test_messages_arrive_after_an_outage_of_the_feed(gateway, table):
+    publisher, subscriber = gateway()(), subscribed(gateway()())
+    table.feed_errors = [Timeout("no answer"), Unavailable("no leader")] * 2
+    publisher("PUBLISH", "news", "hello")
+    assert received(subscriber) == ["hello"]
+
+
+def test_subscribers_are_disconnected_when_the_cluster_has_dropped_messages(gateway, table, loop):
+    connect = gateway()
+    subscriber, bystander = subscribed(connect()), connect()
+    table.feed_errors = [HistoryGone("dropped")]
+    table.messages.append(b"")
+    run_until(loop, lambda: not subscriber.is_open)
+    assert bystander.is_open
+    assert received(subscribed(bystander)) == []
+
+
+def test_a_gateway_whose_row_may_have_expired_delivers_no_further_message(gateway, table, loop, clock):
+    subscriber = subscribed(gateway()())
+    clock.now_s += limits.GATEWAY_TTL_S
+    table.messages.append(msgspec.msgpack.encode(("other", [(b"news", b"after a gap")])))
+    run_until(loop, lambda: not subscriber.is_open)
+    assert subscriber.next() is False
+
+
+def test_a_gateway_that_cannot_reach_the_cluster_disconnects_its_subscribers(gateway, table, loop, monkeypatch, caplog):
+    monkeypatch.setattr(limits, "GATEWAY_TTL_S", 0.3)
+    connect = gateway()
+    subscriber = subscribed(connect())
+    table.error = Unavailable("no answer")
+    run_until(loop, lambda: not subscriber.is_open)
+    monkeypatch.setattr(limits, "REQUEST_S", 0.01)
+    assert connect()("SUBSCRIBE", "news").startswith("LOADING")
     assert [record.getMessage()[:38] for record in caplog.records] == ["redis: no messages of other gateways: "]
 
 
-class SlowCluster:
-    """Has another gateway. Each put ends when the test allows it."""
-
-    def __init__(self):
-        self.rows = []
-        self.may_end = asyncio.Event()
-
-    async def scan(self, **options):
-        yield b"gateways/other", b""
-
-    async def put(self, key, value, **options):
-        await self.may_end.wait()
-        self.rows.append(peers._unpack(value)[1])
-
-
-def test_messages_for_other_gateways_delay_no_command_and_share_rows():
-    async def publish():
-        cluster = SlowCluster()
-        own = peers.Peers(cluster, Channels())
-        texts = [b"%d" % number for number in range(100)] + [b"x" * 1_000_000, b"last"]
-        for text in texts:
-            await own.publish([Message(b"news", text)])
-        assert cluster.rows == []
-        cluster.may_end.set()
-        await own._sending
-        assert [message.text for row in cluster.rows for message in row] == texts
-        assert [len(row) for row in cluster.rows] == [100, 1, 1]
-
-    asyncio.run(publish())
+def test_watch_writes_no_marker_beside_a_gateway_that_cannot_read_it(gateway, table, rows):
+    table.gateways[b"gateways/released"] = b""
+    assert gateway()()("WATCH", "new") == b"OK"
+    assert rows.rows == {}

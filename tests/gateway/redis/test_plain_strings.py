@@ -2,36 +2,41 @@ import asyncio
 
 import pytest
 
-from zkv.core.client.request import READ, WRITE, ReplyInfo
-from zkv.core.shard.key_layout import ROW_HEADER_BYTES
-from zkv.errors import NoSuchTable, Unavailable
-from zkv.gateway.redis.data.rows import encode_string, head_key
+from zkv.core.client.request import READ, CommitRequest, ReplyInfo
+from zkv.core.shard.key_layout import pack_row
+from zkv.errors import Conflict, NoSuchTable, Unavailable
+from zkv.gateway.redis.data.rows import encode_marker, encode_string
 from zkv.gateway.redis.plain_strings import PlainStrings
 
 REPLY = ReplyInfo(1, "node1")
+OLD, OK = b"$3\r\nold\r\n", b"+OK\r\n"
 
 
 class Client:
-    """Notes the requests that it gets, and answers them at once: each key has the value `old`, but for `outcomes`."""
+    """Notes the requests that it gets, and answers them at once: with `error`, or each key has the row `value`.
 
-    def __init__(self, outcomes=None):
-        self.items = []
-        self.outcomes = outcomes or {}
+    `has_shards`: each key has a reply of its own. `step`: how much the versions rise with each request.
+    """
+
+    def __init__(self, error=None, value=None, *, has_shards=False, step=0):
+        self.requests = []
+        self.error, self.value, self.has_shards, self.step = error, value or encode_string(b"old"), has_shards, step
 
     def ask(self, request, *, timeout_s):
         assert timeout_s < 5
-        self.items += request.items
+        self.requests.append(request)
         future = asyncio.Future()
-        outcome = self.outcomes.get(request.kind)
-        if outcome is not None:
-            future.set_exception(outcome)
-            return future
-        keys = [item if request.kind == READ else item.key for item in request.items]
-        row = b"." * ROW_HEADER_BYTES + encode_string(b"old")
-        if request.single:
+        row = pack_row(1 + self.step * len(self.requests), self.value)
+        if self.error is not None:
+            future.set_exception(self.error)
+        elif isinstance(request, CommitRequest) or request.kind != READ:
+            future.set_result(None)
+        elif request.single:
             future.set_result(request.convert(row, REPLY))
         else:
-            future.set_result(dict(zip(keys, request.convert([row for _ in keys], REPLY), strict=True)))
+            for _ in request.items if self.has_shards else "1":
+                request.convert([row], REPLY)
+            future.set_result(dict.fromkeys(request.items, row))
         return future
 
 
@@ -51,33 +56,55 @@ def run(pipeline, client):
 @pytest.mark.parametrize(
     ("pipeline", "started", "items"),
     [
-        ("GET a|GET b|SET c 1|INCR a|GET a", 3, 3),
-        ("SET a 1|SET a 2|GET a|SET b 3", 4, 2),
-        ("GET a|SET a 1", 1, 1),
-        ("GET a|GET a|GET b", 3, 2),
-        ("SET a 1 EX 5", 0, 0),
-        ("INCR a", 0, 0),
+        ("GET a|GET b|INCR a|GET a", 2, [2]),
+        ("SET a 1|SET a 2|GET a|SET b 3", 4, [2]),
+        ("GET a|GET a|GET b", 3, [2]),
+        ("GET a|" * 8 + "SET b 1", 8, [1]),
+        ("SET a 1|" * 8 + "GET b", 8, [1]),
+        ("GET a|SET b 1", 0, []),
+        ("SET a 1|GET b", 0, []),
+        ("SET a 1 EX 5", 0, []),
+        ("INCR a", 0, []),
     ],
 )
-def test_commands_run_at_the_same_time_unless_the_order_shows(pipeline, started, items):
+def test_gets_or_sets_in_a_row_are_one_request(pipeline, started, items):
     client = Client()
     assert run(pipeline, client)[0] == started
-    assert len(client.items) == items
+    assert [len(request.items) for request in client.requests] == items
 
 
-def test_a_get_after_a_set_has_its_value():
-    old, ok = b"$3\r\nold\r\n", b"+OK\r\n"
-    assert run("GET b|SET a 1|GET a|SET a 2|GET a", Client())[1] == [old, ok, b"$1\r\n1\r\n", ok, b"$1\r\n2\r\n"]
+def test_sets_of_several_keys_are_a_transaction():
+    client = Client()
+    assert run("SET a 1|GET a|SET b 2|SET a 2|GET a", client)[1] == [OK, b"$1\r\n1\r\n", OK, OK, b"$1\r\n2\r\n"]
+    assert [type(request) for request in client.requests] == [CommitRequest]
 
 
-def test_each_command_has_the_error_of_its_key():
-    error = Unavailable("1 of 2 keys failed")
-    error.results = {head_key(b"a"): 7, head_key(b"b"): Unavailable("no leader", effect="unknown")}
-    unknown = b"-UNKNOWN zkv: no leader; the write may have been done\r\n"
-    replies = run("SET a 1|SET b 1|GET b|GET c", Client({WRITE: error}))[1]
-    assert replies == [b"+OK\r\n", unknown, unknown, b"$3\r\nold\r\n"]
+def test_gets_of_several_shards_need_an_execution_if_a_row_changes():
+    assert run("GET a|GET b", Client(has_shards=True)) == (2, [OLD, OLD])
+    assert run("GET a|GET b", Client(has_shards=True, step=1)) == (2, None)
 
 
-def test_without_a_table_a_set_is_left_to_the_caller():
-    missing = NoSuchTable("redis-0")
-    assert run("GET b|SET a 1", Client({READ: missing, WRITE: missing})) == (2, None)
+@pytest.mark.parametrize("pipeline", ["GET a", "GET a|GET a"])
+@pytest.mark.parametrize(
+    ("row", "reply"),
+    [(encode_string(b"old", 2**60), OLD), (encode_string(b"old", 1), None), (encode_marker(1), b"$-1\r\n")],
+)
+def test_a_get_returns_no_expired_key_and_no_marker(pipeline, row, reply):
+    count, replies = run(pipeline, Client(value=row))
+    assert replies == (reply and [reply] * count)
+
+
+@pytest.mark.parametrize("pipeline", ["SET a 1", "SET a 1|SET b 1"])
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [
+        (Unavailable("no leader"), b"-LOADING"),
+        (Unavailable("no leader", effect="unknown"), b"-UNKNOWN"),
+        (NoSuchTable("dropped", effect="unknown"), b"-UNKNOWN"),
+        (NoSuchTable("redis-0"), None),
+        (Conflict("locked"), None),
+    ],
+)
+def test_a_set_is_executed_again_only_if_it_had_no_effect(pipeline, error, code):
+    count, replies = run(pipeline, Client(error))
+    assert (replies and [reply[:8] for reply in replies]) == (code and [code] * count)

@@ -9,7 +9,7 @@ from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.recent_rows import RecentRows
-from zkv.gateway.redis.data.view import RowAddress, StoredRow
+from zkv.gateway.redis.data.store import RowAddress, StoredRow
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 

@@ -1,22 +1,46 @@
 """The rows of the Redis databases in zkv: a range table for each database, split by hash slots."""
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import suppress
+from typing import Any, Final, TypeVar
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
-from zkv.core.client.request import LINEARIZABLE, READ, KeyRequest, ReplyInfo
+from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, ReplyInfo
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot
+from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.client.transactions.waiting import wait_for_row
-from zkv.core.shard.commands import OPERATION_BYTES, Put
+from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
+from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
 from zkv.core.shard.key_layout import unpack_row
-from zkv.errors import Conflict, NoSuchTable
+from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
 from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.rows import key_of, type_name
-from zkv.gateway.redis.data.view import RowAddress, StoredRow
-from zkv.gateway.redis.execution import Placed
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.store import Loaded, Placed, RowAddress, RowsByAddress, StoredRow, Versions, version_of
+from zkv.gateway.redis.tables import create_table, drop_table, scan_pages, table_name
+from zkv.net import machine
+
+T = TypeVar("T")
+_REQUESTS_MAX: Final = 4  # of one load at a time, so that each has its own time limit
+_PAUSE_S: Final = 0.01  # after a conflict of a flush
+
+
+class RowReader:
+    """Makes a request that returns stored rows by key. `replies` counts the replies: each shows one moment."""
+
+    def __init__(self) -> None:
+        self.replies = 0
+
+    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
+        """The request for these rows."""
+        size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
+        return KeyRequest(READ, table_name(database), LINEARIZABLE, keys, self._count, size, single=False)
+
+    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
+        self.replies += 1
+        return rows
 
 
 class ClusterRows:
@@ -25,50 +49,149 @@ class ClusterRows:
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
 
-    async def load(self, addresses: Sequence[RowAddress]) -> Mapping[RowAddress, StoredRow | None]:
+    # Reads -----------------------------------------------------------------------------------------------------------
+
+    async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
         """See Rows.load."""
-        by_database: dict[int, list[bytes]] = defaultdict(list)
-        for address in addresses:
-            by_database[address.database].append(address.key)
-        parts = [
-            (database, keys[start : start + limits.LOAD_ROWS_MAX])
-            for database, keys in by_database.items()
-            for start in range(0, len(keys), limits.LOAD_ROWS_MAX)
-        ]
-        loaded = await asyncio.gather(*[self._load(database, keys) for database, keys in parts])
-        return {
-            RowAddress(database, key): row
-            for (database, _), rows in zip(parts, loaded, strict=True)
-            for key, row in rows.items()
-        }
+        reader, parts = RowReader(), _parts(addresses, limits.LOAD_ROWS_MAX)
+        if len(parts) == 1:
+            return Loaded(await self._load(reader, *parts[0]), reader.replies <= 1)
+        rows: dict[RowAddress, StoredRow | None] = {}
+        for some in _chunks(parts, _REQUESTS_MAX):
+            for loaded in await asyncio.gather(*[self._load(reader, *part) for part in some]):
+                rows.update(loaded)
+        return Loaded(rows, not parts)
 
-    async def _load(self, database: int, keys: Sequence[bytes]) -> dict[bytes, StoredRow | None]:
-        size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
-        request = KeyRequest[dict[bytes, StoredRow | None]](
-            READ, table_name(database), LINEARIZABLE, tuple(keys), _stored_rows, size, single=False
-        )
+    async def _load(self, reader: RowReader, database: int, keys: Sequence[bytes]) -> RowsByAddress:
         try:
-            return await self._client.ask(request)
+            found = await self._client.ask(reader.request(database, tuple(keys)), timeout_s=limits.REQUEST_S)
         except NoSuchTable:
-            return dict.fromkeys(keys)
+            found = dict.fromkeys(keys)
+        return {RowAddress(database, key): None if raw is None else _stored_row(raw) for key, raw in found.items()}
 
-    async def commit(self, checks: Sequence[Placed], writes: Sequence[Placed]) -> Sequence[int] | None:
-        """See Rows.commit."""
+    async def hold(self, versions: Versions) -> bool:
+        """See Rows.hold.
+
+        A row that still has its version has had it since it was loaded. An absent row can have existed in between. So a
+        transaction checks the absent rows, and its moment is that of all rows.
+        """
+        present = [address for address, version in versions.items() if version]
+        absent = {address: 0 for address, version in versions.items() if not version}
         try:
-            return await self._commit(checks, writes)
+            if len(absent) == 1:
+                is_held = not any((await self.load([*absent])).rows.values())
+            else:
+                is_held = not absent or await self._commit(_checks(absent), []) is not None
+        except Conflict:
+            return False
+        except NoSuchTable:
+            await self._create(absent)
+            return False
+        except ZkvError as error:
+            error.effect = "none"
+            raise
+        return is_held and all(version_of(row) == versions[one] for one, row in (await self.load(present)).rows.items())
+
+    async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
+        """See Rows.snapshot. It reads the shards with these keys, each up to its last key."""
+        rows: dict[RowAddress, StoredRow | None] = dict.fromkeys(heads)
+        by_database = {
+            database: keys for database, keys in _parts(heads, len(heads)) if await self._has_table(database)
+        }
+        if not by_database:
+            return rows
+        try:
+            async with self._client.snapshot(*map(table_name, by_database), timeout_s=limits.REQUEST_S) as snapshot:
+                for database, keys in by_database.items():
+                    rows |= await self._keys_of_snapshot(snapshot.contents, database, keys)
+        except (NoSuchTable, SnapshotGone):
+            return None
+        return rows
+
+    async def _keys_of_snapshot(self, snapshot: OpenSnapshot, database: int, keys: Sequence[bytes]) -> RowsByAddress:
+        rows: dict[RowAddress, StoredRow | None] = {}
+        table, wanted, generations = table_name(database), set(keys), set[bytes]()
+        for place, pin in enumerate(snapshot.tables[table][1]):
+            last = max([key[: r.SLOT_BYTES] for key in keys if pin.info.owns(key)], default=b"")
+            if not last:
+                continue
+            async for entry in self._entries(TableReader(snapshot, table, place), last):
+                if entry.key in wanted:  # head rows come first in a slot
+                    generations.add(r.generation_of(entry.value))
+                if entry.key in wanted or r.generation_of_page(entry.key) in generations:
+                    rows[RowAddress(database, entry.key)] = StoredRow(entry.value, entry.version)
+        return rows
+
+    async def _entries(self, reader: TableReader, last_slot: bytes = b"\xff") -> AsyncIterator[SnapshotEntry]:
+        while (request := reader.next_request()) is not None:
+            page = await self._client.ask(request, timeout_s=limits.REQUEST_S)
+            reader.add_page(page)
+            for entry in page.entries:
+                if entry.key[: r.SLOT_BYTES] > last_slot:
+                    return
+                yield entry
+
+    async def _has_table(self, database: int) -> bool:
+        return bool([page async for page in scan_pages(self._client, table_name(database), limit=1)])
+
+    async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
+        """See Rows.wait."""
+        request = wait_for_row(table_name(address.database), address.key, version)
+        try:
+            return await self._client.ask(request, timeout_s=timeout_s)
+        except NoSuchTable:
+            await self._create([address])
+            return False
+
+    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
+        """See Rows.names."""
+        found: list[tuple[bytes, str]] = []
+        slot, now_ms = b"", r.now_ms()
+        async for page in scan_pages(self._client, table_name(database), start=b"%04x/" % start if start else b""):
+            if not limit and page.position is not None:
+                return await self._all_names(database), 0
+            for row_key, _, row in page.rows:
+                if limit and len(found) >= limit and row_key[:4] != slot:
+                    return found, int(row_key[:4], 16)
+                slot = row_key[:4]
+                if (name := r.name_of(row_key, row, now_ms)) is not None:
+                    found.append(name)
+        return found, 0
+
+    async def _all_names(self, database: int) -> list[tuple[bytes, str]]:
+        table, now_ms = table_name(database), r.now_ms()
+        try:
+            async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
+                entries = self._entries(TableReader(snapshot.contents, table))
+                return [name async for one in entries if (name := r.name_of(one.key, one.value, now_ms)) is not None]
+        except NoSuchTable:
+            return []
+
+    # Writes ----------------------------------------------------------------------------------------------------------
+
+    async def commit(
+        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = ()
+    ) -> Sequence[int] | None:
+        """See Rows.commit."""
+        before = [*_checks(required), *await self._emptying(flushed)] if flushed else _checks(required)
+        try:
+            return await self._commit(before, writes)
         except Conflict:
             return None
-        except NoSuchTable:
-            for database in {database for database, _ in (*checks, *writes)}:
-                await self._create(database)
-            return None
+        except NoSuchTable as error:
+            if error.effect != "none":  # clients can have seen the write before a flush dropped the table
+                raise
+        await self._create([*required, *writes])
+        return None
 
-    async def _commit(self, checks: Sequence[Placed], writes: Sequence[Placed]) -> Sequence[int]:
-        if not checks and len(writes) == 1:
+    async def _commit(self, before: Sequence[Placed], writes: Sequence[Placed]) -> Sequence[int]:
+        """Raises Conflict if one of the operations `before` fails."""
+        if not before and len(writes) == 1:
             database, write = writes[0]
             if isinstance(write, Put):  # shares a batch with the writes of other clients
-                return [await self._client.ask(ops.put(write.key, write.value, table=table_name(database)))]
-        reads = [(table_name(database), check) for database, check in checks]
+                put = ops.put(write.key, write.value, table=table_name(database))
+                return [await self._client.ask(put, timeout_s=limits.REQUEST_S)]
+        reads = [(table_name(database), operation) for database, operation in before]
         request = commit_request(reads, [(table_name(database), write) for database, write in writes])
         convert, versions = request.convert, list[int]()
 
@@ -77,59 +200,89 @@ class ClusterRows:
             return convert(results, reply)
 
         request.convert = with_versions
-        await self._client.ask(request)
+        if request.items:
+            await self._client.ask(request, timeout_s=limits.REQUEST_S)
         return versions
 
-    async def _create(self, database: int) -> None:
-        """Create the table with one shard, where a transaction is one log entry. Load and size split it later."""
-        await self._client.create_table(table_name(database), "range", delimiter=b"/", if_not_exists=True)
+    async def _create(self, used: Iterable[tuple[int, object]]) -> None:
+        for database in dict.fromkeys(database for database, _ in used):
+            await create_table(self._client, table_name(database))
 
-    async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
-        """See Rows.wait."""
-        request = wait_for_row(table_name(address.database), address.key, version)
+    async def delete(self, versions: Versions) -> None:
+        """See Rows.delete."""
+        for database, keys in _parts(versions, limits.SWEEP_ROWS_MAX):
+            deletes = tuple([Delete(key, versions[RowAddress(database, key)]) for key in keys])
+            size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
+            request = KeyRequest[object](WRITE, table_name(database), MAJORITY, deletes, _unchanged, size, single=False)
+            with suppress(NoSuchTable):
+                await self._client.ask(request, timeout_s=limits.REQUEST_S)
+
+    async def flush(self, databases: Sequence[int]) -> None:
+        """See Rows.flush. Few rows are deleted by one transaction. Otherwise the tables are dropped."""
         try:
-            return await self._client.ask(request, timeout_s=timeout_s)
-        except NoSuchTable:
-            await self._create(address.database)
-            return False
+            for _ in range(limits.FLUSH_CONFLICTS_MAX):
+                if await self.commit({}, [], databases) is not None:
+                    return
+                await asyncio.sleep(machine.random() * _PAUSE_S)
+        except (TooLarge, NotPossible) as error:
+            if error.effect != "none":
+                raise
+        exist = await asyncio.gather(*map(self._has_table, databases))
+        drops = [drop_table(self._client, table_name(one)) for one, has in zip(databases, exist, strict=True) if has]
+        errors = [error for error in await asyncio.gather(*drops, return_exceptions=True) if error is not None]
+        if errors and isinstance(errors[0], ZkvError) and len(drops) > 1:
+            errors[0].effect = "unknown"
+        if errors:
+            raise errors[0]
 
-    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
-        """See Rows.names."""
-        found: list[tuple[bytes, str]] = []
-        slot = b""
-        try:
-            async for row_key, row in self._client.scan(start=b"%04x/" % start, table=table_name(database)):
-                if limit and len(found) >= limit and row_key[:4] != slot:
-                    return found, int(row_key[:4], 16)
-                slot = row_key[:4]
-                key = key_of(row_key)
-                if key is not None:
-                    found.append((key, type_name(row)))
-        except NoSuchTable:
-            return [], 0
-        return found, 0
+    async def _emptying(self, databases: Sequence[int]) -> list[Placed]:
+        """The operations that delete all keys. Raises TooLarge."""
+        operations = [one for some in await asyncio.gather(*map(self._emptying_one, databases)) for one in some]
+        _require_few_rows(sum([isinstance(operation, Delete) for _, operation in operations]))
+        return operations
 
-    async def clear(self, database: int) -> None:
-        """See Rows.clear."""
-        table = table_name(database)
-        try:
-            count = 0
-            async for _ in self._client.scan(table=table, limit=limits.FLUSH_ROWS_MAX):
-                count += 1
-            if 0 < count < limits.FLUSH_ROWS_MAX:
-                await self._client.delete_range(start=b"0", table=table)
-            elif count:
-                await self._client.drop_table(table)
-        except NoSuchTable:
-            return
+    async def _emptying_one(self, database: int) -> list[Placed]:
+        """Delete the rows whatever their versions, and require that only the markers of watched keys are left.
 
-
-def table_name(database: int) -> str:
-    """The table of a database."""
-    return f"redis-{database}"
+        So a change of a key is no conflict, but a new row is.
+        """
+        operations: list[Placed] = []
+        start, rows = b"", 0
+        async for page in scan_pages(self._client, table_name(database)):
+            rows += len(page.rows)
+            _require_few_rows(rows)
+            kept = {key: version for key, version, row in page.rows if r.is_head(key) and r.is_marker(row)}
+            operations += [(database, Delete(key)) for key, _, _ in page.rows if key not in kept]
+            operations.append((database, CheckRange(start, page.position or b"", len(kept), max([0, *kept.values()]))))
+            start = page.position or b""
+        return operations
 
 
-def _stored_rows(raws: Sequence[Any], reply: ReplyInfo) -> Sequence[StoredRow | None]:
-    del reply
-    rows = [None if raw is None else unpack_row(raw) for raw in raws]
-    return [None if row is None else StoredRow(row.value, row.version) for row in rows]
+def _require_few_rows(rows: int) -> None:
+    if rows > limits.FLUSH_ROWS_MAX:
+        raise TooLarge(f"a transaction or script flushes at most {limits.FLUSH_ROWS_MAX} rows")
+
+
+def _checks(versions: Versions) -> list[Placed]:
+    return [(address.database, CheckVersion(address.key, version)) for address, version in versions.items()]
+
+
+def _parts(addresses: Iterable[RowAddress], keys_max: int) -> list[tuple[int, Sequence[bytes]]]:
+    """The keys of each request, with their database."""
+    by_database: dict[int, list[bytes]] = {}
+    for database, key in addresses:
+        by_database.setdefault(database, []).append(key)
+    return [(database, some) for database, keys in by_database.items() for some in _chunks(keys, keys_max)]
+
+
+def _chunks(items: Sequence[T], size: int) -> list[Sequence[T]]:
+    return [items[start : start + size] for start in range(0, len(items), size)]
+
+
+def _stored_row(raw: bytes) -> StoredRow:
+    row = unpack_row(raw)
+    return StoredRow(row.value, row.version)
+
+
+def _unchanged(results: Any, reply: ReplyInfo) -> Any:
+    return results

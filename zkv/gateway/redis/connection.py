@@ -53,7 +53,8 @@ class RedisConnection(asyncio.Protocol):
         self._task: asyncio.Task[None] | None = None
         self._login_timer: asyncio.TimerHandle | None = None
         self._is_waiting = False  # for commands without a task
-        self._to_execute = 0  # pending commands for which there was no table
+        self._to_execute = 0  # pending commands that were started without an execution, and need one
+        self._is_lost = False
         self._can_write = asyncio.Event()
         self._can_write.set()
 
@@ -61,7 +62,7 @@ class RedisConnection(asyncio.Protocol):
         """Begin a session."""
         transport = self._transport = cast(asyncio.Transport, transport)  # those of uvloop have other classes
         peer = transport.get_extra_info("peername") or ("", 0)
-        wire = Wire(transport.write, lambda: not transport.is_closing(), transport.close, f"{peer[0]}:{peer[1]}")
+        wire = Wire(self._write, lambda: not transport.is_closing(), self.close, f"{peer[0]}:{peer[1]}")
         self._session = self._new_session(wire)
         if self._session.rights.is_limited:
             self._login_timer = asyncio.get_running_loop().call_later(LOGIN_S, self._end_without_login)
@@ -73,17 +74,30 @@ class RedisConnection(asyncio.Protocol):
 
     def _end_without_login(self) -> None:
         if self._lacks_login:
-            self._transport.close()
+            self.close()
+
+    def eof_received(self) -> bool:
+        """The client has closed its side. Its commands are still executed and answered."""
+        self._session.input_ended.set()
+        return self.is_busy and self._transport.get_extra_info("sslcontext") is None  # TLS has no half-open state
 
     def connection_lost(self, error: Exception | None) -> None:
-        """End the session. A command that waits for a key ends, too."""
+        """End the session after the commands that have arrived."""
         if self._login_timer is not None:
             self._login_timer.cancel()
-        self._session.end()
+        self._is_lost = True
+        self._session.input_ended.set()
         self._can_write.set()
-        if self._task is not None:
-            self._task.cancel()
-        self._closed(self)
+        self._end_if_idle()
+
+    def _end_if_idle(self) -> None:
+        if self.is_busy or not self._session.input_ended.is_set():
+            return
+        if self._is_lost:
+            self._session.end()
+            self._closed(self)
+        else:
+            self._transport.close()
 
     @property
     def is_busy(self) -> bool:
@@ -91,8 +105,15 @@ class RedisConnection(asyncio.Protocol):
         return self._is_waiting or self._task is not None
 
     def close(self) -> None:
-        """Close the connection."""
+        """Close the connection, and execute no further commands."""
+        self._session.is_closing = True
         self._transport.close()
+        if self._task is not None:
+            self._task.cancel()
+
+    def _write(self, data: bytes) -> None:
+        if not self._transport.is_closing():
+            self._transport.write(data)
 
     def pause_writing(self) -> None:
         """The client reads too slowly: execute no further commands."""
@@ -116,7 +137,7 @@ class RedisConnection(asyncio.Protocol):
 
     def _start_plain(self) -> bool:
         """Start the pending commands that need no execution. They need no task either, which saves a third."""
-        if not self._session.is_plain or not self._can_write.is_set():
+        if not self._session.is_plain or self._session.is_closing or not self._can_write.is_set():
             return False
         batch = self._start(self._session.database, self._session.version, self._pending)
         if batch is None:
@@ -126,15 +147,15 @@ class RedisConnection(asyncio.Protocol):
         return True
 
     def _plain_ended(self, batch: PlainBatch, began_s: float, request: "asyncio.Future[Any]") -> None:
-        """Write the replies, and continue. Without a table, execute the commands."""
+        """Write the replies, and continue. Without replies, execute the commands."""
         self._is_waiting = False
-        if self._transport.is_closing() or request.cancelled():
-            return
-        replies = batch.replies()
+        if request.cancelled():
+            self.close()
+        replies = None if request.cancelled() else batch.replies()
         if replies is None:
             self._to_execute = len(batch)
         else:
-            self._transport.write(b"".join(replies))
+            self._write(b"".join(replies))
             seconds = machine.monotonic_s() - began_s
             for (name, outcome), count in batch.counts(replies).items():
                 self._metrics.add(name, outcome, seconds, count)
@@ -143,7 +164,9 @@ class RedisConnection(asyncio.Protocol):
             for _ in replies if self._pending else ():
                 self._pending.popleft()
             self._resume_reading()
-        if self._pending and (self._to_execute or not self._start_plain()):
+        if not self._pending or self._session.is_closing:
+            self._end_if_idle()
+        elif self._to_execute or not self._start_plain():
             self._start_task()
 
     def _start_task(self) -> None:
@@ -151,7 +174,11 @@ class RedisConnection(asyncio.Protocol):
         self._task.add_done_callback(self._ended)
 
     def _resume_reading(self) -> None:
-        if self._is_paused and len(self._pending) < (1 if self._lacks_login else _PENDING_MAX // 2):
+        if (
+            self._is_paused
+            and not self._is_lost
+            and len(self._pending) < (1 if self._lacks_login else _PENDING_MAX // 2)
+        ):
             self._is_paused = False
             self._transport.resume_reading()
 
@@ -186,32 +213,24 @@ class RedisConnection(asyncio.Protocol):
 
     async def _run(self) -> None:
         """Execute commands until none is pending, or until some can start that need no execution."""
-        try:
-            while self._pending:
-                await self._can_write.wait()
-                if not self._to_execute and self._start_plain():
-                    return
-                began_s = machine.monotonic_s()
-                replies = await self._execute_next()
-                self._transport.write(b"".join(replies))
-                self._count([self._pending.popleft() for _ in replies], replies, machine.monotonic_s() - began_s)
-                if self._session.is_closing:
-                    self._transport.close()
-                    return
-                self._resume_reading()
-        finally:
-            self._task = None
+        while self._pending and not self._session.is_closing:
+            await self._can_write.wait()
+            if not self._to_execute and self._start_plain():
+                break
+            began_s = machine.monotonic_s()
+            replies = await self._execute_next()
+            self._write(b"".join(replies))
+            self._count([self._pending.popleft() for _ in replies], replies, machine.monotonic_s() - began_s)
+            self._to_execute = max(self._to_execute - len(replies), 0)
+            self._resume_reading()
+        self._task = None
+        if self._session.is_closing:
+            self._transport.close()
 
     async def _execute_next(self) -> list[bytes]:
         """Execute the next command, or several that can be committed together. Returns the reply of each."""
-        calls = self._session.calls_together(self._pending) if len(self._pending) > 1 and not self._to_execute else []
-        if len(calls) > 1:
-            try:
-                return await self._session.handle_together(calls)
-            except RedisError:  # one has a key that is too long
-                self._to_execute = len(calls)
-        self._to_execute = max(self._to_execute - 1, 0)
-        return [await self._execute(self._pending[0])]
+        calls = self._session.calls_together(self._pending) if len(self._pending) > 1 else []
+        return await self._session.handle_together(calls) if len(calls) > 1 else [await self._execute(self._pending[0])]
 
     def _count(self, commands: Iterable[Words | RedisError], replies: Sequence[bytes], seconds: float) -> None:
         for words, reply in zip(commands, replies, strict=True):
@@ -221,9 +240,13 @@ class RedisConnection(asyncio.Protocol):
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
         """Close the connection after a fault of the gateway. The other connections go on."""
+        if task is self._task:
+            self._task = None
+        if task.cancelled() or task.exception() is not None:
+            self.close()
         if not task.cancelled() and task.exception() is not None:
             log.error("a Redis command failed", exc_info=task.exception())
-            self._transport.close()
+        self._end_if_idle()
 
     async def _execute(self, words: Words | RedisError) -> bytes:
         if isinstance(words, RedisError):  # after a protocol error, the next command cannot be found

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkv.gateway.redis.commands.registry import COMMANDS, Blocked, Context
-from zkv.gateway.redis.data.view import Changed, Missing, MissingNames
+from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage
 from zkv.gateway.redis.lua_libraries.bit_library import BitLibrary
 from zkv.gateway.redis.lua_libraries.json_library import JsonLibrary
 from zkv.gateway.redis.lua_libraries.message_pack_library import MessagePackLibrary
@@ -157,7 +157,7 @@ class LuaEngine:
             return self._reply_value(self._execute([_argument(word) for word in words]))
         except RedisError as error:
             return self._lua.table_from({b"err": str(error).encode()})
-        except (Missing, MissingNames, Changed) as interruption:
+        except (Missing, MissingNames, MissingPage) as interruption:
             self._interruption = interruption
             raise
 

@@ -1,23 +1,28 @@
-"""Carries published messages between the gateways of a cluster.
+"""Relays published messages between the gateways of a cluster.
 
-Each gateway has a row with an end while it runs, and follows the changes of one other row. A message is published by a
-write to that row. As long as there is no other gateway, nothing is written.
+A message is published by a write to one row, and each gateway follows the changes of that row. So all subscribers get
+the messages in one order. A gateway that may have missed a change disconnects its subscribers.
+
+Each gateway also has a row with a TTL. A gateway that finds no other such row delivers its messages without a write for
+GATEWAYS_KNOWN_S. So a new gateway that finds another row waits that long before it accepts subscribers or messages.
 """
 
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
-
-import msgspec
+from typing import Final, NamedTuple
 
 from zkv.client.aio import AsyncClient
-from zkv.errors import HistoryGone, NoSuchTable, ZkvError
+from zkv.client.iterators.changes import AsyncChangeIterator
+from zkv.errors import Overloaded, Timeout, Unavailable, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Message
+from zkv.gateway.redis.execution import QUEUED_S
+from zkv.gateway.redis.message_rows import MessageReader, message_rows
 from zkv.gateway.redis.pubsub import Channels
+from zkv.gateway.redis.tables import create_table, scan_pages
 from zkv.net import machine
 
 log = logging.getLogger("zkv")
@@ -25,103 +30,223 @@ log = logging.getLogger("zkv")
 CHANNELS_TABLE: Final = "redis-channels"
 _GATEWAYS: Final = b"gateways/"
 _MESSAGES: Final = b"messages/"
-_TTL_S: Final = 60.0  # of the row of a gateway
-_RENEW_S: Final = 20.0
-_KNOWN_S: Final = 1.0  # how long the list of gateways is used without another look
-_RETRY_S: Final = 1.0
-_SEND_S: Final = 1.0
-_UNSENT_BYTES_MAX: Final = 8 * 1024 * 1024  # commands that publish wait while there are more
+_KNOWS_MARKERS: Final = b"markers"  # in the row of a gateway; that of release 0.2.0 is empty
+_CLOCK_MARGIN: Final = 1.1  # the clocks of two machines run at different rates
+_RETRY_S: Final = 0.5
 _KEEP_S: Final = 60.0
-_pack = msgspec.msgpack.Encoder().encode
-_unpack = msgspec.msgpack.Decoder(tuple[str, list[Message]]).decode
+_TEMPORARY: Final = (Timeout, Unavailable, Overloaded)
+
+
+class _Others(NamedTuple):
+    """The values of the rows of the other gateways, and when their scan began."""
+
+    rows: Sequence[bytes]
+    began_s: float
+
+
+class _Unsent(NamedTuple):
+    """The messages of one commit. `result`: the version of their row; 0: they were delivered without one."""
+
+    messages: Sequence[Message]
+    result: asyncio.Future[int]
+    since_s: float
+
+    @property
+    def size(self) -> int:
+        return sum([len(message.channel) + len(message.text) + 16 for message in self.messages])
 
 
 class Peers:
-    """The other gateways. `channels`: of this one."""
+    """The relay of a gateway in a cluster; see Relay. `channels`: of this gateway."""
 
     def __init__(self, client: AsyncClient, channels: Channels) -> None:
         self._client = client
         self._channels = channels
         self._name = machine.token_bytes(8).hex()
-        self._has_others = False
-        self._looked_s = -_KNOWN_S
-        self._unsent: deque[Message] = deque()
-        self._unsent_bytes = 0
+        self._row = _GATEWAYS + self._name.encode()
+        self._others = _Others((), float("-inf"))
+        self._registered_until_s = 0.0
+        self._has_joined = False
+        self._delivered = 0  # the version of the row up to which subscribers have got the messages
+        self._progress = asyncio.Event()  # set and replaced when one of the last two changes
+        self._unsent: deque[_Unsent] = deque()
         self._sending: asyncio.Task[None] | None = None
 
     async def publish(self, messages: Sequence[Message]) -> None:
-        """Send messages to the subscribers of the other gateways, in order and in the background.
-
-        One that cannot be sent is lost, as with Redis.
-        """
-        self._unsent.extend(messages)
-        self._unsent_bytes += sum([len(message.text) for message in messages])
+        """See Relay.publish."""
+        if self._sending is None and self._is_ready() and self._is_known() and not self._others.rows:
+            self._deliver(messages)
+            return
+        unsent = _Unsent(messages, asyncio.get_running_loop().create_future(), machine.monotonic_s())
+        self._unsent.append(unsent)
         if self._sending is None:
-            self._sending = asyncio.create_task(self._send())
-        if self._unsent_bytes > _UNSENT_BYTES_MAX:
-            await asyncio.wait([self._sending], timeout=_SEND_S)
+            self._sending = asyncio.create_task(self._send_all())
+        version = await unsent.result
+        if self._channels.has_subscribers:  # as in Redis, they get the message before the publisher gets its reply
+            with suppress(Timeout):
+                await self._until(lambda: self._delivered >= version)
 
-    async def _send(self) -> None:
+    async def catch_up(self) -> None:
+        """See Relay.catch_up."""
+        await self._until(self._is_ready)
+        if not self._is_known() or self._others.rows:
+            await self._read_to_end()
+        if not self._is_ready():
+            raise Unavailable("the gateway has lost messages of other gateways")
+
+    async def all_know_markers(self) -> bool:
+        """See Relay.all_know_markers."""
+        return all(row == _KNOWS_MARKERS for row in await self._other_gateways())
+
+    # Sending ---------------------------------------------------------------------------------------------------------
+
+    async def _send_all(self) -> None:
         try:
             while self._unsent:
-                messages, size = self._next_messages()
-                await self._send_row(_pack((self._name, messages)))
-                self._unsent_bytes -= size
+                await self._send_next()
         finally:
             self._sending = None
 
-    async def _send_row(self, row: bytes) -> None:
-        with suppress(ZkvError):
-            if await self._are_there():
-                await self._client.put(_MESSAGES, row, table=CHANNELS_TABLE, timeout_s=_SEND_S)
+    async def _send_next(self) -> None:
+        batch = [self._unsent.popleft()]
+        size = batch[0].size
+        while self._unsent and (size := size + self._unsent[0].size) <= limits.MESSAGE_ROW_BYTES:
+            batch.append(self._unsent.popleft())
+        try:
+            version = await self._send([message for one in batch for message in one.messages])
+        except ZkvError as error:
+            _fail(batch, error)
+            while self._unsent and machine.monotonic_s() - self._unsent[0].since_s > QUEUED_S:
+                _fail([self._unsent.popleft()], Unavailable(error.what))
+            return
+        for one in batch:
+            if not one.result.done():
+                one.result.set_result(version)
 
-    def _next_messages(self) -> tuple[list[Message], int]:
-        """Those of one row, and their size."""
-        messages = [self._unsent.popleft()]
-        size = len(messages[0].text)
-        while self._unsent and size + len(self._unsent[0].text) <= limits.MESSAGE_ROW_BYTES:
-            messages.append(self._unsent.popleft())
-            size += len(messages[-1].text)
-        return messages, size
+    async def _send(self, messages: Sequence[Message]) -> int:
+        await self._until(self._is_ready)
+        if not await self._other_gateways():
+            self._deliver(messages)
+            return 0
+        *parts, last = message_rows(self._name, messages)
+        try:
+            for part in parts:
+                await self._client.put(_MESSAGES, part, table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
+        except ZkvError as error:
+            error.effect = "none"  # no gateway delivers a part
+            raise
+        return await self._client.put(_MESSAGES, last, table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
+
+    def _is_known(self) -> bool:
+        return machine.monotonic_s() - self._others.began_s < limits.GATEWAYS_KNOWN_S
+
+    async def _other_gateways(self) -> Sequence[bytes]:
+        return self._others.rows if self._is_known() else await self._scan_gateways()
+
+    async def _scan_gateways(self) -> Sequence[bytes]:
+        began_s, pages = machine.monotonic_s(), scan_pages(self._client, CHANNELS_TABLE, prefix=_GATEWAYS)
+        rows = [row async for page in pages for key, _, row in page.rows if key != self._row]
+        if not rows and self._has_joined:  # messages without a row must follow those with one
+            await self._read_to_end()
+        if began_s >= self._others.began_s:
+            self._others = _Others(rows, began_s)
+        return rows
+
+    # Receiving -------------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Receive the messages of other gateways until the task is cancelled."""
+        """Receive messages until the task is cancelled."""
         is_reported = False
         while True:
             try:
-                async with asyncio.TaskGroup() as tasks:
-                    await self._client.create_table(CHANNELS_TABLE, "range", delimiter=b"/", if_not_exists=True)
-                    feed = self._client.watch(_MESSAGES, table=CHANNELS_TABLE, keep_s=_KEEP_S)
-                    await feed.begin()
-                    is_reported = False
-                    tasks.create_task(self._register())
-                    async for change in feed:
-                        self._receive(change.value)
-            except* (HistoryGone, NoSuchTable):
-                log.warning("redis: messages of other gateways were lost")
+                await self._follow()
             except* ZkvError as errors:
-                if not is_reported:
+                if self._has_joined or not is_reported:
                     log.warning("redis: no messages of other gateways: %s", errors.exceptions[0])
                 is_reported = True
+            self._has_joined = False
+            self._channels.disconnect_subscribers()
             await asyncio.sleep(_RETRY_S)
 
-    async def _register(self) -> None:
-        """Keep the row of this gateway."""
-        while True:
-            with suppress(ZkvError):  # the row lasts for several attempts
-                await self._client.put(_GATEWAYS + self._name.encode(), b"", table=CHANNELS_TABLE, ttl_s=_TTL_S)
-            await asyncio.sleep(_RENEW_S)
+    async def _follow(self) -> None:
+        """Join the other gateways. Raises ZkvError when this gateway may have missed a message."""
+        await create_table(self._client, CHANNELS_TABLE)
+        feed = self._client.watch(_MESSAGES, table=CHANNELS_TABLE, keep_s=_KEEP_S)
+        await feed.begin()
+        self._delivered = await self._last_version()
+        self._registered_until_s = await self._register()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._receive(feed))
+            tasks.create_task(self._stay_registered())
+            if await self._scan_gateways():
+                await asyncio.sleep(limits.GATEWAYS_KNOWN_S * _CLOCK_MARGIN)
+            self._has_joined = True
+            self._notify()
 
-    def _receive(self, value: bytes | None) -> None:
-        sender, messages = _unpack(value) if value is not None else ("", [])
-        for message in messages if sender != self._name else ():
+    async def _receive(self, feed: AsyncChangeIterator) -> None:
+        reader = MessageReader()
+        while True:
+            try:
+                change = await anext(feed)
+            except _TEMPORARY:  # the feed continues where it was, or raises HistoryGone
+                await asyncio.sleep(_RETRY_S)
+                continue
+            messages = reader.read(change.value, machine.monotonic_s()) if change.value is not None else ()
+            if messages is None:
+                self._channels.disconnect_subscribers()
+            self._deliver(messages or ())
+            self._delivered = max(self._delivered, change.version)
+            self._notify()
+
+    def _deliver(self, messages: Sequence[Message]) -> None:
+        if not self._is_ready():  # no subscriber may get a message after one that it has missed
+            self._channels.disconnect_subscribers()
+        for message in messages:
             self._channels.publish(*message)
 
-    async def _are_there(self) -> bool:
-        now_s = asyncio.get_running_loop().time()
-        if now_s - self._looked_s >= _KNOWN_S:
-            self._looked_s = now_s
-            own = _GATEWAYS + self._name.encode()
-            rows = self._client.scan(prefix=_GATEWAYS, table=CHANNELS_TABLE, timeout_s=_SEND_S)
-            self._has_others = bool([key async for key, _ in rows if key != own])
-        return self._has_others
+    async def _register(self) -> float:
+        """Write the row of this gateway. Returns until when it certainly exists."""
+        began_s, ttl_s = machine.monotonic_s(), limits.GATEWAY_TTL_S
+        await self._client.put(self._row, _KNOWS_MARKERS, table=CHANNELS_TABLE, ttl_s=ttl_s, timeout_s=limits.REQUEST_S)
+        return began_s + ttl_s / _CLOCK_MARGIN
+
+    async def _stay_registered(self) -> None:
+        while True:
+            is_due = self._registered_until_s - machine.monotonic_s() < limits.GATEWAY_TTL_S * 2 / 3
+            await asyncio.sleep(_RETRY_S if is_due else limits.GATEWAY_TTL_S / 3)
+            until_s = self._registered_until_s
+            with suppress(*_TEMPORARY):
+                until_s = await self._register()
+            if machine.monotonic_s() >= self._registered_until_s:
+                raise Unavailable("the gateway could not renew its row in time")
+            self._registered_until_s = until_s
+
+    def _is_ready(self) -> bool:
+        """Whether this gateway gets each message."""
+        return self._has_joined and machine.monotonic_s() < self._registered_until_s
+
+    async def _last_version(self) -> int:
+        row = await self._client.get_entry(_MESSAGES, table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
+        return 0 if row is None else row.version
+
+    async def _read_to_end(self) -> None:
+        version = await self._last_version()
+        await self._until(lambda: self._delivered >= version)
+
+    def _notify(self) -> None:
+        self._progress.set()
+        self._progress = asyncio.Event()
+
+    async def _until(self, is_reached: Callable[[], bool]) -> None:
+        try:
+            async with asyncio.timeout(limits.REQUEST_S):
+                while not is_reached():
+                    await self._progress.wait()
+        except TimeoutError:
+            raise Timeout("the gateway does not receive the messages of other gateways") from None
+
+
+def _fail(batch: Sequence[_Unsent], error: ZkvError) -> None:
+    for one in batch:
+        if not one.result.done():
+            one.result.set_exception(error)

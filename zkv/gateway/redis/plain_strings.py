@@ -1,168 +1,157 @@
-"""GET and SET of strings without an execution. Those at the front of a pipeline are one request of each kind to zkv."""
+"""GET and SET of strings without an execution.
+
+The GETs at the front of a pipeline see one moment, and its SETs are one commit. So other clients see them in order.
+"""
 
 import asyncio
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from zkv.client.aio import AsyncClient
-from zkv.core.client.request import LINEARIZABLE, READ, WRITE, Convert, KeyRequest, ReplyInfo
+from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, ReplyInfo
+from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put
-from zkv.core.shard.key_layout import ROW_HEADER_BYTES
-from zkv.errors import NoSuchTable, ZkvError
+from zkv.core.shard.key_layout import ROW_HEADER_BYTES, unpack_row
+from zkv.errors import Conflict, NoSuchTable, NotPossible, ZkvError
 from zkv.gateway.redis import limits
-from zkv.gateway.redis.cluster_rows import table_name
-from zkv.gateway.redis.data.rows import HEADER_BYTES, KEY_BYTES_MAX, encode_string, head_key, is_string
+from zkv.gateway.redis.cluster_rows import ClusterRows, RowReader
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.rows import KEY_BYTES_MAX, encode_string, head_key
+from zkv.gateway.redis.data.store import RowAddress
 from zkv.gateway.redis.data.view import VALUE_BYTES_MAX
 from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.replies import OK, WRONG_TYPE, RedisError, bulk, encode
+from zkv.gateway.redis.tables import table_name
 from zkv.limits import BATCH_BYTES_MAX
 
-_LIMIT_S: Final = 4.0
 _GET: Final = frozenset((b"GET", b"get"))  # in other letters, it is executed like all commands
 _SET: Final = frozenset((b"SET", b"set"))
 _BATCH_BYTES_MAX: Final = BATCH_BYTES_MAX // 2
-_VALUE_AT: Final = ROW_HEADER_BYTES + HEADER_BYTES  # in a row as it is in a reply
+_VALUE_AT: Final = ROW_HEADER_BYTES + r.HEADER_BYTES  # in a row as it is in a reply
+_WITHOUT_TTL: Final = encode_string(b"")  # the header of a string that does not expire
 _OK: Final = encode(OK, 2)
 _NULLS: Final = {version: encode(None, version) for version in (2, 3)}
 _WRONG_TYPE: Final = encode(RedisError(WRONG_TYPE), 2)
 
-Results = Mapping[bytes, object]  # reply or error by row key
-Request = asyncio.Future[Results]
+Words = Sequence[bytes]
 
 
 class PlainBatch:
-    """Commands in progress: (row key, None) for a GET, otherwise with the reply if the SET of that row succeeds.
+    """Commands in progress. `request` ends with the replies of the GETs, or with None if these need an execution.
 
-    `null`: the reply of a GET without a value.
+    `stored`: the replies if the request is a write and succeeds. `null`: the reply of a GET without a value.
     """
 
     def __init__(
-        self,
-        commands: Sequence[tuple[bytes, bytes | None]],
-        reads: Request | None,
-        writes: Request | None,
-        null: bytes,
+        self, request: asyncio.Future[Any], count: int, null: bytes, stored: list[bytes] | None = None
     ) -> None:
+        self._request = request
+        self._count = count
         self._null = null
-        self._commands = commands
-        self._reads = reads
-        self._writes = writes
-        self._has_errors = False
+        self._stored = stored
 
     def __len__(self) -> int:
-        return len(self._commands)
+        return self._count
 
-    def when_done(self, call: Callable[[Request], object]) -> None:
+    def when_done(self, call: Callable[[asyncio.Future[Any]], object]) -> None:
         """Call a function once all replies are there."""
-        reads, writes = self._reads, self._writes
-        if reads is not None and writes is not None:
-            reads.add_done_callback(lambda _: writes.add_done_callback(call))
-        else:
-            cast(Request, reads or writes).add_done_callback(call)
+        self._request.add_done_callback(call)
 
     def replies(self) -> list[bytes] | None:
-        """The replies in order. None: the database has no table for a SET yet, and nothing was done."""
+        """The replies in order. None: nothing was done, and the commands need an execution."""
         try:
-            values = self._reads.result() if self._reads is not None else {}
-            if self._writes is not None:
-                self._writes.result()
-        except ZkvError:
-            self._has_errors = True
-            return self._replies_with_errors()
-        return cast(list[bytes], [values[key] if reply is None else reply for key, reply in self._commands])
+            found: list[bytes] | None = self._request.result()
+        except ZkvError as error:
+            if isinstance(error, NoSuchTable) and self._stored is None:
+                return [self._null] * self._count
+            if isinstance(error, NoSuchTable | Conflict | NotPossible) and error.effect == "none":
+                return None
+            return [encode(error_reply(error), 2)] * self._count
+        return self._stored or found
 
     def counts(self, replies: list[bytes]) -> Mapping[tuple[str, str], int]:
         """The number of commands by name and outcome."""
-        if self._has_errors:
-            names = ["set" if stored is _OK else "get" for _, stored in self._commands]
+        written = self._stored.count(_OK) if self._stored else 0
+        if self._request.exception() is not None:
+            names = ["set"] * written + ["get"] * (self._count - written)
             return Counter(zip(names, map(outcome_of, replies), strict=True))
-        written, wrong = replies.count(_OK), replies.count(_WRONG_TYPE)
+        wrong = replies.count(_WRONG_TYPE)
         counts = {("set", "ok"): written, ("get", "error"): wrong, ("get", "ok"): len(replies) - written - wrong}
         return {one: count for one, count in counts.items() if count}
 
-    def _replies_with_errors(self) -> list[bytes] | None:
-        errors = [request.exception() for request in (self._reads, self._writes) if request is not None]
-        if all(isinstance(error, NoSuchTable) for error in errors):
-            return None if self._writes is not None else [self._null] * len(self._commands)
-        values, outcomes = _outcomes(self._reads), _outcomes(self._writes)
-        replies: list[bytes] = []
-        for key, reply in self._commands:
-            outcome = values[key] if reply is None else outcomes[key]
-            if isinstance(outcome, ZkvError):
-                reply = encode(error_reply(outcome), 2)
-            replies.append(cast(bytes, outcome) if reply is None else reply)
-        return replies
-
 
 class PlainStrings:
-    """Starts the plain GET and SET commands at the front of a pipeline."""
+    """Starts the plain GET or SET commands at the front of a pipeline."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
+        self._rows = ClusterRows(client)
 
-    def start(self, database: int, version: int, pipeline: Iterable[Sequence[bytes] | RedisError]) -> PlainBatch | None:
-        """Start the commands that can run at the same time. None: the first command needs an execution.
+    def start(self, database: int, version: int, pipeline: Iterable[Words | RedisError]) -> PlainBatch | None:
+        """Start GETs, or SETs. None: the first command needs an execution. `version`: of the protocol.
 
-        Of several SETs of a key only the last is sent, because no other client can tell the difference. A GET after
-        them has its value, and several GETs of a key are one request. `version`: of the protocol.
+        Of several SETs of a key only the last is sent, and a GET of that key between them has its value. An execution
+        is faster for GETs and SETs that alternate.
         """
-        reads: dict[bytes, None] = {}
+        reads: list[bytes] = []
         writes: dict[bytes, bytes] = {}
-        commands: list[tuple[bytes, bytes | None]] = []
-        size = 0
+        stored: list[bytes] = []
+        size, room, alternates = 0, limits.PLAIN_COMMANDS_MAX, False
         for words in pipeline:
-            if type(words) is not list or size > _BATCH_BYTES_MAX or len(commands) == limits.PLAIN_COMMANDS_MAX:
+            if type(words) is not list or size > _BATCH_BYTES_MAX or not room:
                 break
             if len(words) == 2 and words[0] in _GET and len(words[1]) <= KEY_BYTES_MAX:
                 key = head_key(words[1])
-                if key in writes:
-                    commands.append((key, bulk(writes[key])))
+                if not writes:
+                    reads.append(key)
+                elif key in writes:
+                    stored.append(bulk(writes[key]))
                 else:
-                    reads[key] = None
-                    commands.append((key, None))
-            elif _is_set(words):
-                key = head_key(words[1])
-                if key in reads:
+                    alternates = True
                     break
+            elif not _is_set(words):
+                break
+            elif reads:
+                alternates = True
+                break
+            else:
+                key = head_key(words[1])
                 writes[key] = words[2]
                 size += len(words[2])
-                commands.append((key, _OK))
-            else:
-                break
+                stored.append(_OK)
             size += len(key) + OPERATION_BYTES
-        if not commands:
+            room -= 1
+        count, null = len(reads) + len(stored), _NULLS[version]
+        if not count or (alternates and count < limits.PLAIN_COMMANDS_MIN):
             return None
-        puts = tuple([Put(key, encode_string(value)) for key, value in writes.items()])
-        return PlainBatch(
-            commands,
-            self._ask(database, READ, LINEARIZABLE, tuple(reads), _READERS[version], size) if reads else None,
-            self._ask(database, WRITE, MAJORITY, puts, _written, size) if puts else None,
-            _NULLS[version],
-        )
+        if writes:
+            return PlainBatch(self._write(table_name(database), writes, size), count, null, stored)
+        if count > 1:
+            return PlainBatch(asyncio.ensure_future(self._read(database, reads, null)), count, null)
+        read = KeyRequest[object](READ, table_name(database), LINEARIZABLE, (reads[0],), _READERS[version], size)
+        return PlainBatch(self._client.ask(read, timeout_s=limits.REQUEST_S), count, null)
 
-    def _ask(
-        self, database: int, kind: int, level: int, items: tuple[object, ...], convert: Convert, size: int
-    ) -> Request:
-        is_single = len(items) == 1
-        if is_single:  # costs less than a batch
-            key = cast(bytes, items[0]) if kind == READ else cast(Put, items[0]).key
-            convert = partial(_only, key, convert)
-        request: KeyRequest[Results] = KeyRequest(
-            kind, table_name(database), level, items, convert, size, single=is_single
-        )
-        return self._client.ask(request, timeout_s=_LIMIT_S)
+    def _write(self, table: str, writes: Mapping[bytes, bytes], size: int) -> asyncio.Future[Any]:
+        puts = [(table, Put(key, encode_string(value))) for key, value in writes.items()]
+        if len(puts) > 1:
+            return self._client.ask(commit_request((), puts), timeout_s=limits.REQUEST_S)
+        write = KeyRequest[object](WRITE, table, MAJORITY, (puts[0][1],), _written, size)
+        return self._client.ask(write, timeout_s=limits.REQUEST_S)
+
+    async def _read(self, database: int, keys: Sequence[bytes], null: bytes) -> list[bytes] | None:
+        reader = RowReader()
+        rows = await self._client.ask(reader.request(database, tuple(dict.fromkeys(keys))), timeout_s=limits.REQUEST_S)
+        if reader.replies > 1:
+            versions = {RowAddress(database, key): unpack_row(row).version if row else 0 for key, row in rows.items()}
+            if not await self._rows.hold(versions):
+                return None
+        return _replies([rows[key] for key in keys], null)
 
 
-def _is_set(words: Sequence[bytes]) -> bool:
+def _is_set(words: Words) -> bool:
     is_plain = len(words) == 3 and words[0] in _SET
     return is_plain and len(words[1]) <= KEY_BYTES_MAX and len(words[2]) <= VALUE_BYTES_MAX
-
-
-def _only(key: bytes, convert: Convert, raw: object, reply: ReplyInfo) -> Results:
-    """The result of a request for one key."""
-    return {key: cast(list[object], convert((raw,), reply))[0]}
 
 
 def outcome_of(reply: bytes) -> str:
@@ -170,29 +159,29 @@ def outcome_of(reply: bytes) -> str:
     return "error" if reply.startswith(b"-") else "ok"
 
 
-def _outcomes(request: Request | None) -> Results:
-    """The result or error of each key."""
-    error = request.exception() if request is not None else None
-    if isinstance(error, ZkvError):
-        return error.results or defaultdict(lambda: error)
-    return request.result() if request is not None else {}
+def _replies(rows: Iterable[bytes | None], null: bytes) -> list[bytes] | None:
+    """The replies of GET for stored rows. None: a key has expired, and an execution must delete it."""
+    replies: list[bytes] = []
+    for row in rows:
+        if row is None:
+            replies.append(null)
+        elif row.startswith(_WITHOUT_TTL, ROW_HEADER_BYTES):  # the usual case, for speed
+            replies.append(bulk(row[_VALUE_AT:]))
+        elif r.is_marker(header := row[ROW_HEADER_BYTES:_VALUE_AT]):
+            replies.append(null)
+        elif r.has_expired(header, r.now_ms()):
+            return None
+        else:
+            replies.append(bulk(row[_VALUE_AT:]) if r.is_string(header) else _WRONG_TYPE)
+    return replies
 
 
-def _reader(version: int) -> Convert:
-    """What converts the rows of a reply into replies of GET."""
-    null = _NULLS[version]
-
-    def convert(rows: Any, reply: ReplyInfo) -> list[bytes]:
-        return [
-            null if row is None else bulk(row[_VALUE_AT:]) if is_string(row, ROW_HEADER_BYTES) else _WRONG_TYPE
-            for row in rows
-        ]
-
-    return convert
+def _reader(null: bytes) -> Callable[[bytes | None, ReplyInfo], list[bytes] | None]:
+    return lambda row, reply: _replies((row,), null)
 
 
-_READERS: Final = {version: _reader(version) for version in (2, 3)}
+_READERS: Final = {version: _reader(null) for version, null in _NULLS.items()}
 
 
-def _written(versions: Any, reply: ReplyInfo) -> Any:
-    return versions
+def _written(version: int, reply: ReplyInfo) -> int:
+    return version

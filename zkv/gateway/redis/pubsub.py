@@ -2,8 +2,9 @@
 
 from collections.abc import Callable, Sequence
 from re import Pattern
-from typing import Final
+from typing import Final, Protocol
 
+from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import Push
 
@@ -13,11 +14,20 @@ KINDS: Final = ("subscribe", "psubscribe", "ssubscribe")
 
 
 class Channels:
-    """The subscriptions of all connections of a gateway: by kind and name."""
+    """The subscriptions of all connections of a gateway: by kind and name.
+
+    `disconnect_subscribers` closes each connection that has a subscription.
+    """
 
     def __init__(self) -> None:
         self._subscribers: dict[str, dict[bytes, dict[Receive, None]]] = {kind: {} for kind in KINDS}
         self._patterns: dict[bytes, Pattern[bytes]] = {}
+        self.disconnect_subscribers: Callable[[], None] = lambda: None
+
+    @property
+    def has_subscribers(self) -> bool:
+        """Whether there is any subscription."""
+        return any(self._subscribers.values())
 
     def subscribe(self, kind: str, name: bytes, receive: Receive) -> None:
         """Add a subscriber. A name of `psubscribe` is a pattern."""
@@ -65,3 +75,35 @@ class Channels:
 
     def _matching(self, channel: bytes) -> list[bytes]:
         return [name for name, pattern in self._patterns.items() if pattern.fullmatch(channel)]
+
+
+class Relay(Protocol):
+    """Brings messages to the subscribers of all gateways. The methods raise ZkvError."""
+
+    async def publish(self, messages: Sequence[Message]) -> None:
+        """Return when it is certain that each subscriber gets the messages or is disconnected."""
+
+    async def catch_up(self) -> None:
+        """Return when this gateway has delivered all earlier messages, and gets all later ones."""
+
+    async def all_know_markers(self) -> bool:
+        """Whether all gateways can read the markers of watched keys. Those of release 0.2.0 cannot."""
+
+
+class LocalRelay:
+    """The relay of a server without a cluster; see Relay."""
+
+    def __init__(self, channels: Channels) -> None:
+        self._channels = channels
+
+    async def publish(self, messages: Sequence[Message]) -> None:
+        """Deliver the messages."""
+        for message in messages:
+            self._channels.publish(*message)
+
+    async def catch_up(self) -> None:
+        """No message is on its way."""
+
+    async def all_know_markers(self) -> bool:
+        """There is no other gateway."""
+        return True

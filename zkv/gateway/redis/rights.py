@@ -10,11 +10,11 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import LoginRefused
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login, TooManyFailures
-from zkv.gateway.redis.cluster_rows import table_name
 from zkv.gateway.redis.commands.keys import DATABASES
 from zkv.gateway.redis.commands.names import SYSTEM_DATABASE
 from zkv.gateway.redis.peers import CHANNELS_TABLE
 from zkv.gateway.redis.replies import RedisError
+from zkv.gateway.redis.tables import table_name
 
 WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is disabled."
 

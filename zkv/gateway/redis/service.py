@@ -1,18 +1,18 @@
 """The Redis protocol of the gateway."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from typing import Final, cast
 
 from zkv.client.aio import AsyncClient
 from zkv.gateway.access.access import Access
 from zkv.gateway.redis.cluster_rows import ClusterRows
-from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.connection import RedisConnection, Start
-from zkv.gateway.redis.execution import Executor, Rows
+from zkv.gateway.redis.data.store import Rows
+from zkv.gateway.redis.execution import Executor
 from zkv.gateway.redis.peers import Peers
 from zkv.gateway.redis.plain_strings import PlainStrings
-from zkv.gateway.redis.pubsub import Channels
+from zkv.gateway.redis.pubsub import Channels, LocalRelay, Relay
 from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions import connection, server, subscriptions, transactions
@@ -20,17 +20,15 @@ from zkv.gateway.redis.sessions.session import Session, Sessions, Wire
 from zkv.gateway.redis.sweeper import Sweeper
 from zkv.gateway.request_metrics import request_metrics
 from zkv.gateway.service import Listener
-from zkv.net import machine
 
 COMMAND_MODULES = (connection, server, subscriptions, transactions)  # each adds its commands to the table
 CONNECTIONS_MAX: Final = 10_000
-Forward = Callable[[Sequence[Message]], Awaitable[None]]
 
 
 class RedisServer:
     """All connections of Redis clients.
 
-    `start`: see RedisConnection. `forward` sends messages to other gateways.
+    `start`: see RedisConnection. `relay` None: there are no other gateways.
     """
 
     def __init__(
@@ -40,17 +38,18 @@ class RedisServer:
         port: int,
         channels: Channels,
         *,
-        forward: Forward | None = None,
+        relay: Relay | None = None,
         access: Access | None = None,
     ) -> None:
         self._access = access or Access()
         self._access.on_change.append(self._review_rights)
         self._channels = channels
-        self._forward = forward
-        self._executor = Executor(rows, machine.random, self._publish, self._channels.count)
+        channels.disconnect_subscribers = self._disconnect_subscribers
+        self._relay = relay or LocalRelay(channels)
+        self._executor = Executor(rows, self._relay, self._channels.count)
         self._start = start
         self._metrics = request_metrics("redis")
-        self._connections: set[RedisConnection] = set()
+        self._connections: dict[RedisConnection, None] = {}
         self._sessions = Sessions()
         self._info = ServerInfo(port, lambda: len(self._connections))
 
@@ -59,12 +58,12 @@ class RedisServer:
         if len(self._connections) >= CONNECTIONS_MAX:
             return _Surplus()
         made = RedisConnection(self.new_session, self._start, self._closed, self._metrics)
-        self._connections.add(made)
+        self._connections[made] = None
         self._metrics.connections = len(self._connections)
         return made
 
     def _closed(self, connection: RedisConnection) -> None:
-        self._connections.discard(connection)
+        self._connections.pop(connection, None)
         self._metrics.connections = len(self._connections)
 
     def close(self) -> None:
@@ -76,16 +75,16 @@ class RedisServer:
         for session in [*self._sessions.by_number.values()]:
             session.review_rights()
 
-    async def _publish(self, messages: Sequence[Message]) -> None:
-        for message in messages:
-            self._channels.publish(*message)
-        if self._forward is not None:
-            await self._forward(messages)
+    def _disconnect_subscribers(self) -> None:
+        for session in [*self._sessions.by_number.values()] if self._channels.has_subscribers else ():
+            if any(session.subscriptions.values()):
+                session.close()
+                session.wire.close()
 
     def new_session(self, wire: Wire) -> Session:
         """Return the state of a new connection."""
         rights = Rights(self._access, wire.address.rpartition(":")[0])
-        return Session(self._executor, self._channels, self._info, self._sessions, wire, rights)
+        return Session(self._executor, self._channels, self._relay, self._info, self._sessions, wire, rights)
 
 
 class _Surplus(asyncio.Protocol):
@@ -107,7 +106,7 @@ class RedisService:
             PlainStrings(client).start,
             listeners[0].port,
             channels,
-            forward=self._peers.publish,
+            relay=self._peers,
             access=access,
         )
         self._sweeper = Sweeper(client)

@@ -52,8 +52,7 @@ def flushdb(c: Context, *mode: bytes) -> Reply:
     """FLUSHDB [ASYNC | SYNC]"""
     if len(mode) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in mode):
         raise RedisError(SYNTAX_ERROR)
-    for key in c.view.names(c.database):
-        c.delete(key)
+    c.view.flush(c.database)
     return OK
 
 

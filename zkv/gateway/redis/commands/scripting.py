@@ -67,7 +67,7 @@ def _knows(c: Context, digest: bytes) -> bool:
     """Whether a script is known, here or from another gateway."""
     if _engine().knows(digest):
         return True
-    source = c.other_database(SYSTEM_DATABASE).constant(b"script:" + digest)
+    source = c.other_database(SYSTEM_DATABASE).string(b"script:" + digest)
     if source is not None:
         _engine().compile(source)
     return source is not None
@@ -110,12 +110,11 @@ def script_kill(c: Context) -> Reply:
 
 
 def _libraries(c: Context) -> dict[bytes, bytes]:
-    packed = c.other_database(SYSTEM_DATABASE).constant(_FUNCTIONS)
+    packed = c.other_database(SYSTEM_DATABASE).string(_FUNCTIONS)
     return {} if packed is None else msgspec.msgpack.decode(packed, type=dict[bytes, bytes])
 
 
 def _store(c: Context, libraries: dict[bytes, bytes]) -> None:
-    c.other_database(SYSTEM_DATABASE).string(_FUNCTIONS)  # the commit requires this version
     c.other_database(SYSTEM_DATABASE).set(_FUNCTIONS, msgspec.msgpack.encode(libraries))
 
 

@@ -9,11 +9,13 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.view import RowAddress, StoredRow
+from zkv.gateway.redis.data.store import RowAddress, StoredRow
 
 _OVERHEAD_BYTES: Final = 300  # of an entry without its row
 _ABSENT_MIN: Final = 3  # loads in a row without a result
 _COMMANDS_MAX: Final = 10_000
+
+CommandKind = tuple[str, int]  # the name of a command, and a checksum of its script
 
 
 class _Entry:
@@ -104,13 +106,13 @@ class NewKeys:
     """
 
     def __init__(self) -> None:
-        self._counts: dict[int, int] = {}
+        self._counts: dict[CommandKind, int] = {}
 
-    def are_expected(self, command: int) -> bool:
-        """Whether the unknown keys of a command are probably new. `command`: a number for it."""
+    def are_expected(self, command: CommandKind) -> bool:
+        """Whether the unknown keys of a command are probably new."""
         return self._counts.get(command, 0) >= _ABSENT_MIN
 
-    def found(self, command: int, *, is_new: bool) -> None:
+    def found(self, command: CommandKind, *, is_new: bool) -> None:
         """Unknown keys of the command did not exist, or did."""
         if len(self._counts) > _COMMANDS_MAX:
             self._counts.clear()

@@ -3,6 +3,9 @@
 A key's head row has its type, its time of expiry and, if it is small, its whole value. Larger collections have a row
 for each page. All rows of a key begin with the hash slot of its name, as in Redis Cluster, and the delimiter of the
 table. So they are in one shard, together with the rows of all keys that have the same hash tag.
+
+A watched key that does not exist has a marker in place of its head row. Each write of the key replaces or deletes the
+marker, so its version shows that the key has not existed since. The marker's time of expiry is for the sweeper only.
 """
 
 from binascii import crc_hqx
@@ -16,6 +19,7 @@ from zkv.gateway.redis.data.collections import KINDS, Collection, Fetch, Value
 from zkv.gateway.redis.data.paged_list import Page, PagedList
 from zkv.gateway.redis.replies import RedisError
 from zkv.limits import KEY_BYTES_MAX as ROW_KEY_BYTES_MAX
+from zkv.net import machine
 
 SLOTS: Final = 16_384
 SLOT_BYTES: Final = 5  # four hexadecimal digits and the delimiter
@@ -23,6 +27,7 @@ KEY_BYTES_MAX: Final = ROW_KEY_BYTES_MAX - SLOT_BYTES - 1
 HEADER_BYTES: Final = 9
 _RECENT_KEYS: Final = 2_000  # whose row keys are not computed again; at most 16 MiB
 _STRING: Final = ord("s")
+_MARKER: Final = ord("w")
 _TYPES: Final = dict(zip(b"lhezx", KINDS, strict=True))
 _TYPE_BYTES: Final = {kind: byte for byte, kind in _TYPES.items()}
 _pack = msgspec.msgpack.Encoder().encode
@@ -57,9 +62,14 @@ def page_key(key: bytes, generation: bytes, part: int, number: int) -> bytes:
     return b"%04x/p%b%c%b" % (slot_of(key), generation, part, number.to_bytes(4, "big"))
 
 
-def key_of(row_key: bytes) -> bytes | None:
-    """Return the key of a head row; None for a page."""
-    return row_key[SLOT_BYTES + 1 :] if row_key[SLOT_BYTES : SLOT_BYTES + 1] == b"h" else None
+def heads_prefix(slot: bytes) -> bytes:
+    """Return the prefix of the head rows of a slot. `slot`: the first SLOT_BYTES of a row key."""
+    return slot + b"h"
+
+
+def is_head(row_key: bytes) -> bool:
+    """Whether this is the row key of a head row or a marker."""
+    return row_key.startswith(b"h", SLOT_BYTES)
 
 
 def generation_of_page(row_key: bytes) -> bytes | None:
@@ -68,14 +78,40 @@ def generation_of_page(row_key: bytes) -> bytes | None:
 
 
 def generation_of(row: bytes) -> bytes:
-    """Return the generation of the pages that a head row names; empty for a string."""
-    generation: bytes = b"" if row[0] == _STRING else _unpack(row[HEADER_BYTES:])[0]
+    """Return the generation of the pages that a head row names; empty for a string or a marker."""
+    generation: bytes = b"" if row[0] not in _TYPES else _unpack(row[HEADER_BYTES:])[0]
     return generation
 
 
-def type_name(row: bytes) -> str:
-    """Return the name of the type of a head row."""
-    return "string" if row[0] == _STRING else _TYPES[row[0]].name
+def name_of(row_key: bytes, row: bytes, at_ms: int) -> tuple[bytes, str] | None:
+    """Return the key and the name of its type, if this is the head row of a key that exists at that time."""
+    if not is_head(row_key) or is_marker(row) or has_expired(row, at_ms):
+        return None
+    return row_key[SLOT_BYTES + 1 :], "string" if row[0] == _STRING else _TYPES[row[0]].name
+
+
+def now_ms() -> int:
+    """Return the time that times of expiry are compared with: in ms since the epoch."""
+    return int(machine.wall_s() * 1_000)
+
+
+def has_expired(row: bytes, at_ms: int) -> bool:
+    """Whether a head row has expired. The cluster deletes it later, and much later after an outage or a restore."""
+    return 0 < _expires_ms(row) <= at_ms
+
+
+def _expires_ms(row: bytes) -> int:
+    return int.from_bytes(row[1:HEADER_BYTES], "big")
+
+
+def encode_marker(expires_ms: int) -> bytes:
+    """Return the marker of a watched key that does not exist."""
+    return b"w" + expires_ms.to_bytes(8, "big")
+
+
+def is_marker(row: bytes) -> bool:
+    """Whether a head row is a marker."""
+    return row[0] == _MARKER
 
 
 def encode_string(value: bytes, expires_ms: int = 0) -> bytes:
@@ -83,14 +119,14 @@ def encode_string(value: bytes, expires_ms: int = 0) -> bytes:
     return b"s" + expires_ms.to_bytes(8, "big") + value
 
 
-def is_string(row: bytes, start: int) -> bool:
-    """Whether the head row that begins at `start` is that of a string. Its value follows after HEADER_BYTES."""
-    return row[start] == _STRING
+def is_string(row: bytes) -> bool:
+    """Whether a head row is that of a string. Its value follows after HEADER_BYTES."""
+    return row[0] == _STRING
 
 
 def decode_head(row: bytes, fetch: Fetch) -> Head:
-    """Decode a head row. `fetch` returns the items of a page that has a row of its own."""
-    expires_ms = int.from_bytes(row[1:HEADER_BYTES], "big")
+    """Decode a head row that is no marker. `fetch` returns the items of a page that has a row of its own."""
+    expires_ms = _expires_ms(row)
     if row[0] == _STRING:
         return Head(row[HEADER_BYTES:], expires_ms, b"")
     kind = _TYPES[row[0]]

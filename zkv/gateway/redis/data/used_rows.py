@@ -1,27 +1,34 @@
-"""The rows that one execution of commands uses."""
+"""The rows that one execution of commands uses, and whether they show one moment.
+
+Each change of a page also changes its head row. So a page belongs to a version of its head row if both were read at one
+moment, or if the head row had that version before and after the page was read.
+"""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from zkv.gateway.redis.data.recent_rows import NewKeys, RecentRows
-from zkv.gateway.redis.data.rows import key_of
-from zkv.gateway.redis.data.view import RowAddress, StoredRow
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.recent_rows import CommandKind, NewKeys, RecentRows
+from zkv.gateway.redis.data.rows import is_head
+from zkv.gateway.redis.data.store import Loaded, RowAddress, RowsByAddress, StoredRow, version_of
 
 
 class UsedRows:
-    """`recent`: rows that can be assumed to be unchanged; None: each row must be loaded. `command`: see NewKeys.
+    """`recent`: rows that can be assumed to be unchanged; None: the commands only read. `command`: see NewKeys.
 
-    `assumed` has the rows that were not loaded, and `rounds` is the number of loads, each at its own moment.
+    `assumed` has the rows that were not loaded. `is_one_moment`: the loaded rows need no check of their versions.
     """
 
-    def __init__(self, recent: RecentRows | None, new_keys: NewKeys, command: int) -> None:
+    def __init__(self, recent: RecentRows | None, new_keys: NewKeys, command: CommandKind) -> None:
         self.recent = recent
+        self._only_reads = recent is None
         self._new_keys = new_keys
         self._command = command
+        self._has_changed = False
         self.wanted: Sequence[RowAddress] = ()
         self.loaded: dict[RowAddress, StoredRow | None] = {}
         self.assumed: dict[RowAddress, StoredRow | None] = {}
         self.names: dict[int, Mapping[bytes, str]] = {}
-        self.rounds = 0
+        self.is_one_moment = True
 
     def want(self, addresses: Iterable[RowAddress]) -> None:
         """The execution needs these rows. Sets `wanted` to those that must be loaded."""
@@ -40,15 +47,42 @@ class UsedRows:
         """Whether the key probably does not exist."""
         if self.recent is None or not self._new_keys.are_expected(self._command):
             return False
-        return key_of(address.key) is not None and not self.recent.has_seen(address)
+        return is_head(address.key) and not self.recent.has_seen(address)
 
-    def add(self, rows: Mapping[RowAddress, StoredRow | None]) -> None:
-        """These rows were loaded."""
+    def next_load(self) -> Sequence[RowAddress]:
+        """The wanted rows. A command that only reads loads its head rows again with them, which saves their check.
+
+        Once a head row has changed, it loads the pages again too, so that the load is of use after another change.
+        """
+        if not self._only_reads or not self.loaded:
+            return self.wanted
+        again = [*self.loaded] if self._has_changed else _heads(self.loaded)
+        return [*again, *self.wanted] if len(again) + len(self.wanted) <= limits.LOAD_ROWS_MAX else self.wanted
+
+    def all_heads(self) -> Sequence[RowAddress]:
+        """The head rows that were loaded or are wanted."""
+        return _heads(dict.fromkeys((*self.loaded, *self.wanted)))
+
+    def add(self, load: Loaded) -> bool:
+        """These rows were loaded. Returns False if a head row has changed, so that earlier loads are of no use."""
+        rows, known = load.rows, _heads(self.loaded)
+        has_changed = any(one in rows and version_of(rows[one]) != version_of(self.loaded[one]) for one in known)
+        if has_changed:
+            self.loaded, self._has_changed = {}, True
+        if not load.is_one_moment and not self.loaded and not self.assumed:  # a page can be older than its head row
+            rows = {one: rows[one] for one in _heads(rows)}
         self.loaded.update(rows)
-        self.rounds += 1
+        self.is_one_moment = load.is_one_moment and all(one in rows for one in known)
+        self.wanted = ()
         if self.recent is not None:
             self.recent.loaded(rows)
             self._new_keys.found(self._command, is_new=not any(rows.values()))
+        return not has_changed
+
+    def replace(self, snapshot: RowsByAddress) -> None:
+        """Use the rows of a snapshot, and no others."""
+        self.loaded, self.assumed, self.wanted = dict(snapshot), {}, ()
+        self.is_one_moment, self.recent = True, None
 
     def conflict(self) -> None:
         """The commit has failed, perhaps because a row was not as assumed."""
@@ -58,5 +92,10 @@ class UsedRows:
 
     def restart(self) -> None:
         """Load all rows again."""
-        self.wanted = [*self.loaded, *self.assumed]
-        self.loaded, self.assumed, self.names, self.rounds, self.recent = {}, {}, {}, 0, None
+        used = [*dict.fromkeys((*self.loaded, *self.assumed, *self.wanted))]
+        self.wanted = used if len(used) <= limits.LOAD_ROWS_MAX else _heads(used)
+        self.loaded, self.assumed, self.names, self.recent = {}, {}, {}, None
+
+
+def _heads(addresses: Iterable[RowAddress]) -> list[RowAddress]:
+    return [one for one in addresses if is_head(one.key)]

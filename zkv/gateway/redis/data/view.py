@@ -5,39 +5,27 @@ not loaded raises `Missing`. The caller loads the rows and executes the commands
 have no effect outside its view.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from hashlib import blake2b
-from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.collections import Collection, Value, new
+from zkv.gateway.redis.data.store import Placed, RowAddress, StoredRow, version_of
+from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.replies import WRONG_TYPE, RedisError
-from zkv.limits import TTL_MS_MAX
+from zkv.limits import BATCH_OPERATIONS_MAX, TTL_MS_MAX
 
 C = TypeVar("C", bound=Collection)
 
 VALUE_BYTES_MAX: Final = 1_000_000
 
 
-class RowAddress(NamedTuple):
-    """A row: the number of the database and the key of the row in its table."""
-
-    database: int
-    key: bytes
-
-
-class StoredRow(NamedTuple):
-    """A row as it was read."""
-
-    value: bytes
-    version: int
-
-
 class Missing(Exception):
-    """These rows must be loaded."""
+    """These pages must be loaded."""
 
     def __init__(self, addresses: Iterable[RowAddress]) -> None:
         super().__init__()
@@ -52,10 +40,18 @@ class MissingNames(Exception):
         self.database = database
 
 
-class Entry:
-    """A key in a view. `is_read`: the result depends on the stored value, so the commit requires its version."""
+class MissingPage(Exception):
+    """A page of this key does not exist. The key has changed since its head row was read, or it is damaged."""
 
-    __slots__ = ("address", "expires_ms", "generation", "is_read", "is_written", "stored", "value", "version")
+    def __init__(self, key: bytes) -> None:
+        super().__init__()
+        self.key = key
+
+
+class Entry:
+    """A key in a view."""
+
+    __slots__ = ("address", "expires_ms", "generation", "is_written", "stored", "value")
 
     def __init__(self, address: RowAddress) -> None:
         self.address = address
@@ -63,48 +59,32 @@ class Entry:
         self.expires_ms = 0
         self.generation = b""
         self.stored: Collection | None = None  # the collection that was read, also after the key has another value
-        self.version = 0
-        self.is_read = self.is_written = False
-
-
-class KnownRows(Protocol):
-    """Rows that may have changed since; see RecentRows."""
-
-    def __contains__(self, address: RowAddress) -> bool: ...
-
-    def __getitem__(self, address: RowAddress) -> StoredRow | None: ...
+        self.is_written = False
 
 
 class View:
-    """The keys of one execution. `rows`: what was loaded; None: there is no such row. `generation`: 8 random bytes.
+    """The keys of one execution. `generation`: 8 random bytes.
 
-    Rows that were not loaded are taken from `recent`, and added to `assumed`.
+    Rows that were not loaded are taken from `used.recent`, and added to `used.assumed`.
     """
 
-    def __init__(
-        self,
-        rows: Mapping[RowAddress, StoredRow | None],
-        now_ms: int,
-        generation: bytes,
-        names: Mapping[int, Mapping[bytes, str]] | None = None,
-        recent: KnownRows | None = None,
-        assumed: dict[RowAddress, StoredRow | None] | None = None,
-    ) -> None:
+    def __init__(self, used: UsedRows, now_ms: int, generation: bytes) -> None:
         self.now_ms = now_ms
         self.guessed: dict[RowAddress, None] = {}  # head rows that were taken as absent
-        self._recent = recent
-        self._assumed = {} if assumed is None else assumed
-        self._names = names or {}
-        self._rows = rows
+        self.required: dict[RowAddress, int] = {}  # the versions on which the result depends
+        self.expired: dict[RowAddress, int] = {}  # head rows that were taken as absent, and that no write replaces
+        self.flushed: list[int] = []  # databases whose stored keys the commit deletes before the writes
+        self._used = used
         self._generation = generation
         self._entries: dict[tuple[int, bytes], Entry] = {}
-        self._required: dict[RowAddress, int] = {}
 
     def entry(self, database: int, key: bytes) -> Entry:
         """The key with its stored value."""
         entry = self._entries.get((database, key))
         if entry is None:
-            entry = self._entries[database, key] = self._load(database, key)
+            entry = self.replaced(database, key)
+            if database not in self.flushed:
+                self._load(key, entry)
         if type(entry.value) is not bytes and entry.value is not None and cast(Collection, entry.value).is_empty:
             self.delete(entry)
         return entry
@@ -126,109 +106,111 @@ class View:
         """Delete the key."""
         entry.value, entry.expires_ms, entry.is_written = None, 0, True
 
-    def load_all(self, keys: Iterable[tuple[int, bytes]]) -> None:
-        """Raise Missing for all of these keys that are not loaded, so that one round trip brings them."""
-        addresses = [
-            RowAddress(database, r.head_key(key)) for database, key in keys if (database, key) not in self._entries
-        ]
-        if missing := [address for address in addresses if not self._is_known(address)]:
-            raise Missing(missing)
+    def flush(self, database: int) -> None:
+        """Delete all keys of a database."""
+        if database not in self.flushed:
+            self.flushed.append(database)
+        for (number, _), entry in self._entries.items():
+            if number == database:
+                entry.value, entry.expires_ms, entry.stored = None, 0, None
 
     def names(self, database: int) -> dict[bytes, str]:
-        """All keys of a database with the names of their types."""
-        if database not in self._names:
+        """All keys of a database with the names of their types. The commit does not require that they stay so."""
+        if database not in self._used.names and database not in self.flushed:
             raise MissingNames(database)
-        names = dict(self._names[database])
-        for (number, key), entry in self._entries.items():
-            if number == database and entry.value is None:
+        names = {} if database in self.flushed else dict(self._used.names[database])
+        for key in [key for number, key in self._entries if number == database]:
+            value = self.entry(database, key).value
+            if value is None:
                 names.pop(key, None)
-            elif number == database:
-                names[key] = entry.value.name if isinstance(entry.value, Collection) else "string"
+            else:
+                names[key] = value.name if isinstance(value, Collection) else "string"
         return names
 
     def version(self, address: RowAddress) -> int:
-        """The version of a head row, which the commit requires; 0: there is no row."""
-        row = self._row(address)
-        self._required[address] = _version(row)
-        return self._required[address]
+        """The version of a head row or a marker; 0: there is no row, or the key has expired."""
+        row = self._head(address)
+        return 0 if address in self.expired else version_of(row)
 
-    def versions(self) -> dict[RowAddress, int]:
-        """The versions of all rows that were loaded."""
-        return {address: _version(row) for address, row in self._rows.items()}
-
-    def changes(self) -> tuple[list[tuple[int, AtomicOperation]], list[tuple[int, AtomicOperation]]]:
-        """(conditions, writes) with the database of each. Can raise Missing."""
-        required = [
-            (address.database, CheckVersion(address.key, version)) for address, version in self._required.items()
-        ]
-        checks: list[tuple[int, AtomicOperation]] = [*required]
-        writes: list[tuple[int, AtomicOperation]] = []
+    def writes(self) -> list[Placed]:
+        """The writes of the commit. Can raise Missing."""
+        writes: list[Placed] = []
+        old_pages: list[Placed] = []
         for (database, key), entry in self._entries.items():
-            if entry.is_read and entry.address not in self._required:
-                checks.append((database, CheckVersion(entry.address.key, entry.version)))
-            if entry.is_written or (isinstance(entry.value, Collection) and entry.value.is_changed):
-                writes += [(database, operation) for operation in self._write(key, entry)]
-        return checks, writes
+            value, stored = entry.value, entry.stored
+            if not entry.is_written and not (isinstance(value, Collection) and value.is_changed):
+                continue
+            self.expired.pop(entry.address, None)
+            writes += [(database, operation) for operation in self._write(key, entry)]
+            if stored is not None and (value is not stored or stored.is_empty):
+                old_pages += [(database, Delete(page)) for page in _stored_pages(key, entry.generation, stored)]
+        if old_pages:  # the sweeper deletes those for which the commit has no room
+            room = min(BATCH_OPERATIONS_MAX - len(self.required) - len(writes), limits.DELETED_PAGES_MAX)
+            writes += old_pages[: max(room, 0)]
+        return writes
 
     def _is_known(self, address: RowAddress) -> bool:
-        if address in self._rows or address in self._assumed:
+        used = self._used
+        if address in used.loaded or address in used.assumed:
             return True
-        if self._recent is None or address not in self._recent:
+        if used.recent is None or address not in used.recent:
             return False
-        self._assumed[address] = self._recent[address]
+        used.assumed[address] = used.recent[address]
         return True
 
     def _row(self, address: RowAddress) -> StoredRow | None:
         if not self._is_known(address):
             self.guessed[address] = None
             return None
-        return self._assumed[address] if address in self._assumed else self._rows[address]
+        used = self._used
+        return used.assumed[address] if address in used.assumed else used.loaded[address]
 
-    def _load(self, database: int, key: bytes) -> Entry:
-        address = RowAddress(database, r.head_key(key))
+    def _head(self, address: RowAddress) -> StoredRow | None:
         row = self._row(address)
-        entry = Entry(address)
-        entry.is_read = True
-        if row is not None:
-            head = r.decode_head(row.value, lambda part, number: self._page(database, key, entry, part, number))
-            entry.value, entry.expires_ms, entry.generation = head
-            entry.stored = entry.value if isinstance(entry.value, Collection) else None
-            entry.version = row.version
-        return entry
+        self.required[address] = version_of(row)
+        if row is not None and r.has_expired(row.value, self.now_ms) and not r.is_marker(row.value):
+            self.expired[address] = row.version
+        return row
 
-    def _page(self, database: int, key: bytes, entry: Entry, part: int, number: int) -> list[Any]:
-        address = RowAddress(database, r.page_key(key, entry.generation, part, number))
+    def _load(self, key: bytes, entry: Entry) -> None:
+        row = self._head(entry.address)
+        if row is None or r.is_marker(row.value):
+            return
+        head = r.decode_head(row.value, lambda part, number: self._page(key, entry, part, number))
+        entry.generation = head.generation
+        entry.stored = head.value if isinstance(head.value, Collection) else None
+        if entry.address not in self.expired:
+            entry.value, entry.expires_ms = head.value, head.expires_ms
+
+    def _page(self, key: bytes, entry: Entry, part: int, number: int) -> list[Any]:
+        address = RowAddress(entry.address.database, r.page_key(key, entry.generation, part, number))
         if not self._is_known(address):
-            raise Missing(self._neighbours(database, key, entry, part, number))
+            raise Missing([address, *self._pages_after(key, entry, part, number)])
         row = self._row(address)
-        if address in self._assumed:  # a loaded page belongs to the version of its head row
-            self._required[address] = _version(row)
-        if row is None:  # the key has changed since its head row was read
-            raise Changed
+        if address in self._used.assumed:  # a loaded page belongs to the version of its head row
+            self.required[address] = version_of(row)
+        if row is None:
+            raise MissingPage(key)
         return r.decode_page(row.value)
 
-    def _neighbours(self, database: int, key: bytes, entry: Entry, part: int, number: int) -> list[RowAddress]:
-        """The page, and the pages after it: a command that reads one often reads more."""
-        pages = [page.number for page in cast(Collection, entry.value).lists[part].pages] if entry.value else [number]
-        at = pages.index(number) if number in pages else 0
-        addresses = [
-            RowAddress(database, r.page_key(key, entry.generation, part, one))
-            for one in pages[at : at + limits.PAGES_AHEAD]
-        ]
-        return [address for address in addresses if not self._is_known(address)]
+    def _pages_after(self, key: bytes, entry: Entry, part: int, number: int) -> list[RowAddress]:
+        """A command that reads one page often reads more. Their number doubles, so that it needs few executions."""
+        pages = entry.stored.lists[part].pages if entry.stored is not None else []
+        at = next((place for place, page in enumerate(pages) if page.number == number), len(pages))
+        count = max(limits.PAGES_AHEAD, min(sum([page.items is not None for page in pages]), limits.LOAD_ROWS_MAX))
+        keys = [r.page_key(key, entry.generation, part, page.number) for page in pages[at + 1 : at + count]]
+        return [one for page in keys if not self._is_known(one := RowAddress(entry.address.database, page))]
 
     def _write(self, key: bytes, entry: Entry) -> list[AtomicOperation]:
         value = entry.value
-        operations: list[AtomicOperation] = []
-        if entry.stored is not None and value is not entry.stored:
-            operations += [Delete(row_key) for row_key in _stored_pages(key, entry.generation, entry.stored)]
         if value is None or (isinstance(value, Collection) and value.is_empty):
-            return [*operations, Delete(entry.address.key)]
+            return [Delete(entry.address.key)]
         if isinstance(value, bytes):
-            return [*operations, self._put(entry, r.encode_string(value, entry.expires_ms))]
+            return [self._put(entry, r.encode_string(value, entry.expires_ms))]
         generation = entry.generation
         if value is not entry.stored or not generation:
             generation = blake2b(entry.address.key, key=self._generation, digest_size=8).digest()
+        operations: list[AtomicOperation] = []
         for part, one in enumerate(value.lists):
             is_inline = r.is_inline(one)
             for page in one.pages:
@@ -251,21 +233,12 @@ class View:
 
 
 def _stored_pages(key: bytes, generation: bytes, value: Collection) -> list[bytes]:
-    """The rows of a collection that has been replaced. Rows beyond the limit are left to the sweeper."""
-    rows = [
+    """The row keys of the pages of a collection."""
+    return [
         r.page_key(key, generation, part, number)
         for part, one in enumerate(value.lists)
         for number in [*one.removed, *(page.number for page in one.pages if page.is_stored)]
     ]
-    return rows[: limits.DELETED_PAGES_MAX]
-
-
-def _version(row: StoredRow | None) -> int:
-    return 0 if row is None else row.version
-
-
-class Changed(Exception):
-    """The rows that were loaded are from different moments: load them again."""
 
 
 class Keys:
@@ -309,12 +282,6 @@ class Keys:
         """Change a string that was read. It keeps its time of expiry."""
         entry = self.view.entry(self.database, key)
         self.view.set(entry, value, entry.expires_ms)
-
-    def constant(self, key: bytes) -> bytes | None:
-        """A string that never changes under its key, or None. The commit does not require its version."""
-        value = self.string(key)
-        self.view.entry(self.database, key).is_read = False
-        return value
 
     def delete(self, key: bytes) -> bool:
         """Delete the key. Returns whether it existed."""

@@ -15,6 +15,7 @@ from zkv.gateway.redis.sessions.session import Session
 from zkv.net import machine
 
 _SCAN_KEYS: Final = 10
+_ALL_KEYS: Final = 2**62  # a scan of all keys that takes no snapshot
 
 
 @session_command("scan", -2)
@@ -43,7 +44,7 @@ async def _scan(session: Session, words: Words) -> Reply:
 @session_command("flushdb", -1)
 async def _flushdb(session: Session, words: Words) -> Reply:
     _check_mode(words)
-    await session.executor.clear([session.database])
+    await session.executor.flush([session.database])
     return OK
 
 
@@ -55,7 +56,7 @@ def _check_mode(words: Words) -> None:
 @session_command("flushall", -1)
 async def _flushall(session: Session, words: Words) -> Reply:
     _check_mode(words)
-    await session.executor.clear(range(DATABASES))
+    await session.executor.flush(range(DATABASES))
     return OK
 
 
@@ -69,7 +70,7 @@ async def _info(session: Session, words: Words) -> Reply:
     names = [word.decode("latin-1").lower() for word in words]
     keys = 0
     if not names or {"keyspace", "all", "everything"} & {*names}:
-        keys = len((await session.executor.names(0, 0, 0))[0])
+        keys = len((await session.executor.names(0, 0, _ALL_KEYS))[0])
     return session.info.text(names, keys)
 
 

@@ -9,10 +9,9 @@ from typing import Final, NamedTuple
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.registry import Blocked, Command, wrong_arity
-from zkv.gateway.redis.data.rows import head_key
-from zkv.gateway.redis.data.view import RowAddress
+from zkv.gateway.redis.data.store import RowAddress, Versions
 from zkv.gateway.redis.execution import Call, Executor, Group
-from zkv.gateway.redis.pubsub import KINDS, Channels
+from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
 from zkv.gateway.redis.replies import Push, RedisError, Reply, encode
 from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
@@ -66,6 +65,7 @@ class Session:
         self,
         executor: Executor,
         channels: Channels,
+        relay: Relay,
         info: ServerInfo,
         sessions: Sessions,
         wire: Wire,
@@ -73,6 +73,7 @@ class Session:
     ) -> None:
         self.executor = executor
         self.channels = channels
+        self.relay = relay
         self.info = info
         self.sessions = sessions
         self.wire = wire
@@ -85,6 +86,7 @@ class Session:
         self.command = "NULL"  # the last one that was executed, as CLIENT LIST shows it
         self.library: dict[str, bytes] = {}
         self.is_closing = False
+        self.input_ended = asyncio.Event()  # the client has closed its side of the connection
         self.queue: list[Call] | None = None  # the commands of a transaction
         self.has_queue_error = False
         self.watched: dict[RowAddress, int] = {}
@@ -123,7 +125,8 @@ class Session:
 
     def receive(self, message: Push) -> None:
         """Send a message of a subscription."""
-        self.wire.write(encode(message, self.version))
+        if self.wire.is_open():
+            self.wire.write(encode(message, self.version))
 
     async def handle(self, words: Words) -> bytes:
         """Execute a command and return the bytes of its reply."""
@@ -149,13 +152,17 @@ class Session:
                 name, arguments = self._find(words)
                 if name in SESSION_COMMANDS or name in _ALONE:
                     break
-                calls.append(Call(self._command(name, arguments, words), arguments, self.database))
+                if calls and calls[-1].command.name in _PUBLISHING and name not in _PUBLISHING:
+                    break  # messages are sent after the commit
+                call = Call(self._command(name, arguments, words), arguments, self.database)
+                list(call.keys)  # refuses a key that is too long
+                calls.append(call)
             except RedisError:  # its reply follows when the command is executed by itself
                 break
         return calls
 
     async def handle_together(self, calls: Sequence[Call]) -> list[bytes]:
-        """Execute commands with one commit and return the bytes of their replies. Raises RedisError for a bad key."""
+        """Execute commands with one commit and return the bytes of their replies."""
         self.command = calls[-1].command.name
         replies = await self.executor.execute(Group(calls, version=self.version, rights=self.rights))
         return [encode(reply, self.version) for reply in replies]
@@ -219,25 +226,23 @@ class Session:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (reply.timeout_s or float("inf"))
         while isinstance(reply, Blocked):
-            addresses = [RowAddress(self.database, head_key(key)) for key in reply.keys]
-            await self._wait(addresses, group, deadline - loop.time())
-            if not self.wire.is_open():
-                return None
+            await self._wait(group.awaited, deadline - loop.time())
+            if self.input_ended.is_set():  # as in Redis: the client may be gone, and would lose the element
+                self.is_closing = True
+                return NO_REPLY
             self.rights.require(call.command.name, call.database, writes=call.command.writes)  # it can have waited long
             group.is_last_attempt = loop.time() >= deadline
             (reply,) = await self.executor.execute(group)
         return reply
 
-    async def _wait(self, addresses: Sequence[RowAddress], group: Group, left_s: float) -> None:
-        """Wait until one of the rows changes."""
+    async def _wait(self, versions: Versions, left_s: float) -> None:
+        """Wait until one of the rows has another version."""
         limit_s = max(min(left_s, _WAIT_S), 0.001)
-        tasks = [
-            asyncio.ensure_future(self.executor.rows.wait(address, group.versions.get(address, 0), limit_s))
-            for address in dict.fromkeys(addresses)
-        ]
+        waits = [self.executor.rows.wait(address, version, limit_s) for address, version in versions.items()]
+        tasks = [asyncio.ensure_future(one) for one in (*waits, self.input_ended.wait())]
         try:
             done, _ = await asyncio.wait(tasks, timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
-            if any(task.exception() is not None for task in done):
+            if [task for task in done if task.exception() is not None]:
                 await asyncio.sleep(min(left_s, 0.05))  # a shard without a leader: do not ask at full speed
         finally:
             for task in tasks:
@@ -257,6 +262,7 @@ _WAITING: Final = (
     "xreadgroup",
 )
 _SCRIPTS: Final = ("eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro")
+_PUBLISHING: Final = ("publish", "spublish")
 _ALONE: Final = frozenset((*_WAITING, *_SCRIPTS, "keys", "randomkey"))
 _WHILE_SUBSCRIBED: Final = frozenset(
     ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "ping", "quit", "reset")

@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from zkv.errors import ZkvError
+from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.pubsub import KINDS
 from zkv.gateway.redis.replies import Push, Reply
 from zkv.gateway.redis.sessions.registry import (
@@ -17,6 +19,10 @@ from zkv.gateway.redis.sessions.session import Session
 
 def _subscribe(kind: str) -> Handler:
     async def run(session: Session, words: Words) -> Reply:
+        try:
+            await session.relay.catch_up()
+        except ZkvError as error:
+            raise error_reply(error) from error
         for name in words:
             if name not in session.subscriptions[kind]:
                 session.subscriptions[kind][name] = None
@@ -29,6 +35,12 @@ def _subscribe(kind: str) -> Handler:
 
 def _unsubscribe(kind: str) -> Handler:
     async def run(session: Session, words: Words) -> Reply:
+        try:
+            if session.subscriptions[kind]:
+                await session.relay.catch_up()
+        except ZkvError:  # the subscriber would miss messages that were published before
+            session.is_closing = True
+            return NO_REPLY
         names: Sequence[bytes | None] = words or list(session.subscriptions[kind]) or [None]
         for name in names:
             if name is not None and name in session.subscriptions[kind]:

@@ -1,11 +1,19 @@
 """MULTI, EXEC and WATCH."""
 
-from zkv.gateway.redis.data.rows import head_key
-from zkv.gateway.redis.data.view import RowAddress
-from zkv.gateway.redis.execution import Group
+from collections.abc import Sequence
+from typing import Final
+
+from zkv.core.shard.commands import Put
+from zkv.errors import ZkvError
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.store import RowAddress, StoredRow, version_of
+from zkv.gateway.redis.execution import Group, error_reply
 from zkv.gateway.redis.replies import OK, RedisError, Reply
 from zkv.gateway.redis.sessions.registry import Words, session_command
 from zkv.gateway.redis.sessions.session import Session
+
+_MARKERS_MAX: Final = 64  # in one commit, which has at most so many shards
 
 
 @session_command("multi", 1)
@@ -44,11 +52,38 @@ async def _watch(session: Session, words: Words) -> Reply:
     if session.queue is not None:
         session.has_queue_error = True
         raise RedisError("ERR WATCH inside MULTI is not allowed")
-    addresses = [RowAddress(session.database, head_key(key)) for key in words]
-    new = [address for address in addresses if address not in session.watched]
-    rows = await session.executor.load(new)
-    session.watched |= {address: row.version if row is not None else 0 for address, row in rows.items()}
+    addresses = [RowAddress(session.database, r.head_key(key)) for key in words]
+    new = [address for address in dict.fromkeys(addresses) if address not in session.watched]
+    try:
+        for start in range(0, len(new), _MARKERS_MAX):
+            session.watched |= await _versions(session, new[start : start + _MARKERS_MAX])
+    except ZkvError as error:
+        error.effect = "none"  # a marker changes no key
+        raise error_reply(error) from error
     return OK
+
+
+async def _versions(session: Session, addresses: Sequence[RowAddress]) -> dict[RowAddress, int]:
+    """Versions that each later write of the keys changes. A key that does not exist gets a marker for that."""
+    executor, versions = session.executor, dict[RowAddress, int]()
+    while addresses:
+        rows, now_ms = (await executor.rows.load(addresses)).rows, r.now_ms()
+        executor.recent.loaded(rows)
+        absent = {address: version_of(row) for address, row in rows.items() if _needs_marker(row, now_ms)}
+        versions |= {address: 0 if address in absent else version_of(row) for address, row in rows.items()}
+        if not absent or not await session.relay.all_know_markers():
+            break
+        marker = r.encode_marker(now_ms + int(limits.WATCH_S * 1_000))
+        written = await executor.rows.commit(absent, [(one.database, Put(one.key, marker)) for one in absent])
+        marked = {one: version for one, version in zip(absent, written or (), strict=False) if version}
+        executor.recent.written({one: StoredRow(marker, version) for one, version in marked.items()})
+        versions |= marked
+        addresses = [one for one in absent if one not in marked]
+    return versions
+
+
+def _needs_marker(row: StoredRow | None, now_ms: int) -> bool:
+    return row is None or (r.has_expired(row.value, now_ms) and not r.is_marker(row.value))
 
 
 @session_command("unwatch", 1)

@@ -1,0 +1,292 @@
+"""Replies rest on rows of one moment, whatever a gateway has cached and whatever other gateways write."""
+
+import asyncio
+from itertools import count
+
+import pytest
+
+from zkv.errors import Timeout, Unavailable
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.commands.registry import COMMANDS, Command, first_key
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.execution import Call, Group
+
+LIBRARY = (
+    "#!lua name=shop\nredis.register_function('price', function(keys) return redis.call('INCRBY', keys[1], %d) end)"
+)
+
+
+def beside(rows, write):
+    """Await `write` with a rising number before each request of another client."""
+    numbers, is_writing = count(1), False
+
+    async def between():
+        nonlocal is_writing
+        if not is_writing:
+            is_writing = True
+            await write(next(numbers))
+            is_writing = False
+
+    rows.between = between
+
+
+def transaction(client, *commands):
+    client("MULTI")
+    for command in commands:
+        client(*command.split())
+    return client("EXEC")
+
+
+# Cached rows ---------------------------------------------------------------------------------------------------------
+
+
+def test_two_gateways_take_each_job_of_a_long_queue(redis, remote):
+    jobs = [f"{number:04}{'x' * 1_000}" for number in range(40)]
+    remote("LPUSH", "jobs", *jobs)
+    taken = [(remote if number % 5 == 4 else redis)("BRPOP", "jobs", 1)[1].decode() for number in range(40)]
+    assert taken == jobs
+
+
+def test_an_error_does_not_rest_on_a_cached_row(redis, remote, monkeypatch):
+    monkeypatch.setattr(limits, "CACHED_ROW_BYTES_MAX", 2_000_000)
+    redis("SETRANGE", "text", 999_999, "x")
+    remote("SET", "text", "short")
+    assert redis("APPEND", "text", "er") == 7
+
+
+def test_a_commit_is_not_too_large_because_of_a_cached_row(redis, remote):
+    redis("SET", "keys", 2_000)
+    remote("SET", "keys", 2)
+    script = "for n = 1, redis.call('GET', KEYS[1]) + 0 do redis.call('SET', n, n) end return 1"
+    assert redis("EVAL", script, 1, "keys") == 1
+
+
+def test_an_exception_is_a_reply_only_if_the_rows_are_current(redis, remote, monkeypatch, caplog):
+    command = Command("divide", lambda c, key: 6 // int(c.string(key)), 2, first_key, True)
+    monkeypatch.setitem(COMMANDS, "divide", command)
+    redis("INCRBY", "n", 0)
+    assert redis("DIVIDE", "n").startswith("ERR zkv: the command failed with ZeroDivisionError")
+    remote("SET", "n", 2)
+    assert redis("DIVIDE", "n") == 3
+    assert len(caplog.records) == 1
+
+
+def test_a_missing_page_is_reported_as_damage(redis, rows):
+    redis("RPUSH", "log", *["x" * 100] * 300)
+    del rows.rows[next(address for address in rows.rows if not r.is_head(address.key))]
+    assert redis("LRANGE", "log", 0, -1).startswith("ERR zkv: the key 'log' is damaged")
+    assert redis("DEL", "log") == 1
+    assert rows.rows == {}
+
+
+def test_a_replaced_or_deleted_function_does_not_run(redis, remote):
+    redis("FUNCTION", "LOAD", LIBRARY % 10)
+    assert remote("FCALL", "price", 1, "bill") == 10
+    redis("FUNCTION", "LOAD", "REPLACE", LIBRARY % 20)
+    assert remote("FCALL", "price", 1, "bill") == 30
+    redis("FUNCTION", "DELETE", "shop")
+    assert remote("FCALL", "price", 1, "bill") == "ERR Function not found"
+
+
+def test_the_last_id_of_a_stream_is_not_that_of_a_cached_row(redis, remote):
+    redis("XADD", "x", "1-1", "f", "v")
+    remote("XADD", "x", "2-1", "f", "v")
+    assert transaction(redis, "INCR n", "XREAD STREAMS x $") == [1, None]
+
+
+def test_a_write_after_a_flush_of_another_gateway_begins_a_new_key(redis, remote):
+    redis("RPUSH", "jobs", "old")
+    remote("FLUSHDB")
+    remote("RPUSH", "jobs", "first")
+    redis("RPUSH", "jobs", "second")
+    assert remote("LRANGE", "jobs", 0, -1) == [b"first", b"second"]
+
+
+def test_a_flush_in_a_transaction_takes_effect_at_its_place(redis):
+    redis("MSET", "a", 1, "b", 2)
+    replies = transaction(redis, "INCR a", "FLUSHDB", "GET b", "INCR a", "KEYS *")
+    assert replies == [2, b"OK", None, 1, [b"a"]]
+    assert redis("MGET", "a", "b") == [b"1", None]
+
+
+def test_a_collection_that_loses_its_last_item_leaves_no_pages(redis, rows):
+    redis("RPUSH", "log", *["x" * 100] * 300)
+    redis("LPOP", "log", 300)
+    assert rows.rows == {}
+
+
+# One moment ----------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        ("MGET", "a", "b", "c"),
+        ("EVAL", "return {redis.call('GET', 'a'), redis.call('GET', 'b'), redis.call('GET', 'c')}", 0),
+        ("EVAL_RO", "return redis.call('MGET', unpack(KEYS))", 3, "a", "b", "c"),
+    ],
+)
+def test_a_read_of_several_requests_sees_no_half_of_a_write(redis, remote, rows, monkeypatch, read):
+    monkeypatch.setattr(limits, "LOAD_ROWS_MAX", 2)
+    beside(rows, lambda number: remote.ask("MSET", "a", number, "b", number, "c", number))
+    a, b, c = redis(*read)
+    assert a == b == c is not None
+
+
+def test_a_key_that_moves_is_counted_once(redis, remote, rows, monkeypatch):
+    monkeypatch.setattr(limits, "LOAD_ROWS_MAX", 1)
+    remote("SET", "a", 1)
+    beside(rows, lambda number: remote.ask("RENAME", *("ab" if number % 2 else "ba")))
+    assert [redis("EXISTS", *keys) for keys in ("ab", "ba", "abc")] == [1, 1, 1]
+
+
+@pytest.mark.parametrize(("rows_max", "snapshots"), [(1_000, 0), (5, 1)])
+def test_a_large_collection_is_read_whole_beside_a_writer(redis, remote, rows, monkeypatch, rows_max, snapshots):
+    for name, value in {"PAGE_BYTES": 100, "PAGES_AHEAD": 2, "LOAD_ROWS_MAX": rows_max}.items():
+        monkeypatch.setattr(limits, name, value)
+    remote("HSET", "accounts", *[word for number in range(200) for word in (f"{number:03}", 1_000)])
+    beside(rows, lambda number: remote.ask("HSET", "accounts", "000", 1_000 + number, "199", 1_000 - number))
+    assert sum(map(int, redis("HVALS", "accounts"))) == 200_000
+    assert rows.snapshots == snapshots
+
+
+def test_a_read_of_one_page_needs_two_requests(redis, remote, rows):
+    remote("RPUSH", "log", *["x" * 100] * 300)
+    requests = []
+    beside(rows, lambda number: asyncio.sleep(0, requests.append(number)))
+    assert redis("LINDEX", "log", 0) == b"x" * 100
+    assert requests == [1, 2]
+
+
+def test_a_command_that_makes_progress_has_no_time_limit(redis, remote, monkeypatch):
+    monkeypatch.setattr(limits, "REQUEST_S", 0)
+    monkeypatch.setattr(limits, "PAGES_AHEAD", 1)
+    remote("RPUSH", "log", *["x" * 100] * 1_000)
+    assert len(redis("LRANGE", "log", 0, -1)) == 1_000
+
+
+def test_a_write_that_always_conflicts_fails_without_an_effect(redis, remote, rows, monkeypatch):
+    monkeypatch.setattr(limits, "REQUEST_S", 0)
+    monkeypatch.setattr("zkv.gateway.redis.attempts._PAUSE_S", 0)
+    beside(rows, lambda number: remote.ask("SET", "text", "x"))
+    assert redis("APPEND", "text", "y").startswith("LOADING zkv: other clients changed the keys")
+
+
+# Expiry: the clock of the shards stands still, as during an outage ----------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("command", "reply"),
+    [
+        ("GET token", None),
+        ("EXISTS token cart", 0),
+        ("PTTL token", -2),
+        ("PERSIST token", 0),
+        ("KEYS *", []),
+        ("SCAN 0", [b"0", []]),
+        ("DBSIZE", 0),
+        ("SET token new NX", b"OK"),
+        ("BLPOP cart 0.001", None),
+    ],
+)
+def test_an_expired_key_does_not_exist(redis, clock, command, reply):
+    transaction(redis, "SET token secret EX 20", "RPUSH cart old", "EXPIRE cart 20")
+    clock.now_s += 20
+    assert redis(*command.split()) == reply
+
+
+def test_a_write_after_the_expiry_begins_a_new_key(redis, rows, clock):
+    redis("RPUSH", "cart", *["x" * 100] * 300)
+    redis("EXPIRE", "cart", 20)
+    clock.now_s += 25
+    assert redis("RPUSH", "cart", "new") == 1
+    rows.now_ms += 60_000
+    assert (redis("LRANGE", "cart", 0, -1), len(rows.rows)) == ([b"new"], 1)
+
+
+def test_a_key_that_was_read_as_expired_does_not_return_with_an_earlier_clock(redis, remote, clock):
+    remote("SET", "token", "secret", "EX", 20)
+    clock.now_s += 20
+    assert redis("GET", "token") is None
+    clock.now_s -= 5
+    assert remote("PERSIST", "token") == 0
+
+
+# WATCH ---------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("key", "others", "is_aborted"),
+    [
+        ("new", "SET new 1|DEL new", True),
+        ("new", "RPUSH new 1|LPOP new|WATCH new", True),
+        ("new", "SET new 1|FLUSHDB", True),
+        ("old", "FLUSHDB", True),
+        ("old", "DEL old|SET old 1", True),
+        ("new", "WATCH new|GET new|DEL new|LPOP new|SET new 1 XX|EXPIRE new 5|FLUSHDB", False),
+        ("new", "SET {new}other 1|DEL {new}other", False),
+    ],
+)
+def test_watch_sees_each_write_of_its_key_and_no_other(redis, remote, key, others, is_aborted):
+    redis("SET", "old", 1)
+    redis("WATCH", key)
+    for command in others.split("|"):
+        remote(*command.split())
+    assert transaction(redis, "SET result 1") == (None if is_aborted else [b"OK"])
+
+
+@pytest.mark.parametrize(("before_s", "after_s", "reply"), [(0, 20, None), (20, 0, [1]), (0, 19, [1])])
+def test_watch_sees_the_expiry_of_its_key(redis, remote, clock, before_s, after_s, reply):
+    remote("SET", "lock", 1, "EX", 20)
+    clock.now_s += before_s
+    redis("WATCH", "lock")
+    clock.now_s += after_s
+    assert transaction(redis, "INCR n") == reply
+
+
+def test_watch_sees_a_new_key_that_has_expired(redis, remote, rows):
+    redis("WATCH", "lock")
+    remote("SET", "lock", 1, "EX", 20)
+    rows.now_ms += 20_000
+    assert transaction(redis, "INCR n") is None
+
+
+def test_a_watched_key_that_does_not_exist_is_not_visible(redis, remote):
+    redis("WATCH", "new")
+    commands = ("EXISTS new", "TYPE new", "DBSIZE", "KEYS *", "SETNX new 1")
+    assert [remote(*command.split()) for command in commands] == [0, b"none", 0, [], 1]
+
+
+# Errors --------------------------------------------------------------------------------------------------------------
+
+
+def test_each_part_of_a_divided_pipeline_has_its_own_error(redis, rows, loop):
+    outcomes, commit = [None, Timeout("no answer", effect="unknown"), Unavailable("no leader")], rows.commit
+
+    async def failing(*arguments):
+        if (error := outcomes.pop(0)) is not None:
+            raise error
+        return await commit(*arguments)
+
+    rows.commit = failing
+    values = (b"1", b"2", b"x" * 1_000_001, b"4", b"5", b"6")
+    calls = [Call(COMMANDS["set"], [b"%d" % number, value], 0) for number, value in enumerate(values)]
+    replies = loop.run_until_complete(redis.session.executor.execute(Group(calls, version=2)))
+    assert [str(reply).split()[0] for reply in replies] == ["OK", "UNKNOWN", "ERR", "LOADING", "LOADING", "LOADING"]
+
+
+def test_commands_that_wait_for_a_key_during_an_outage_fail_in_time(redis, other, rows, loop, clock):
+    commits = []
+
+    async def commit(*arguments):
+        commits.append(arguments)
+        await asyncio.sleep(0)
+        clock.now_s += limits.REQUEST_S
+        raise Timeout("no answer", effect="unknown")
+
+    async def send():
+        return await asyncio.gather(redis.ask("INCR", "n"), other.ask("INCR", "n"), other.ask("DEL", "m", "n"))
+
+    rows.commit = commit
+    assert [reply.split()[0] for reply in loop.run_until_complete(send())] == ["UNKNOWN", "LOADING", "LOADING"]
+    assert len(commits) == 1

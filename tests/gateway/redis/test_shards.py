@@ -1,0 +1,198 @@
+"""Two gateways in this process, on a cluster whose databases have two shards."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from itertools import count
+
+import hiredis
+import pytest
+
+import zkv
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.service import RedisService
+from zkv.gateway.redis.sweeper import Sweeper
+from zkv.gateway.service import Listener
+
+pytestmark = pytest.mark.cluster
+
+LONG = ["x" * 100] * 300
+DATABASES = count(1)
+
+
+class Connection(asyncio.Transport):
+    """A client without a socket."""
+
+    def __init__(self, service):
+        super().__init__()
+        self._reader, self._has_data = hiredis.Reader(), asyncio.Event()
+        self._protocol = service.connection(Listener("127.0.0.1", 0))
+        self._protocol.connection_made(self)
+
+    def write(self, data):
+        self._reader.feed(data)
+        self._has_data.set()
+
+    def is_closing(self):
+        return False
+
+    def close(self):
+        pass
+
+    async def __call__(self, *words):
+        return (await self.pipeline(words))[0]
+
+    async def pipeline(self, *commands):
+        self._protocol.data_received(b"".join([hiredis.pack_command(tuple(map(str, words))) for words in commands]))
+        return [await self.next() for _ in commands]
+
+    async def next(self):
+        while (reply := self._reader.gets()) is False:
+            self._has_data.clear()
+            await self._has_data.wait()
+        return str(reply) if isinstance(reply, hiredis.ReplyError) else reply
+
+
+@pytest.fixture
+def on_shards(zkv_cluster, loop):
+    """Returns a client of each gateway, a client of the cluster, and the table of a new database.
+
+    The keys `a` and `b` are in different shards.
+    """
+
+    async def start():
+        clients = [await zkv.connect_async(*zkv_cluster.addresses(), timeout_s=30) for _ in range(2)]
+        await clients[0].create_table(f"redis-{database}", "range", delimiter=b"/", splits=[b"2000/"])
+        services = [RedisService(client, [Listener("127.0.0.1", 0)]) for client in clients]
+        for service in services:
+            await service.start()
+        connections = [Connection(service) for service in services]
+        for connection in connections:
+            await connection("SELECT", database)
+        return clients, services, connections
+
+    database = next(DATABASES)
+    clients, services, connections = loop.run_until_complete(start())
+    yield *connections, clients[0], f"redis-{database}"
+    for ending in (*[service.stop() for service in services], *[client.close() for client in clients]):
+        loop.run_until_complete(ending)
+
+
+@asynccontextmanager
+async def repeated(write):
+    """Awaits `write` with rising numbers during the block. Yields the list of its results."""
+    results, is_ended = [await write(0)], False
+
+    async def repeat():
+        while not is_ended:
+            results.append(await write(len(results)))
+
+    task = asyncio.create_task(repeat())
+    try:
+        yield results
+    finally:
+        is_ended = True
+        await task
+
+
+async def row_keys(client, table):
+    return [key async for key, _ in client.scan(table=table)]
+
+
+def test_reads_and_pipelines_keep_their_order_over_shards(on_shards, loop):
+    one, other, _, _ = on_shards
+
+    async def run():
+        async with repeated(lambda number: one.pipeline(("SET", "a", number), ("SET", "b", number))) as written:
+            while len(written) < 30:
+                a, b = await other("MGET", "a", "b")
+                assert a == b
+                flag, data = await other.pipeline(("GET", "b"), ("GET", "a"))
+                assert int(data) >= int(flag)
+                assert int(await other("GET", "b")) <= int(await other("GET", "a"))
+        for number in range(10):
+            keys = (f"{{a}}{number}", f"{{b}}{number}")
+            replies = await asyncio.gather(
+                one.pipeline(("SET", keys[0], 1), ("GET", keys[1])),
+                other.pipeline(("SET", keys[1], 1), ("GET", keys[0])),
+            )
+            assert [b"OK", b"1"] in replies
+
+    loop.run_until_complete(run())
+
+
+def test_large_reads_end_beside_a_writer(on_shards, loop, monkeypatch):
+    one, other, _, _ = on_shards
+    for name, value in {"LOAD_ROWS_MAX": 2, "SCAN_ROWS_MAX": 2, "READ_CONFLICTS_MAX": 0}.items():
+        monkeypatch.setattr(limits, name, value)
+
+    async def run():
+        await one("RPUSH", "a", *LONG)
+        await one("SET", "{a}moved", 1)
+        move = "redis.call('RPOPLPUSH', 'a', 'b'); redis.call('RENAME', KEYS[1], KEYS[2])"
+        lengths = "return #redis.call('LRANGE', 'a', 0, -1) + #redis.call('LRANGE', 'b', 0, -1)"
+        names = ["{a}moved", "{b}moved"]
+        async with repeated(lambda number: one("EVAL", move, 2, *names[:: -1 if number % 2 else 1])):
+            for _ in range(3):
+                assert await other("EVAL_RO", lengths, 0) == 300
+                assert len(await other("KEYS", "*moved")) == 1
+        monkeypatch.undo()
+        assert await other("EXISTS", "b", *range(1_500)) == 1
+
+    loop.run_until_complete(run())
+
+
+@pytest.mark.parametrize("rows_max", [900, 2], ids=["transaction", "drop"])
+def test_a_flush_beside_a_writer_leaves_the_later_writes(on_shards, loop, monkeypatch, rows_max):
+    one, other, client, table = on_shards
+    monkeypatch.setattr(limits, "FLUSH_ROWS_MAX", rows_max)
+
+    async def run():
+        await one("RPUSH", "a", *LONG)
+        await one("RPUSH", "b", *LONG)
+        async with repeated(lambda number: one("RPUSH", "a", number)) as lengths:
+            assert await other("FLUSHDB") == b"OK"
+            later = len(lengths) + 1
+            while len(lengths) < later + 3:
+                await other("LLEN", "a")
+        kept = [int(number) for number in await other("LRANGE", "a", 0, -1)]
+        assert kept == sorted(set(kept))
+        assert kept[later - len(lengths) :] == list(range(later, len(lengths)))
+        assert await row_keys(client, table) == [r.head_key(b"a")]
+
+    loop.run_until_complete(run())
+
+
+def test_watch_sees_a_plain_set_and_a_del_but_no_flush_of_an_absent_key(on_shards, loop):
+    one, other, _, _ = on_shards
+
+    async def run(*others):
+        await one("WATCH", "a", "b")
+        for command in others:
+            await other(*command.split())
+        return (await one.pipeline(("MULTI",), ("SET", "result", 1), ("EXEC",)))[-1]
+
+    assert loop.run_until_complete(run("SET c 1", "FLUSHDB")) == [b"OK"]
+    assert loop.run_until_complete(run("SET b 1", "DEL b")) is None
+
+
+def test_one_pass_of_the_sweeper_leaves_only_the_rows_of_keys(on_shards, loop, monkeypatch):
+    one, _, client, table = on_shards
+    for name, value in {"SWEEP_INTERVAL_S": 0, "WATCH_S": 0, "SCAN_ROWS_MAX": 3, "DELETED_PAGES_MAX": 1}.items():
+        monkeypatch.setattr(limits, name, value)
+
+    async def run():
+        for key in ("replaced", "deleted", "expired", "kept"):
+            await one("RPUSH", key, *LONG)
+        await one("SET", "replaced", "short")
+        await one("DEL", "deleted")
+        await one("WATCH", "absent")
+        await one("EXPIRE", "expired", 100)
+        later_ms = r.now_ms() + 100_000
+        monkeypatch.setattr(r, "now_ms", lambda: later_ms)
+        assert await Sweeper(client).sweep() > 20
+        assert len(await one("LRANGE", "kept", 0, -1)) == 300
+        left = [key for key in await row_keys(client, table) if key[:4] != r.head_key(b"kept")[:4]]
+        assert left == [r.head_key(b"replaced")]
+
+    loop.run_until_complete(run())

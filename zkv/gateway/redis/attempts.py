@@ -1,0 +1,176 @@
+"""Repeats the execution of commands until its result rests on rows of one moment.
+
+Every result takes the same way out: replies, writes, and exceptions. A result that rests on a cached or guessed row is
+used only after a commit that required the version of that row.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from typing import Final, Generic, TypeVar
+
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.commands import Delete, Put
+from zkv.errors import NotPossible, TooLarge, ZkvError
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.recent_rows import RecentRows
+from zkv.gateway.redis.data.rows import now_ms
+from zkv.gateway.redis.data.store import Placed, RowAddress, Rows, StoredRow, version_of
+from zkv.gateway.redis.data.used_rows import UsedRows
+from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage, View
+from zkv.gateway.redis.replies import RedisError
+from zkv.net import machine
+
+log = logging.getLogger("zkv")
+
+T = TypeVar("T")
+_PAUSE_S: Final = 0.002  # after a conflict
+
+
+class Attempts(Generic[T]):
+    """`run` executes the commands on a view. `is_divisible`: they need not take effect together.
+
+    `written`: the rows of the commit, after `result` has returned.
+    """
+
+    def __init__(
+        self, rows: Rows, recent: RecentRows, used: UsedRows, run: Callable[[View], T], *, is_divisible: bool
+    ) -> None:
+        self._rows = rows
+        self._recent = recent
+        self._used = used
+        self._run = run
+        self._is_divisible = is_divisible
+        self._began_s = machine.monotonic_s()
+        self._conflicts = 0
+        self._has_writes = False  # the last execution that has ended
+        self._snapshot_ms = 0  # when the snapshot began that has the loaded rows; 0: they are not of a snapshot
+        self.written: dict[RowAddress, StoredRow | None] = {}
+
+    async def result(self) -> T:
+        """The result of the execution that took effect.
+
+        Raises RedisError if the commands cannot take effect together, and nothing was written. Raises ZkvError.
+        """
+        used = self._used
+        while True:
+            while used.wanted:
+                await self._load()
+            view = View(used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
+            try:
+                result, writes = self._run(view), view.writes()
+            except (Missing, MissingNames) as missing:
+                await self._want(view, missing)
+                continue
+            except Exception as error:
+                if not await self._finish(view, None):
+                    continue
+                raise _refusal(error) from error
+            try:
+                if await self._finish(view, writes if writes or view.flushed else None):
+                    return result
+            except (TooLarge, NotPossible) as error:
+                if error.effect != "none":
+                    raise
+                if await self._finish(view, None):
+                    raise RedisError(f"ERR zkv: {error.what}") from error
+
+    def version(self, address: RowAddress) -> int:
+        """The version of a row after the commands; 0: there is no row, or it is not known."""
+        for rows in (self.written, self._used.assumed, self._used.loaded):
+            if address in rows:
+                return version_of(rows[address])
+        return 0
+
+    async def _load(self) -> None:
+        used, self._snapshot_ms = self._used, 0
+        if self._has_writes or self._conflicts < limits.READ_CONFLICTS_MAX:
+            if not used.add(await self._rows.load(used.next_load())):
+                self._count_conflict()
+            return
+        self._count_conflict()  # a script can name other keys in each snapshot
+        began_ms = now_ms()
+        rows = await self._rows.snapshot(used.all_heads())
+        if rows is not None:
+            used.replace(rows)
+            self._snapshot_ms = began_ms
+
+    async def _want(self, view: View, missing: Missing | MissingNames) -> None:
+        used = self._used
+        used.wanted = [*view.guessed]
+        if isinstance(missing, MissingNames):
+            used.names[missing.database] = dict((await self._rows.names(missing.database, 0, 0))[0])
+        elif self._snapshot_ms:  # it has all pages that exist
+            used.loaded |= dict.fromkeys(missing.addresses)
+        else:
+            used.wanted = [*missing.addresses, *view.guessed]
+
+    async def _finish(self, view: View, writes: Sequence[Placed] | None) -> bool:
+        """Commit the writes, or without writes check what was read. False: execute the commands again."""
+        used, self._has_writes = self._used, writes is not None
+        if not used.accept(view.guessed, has_writes=self._has_writes):
+            return False
+        if used.assumed and (writes is None or view.expired):
+            used.restart()
+            return False
+        if view.expired and not self._snapshot_ms:
+            await self._delete_expired(view)
+        elif await (self._holds(view) if writes is None else self._commit(view, writes)):
+            return True
+        if used.assumed:
+            used.conflict()
+        else:
+            self._count_conflict()
+            await asyncio.sleep(machine.random() * _PAUSE_S)
+        used.restart()
+        return False
+
+    async def _delete_expired(self, view: View) -> None:
+        """Delete keys before a reply treats them as expired, so that no gateway with an earlier time uses them."""
+        try:
+            await self._rows.delete(view.expired)
+        except ZkvError as error:
+            error.effect = "none"  # of the commands
+            raise
+
+    async def _holds(self, view: View) -> bool:
+        try:
+            return self._used.is_one_moment or await self._rows.hold(view.required)
+        except (TooLarge, NotPossible):  # only a snapshot helps
+            self._conflicts = max(self._conflicts, limits.READ_CONFLICTS_MAX)
+            return False
+
+    async def _commit(self, view: View, writes: Sequence[Placed]) -> bool:
+        versions = await self._rows.commit(view.required, writes, view.flushed)
+        if versions is None:
+            return False
+        if view.flushed:
+            self._recent.clear()
+        self.written = {
+            RowAddress(database, write.key): None if isinstance(write, Delete) else StoredRow(write.value, version)
+            for (database, write), version in zip(writes, versions, strict=True)
+            if isinstance(write, Delete | Put | PutWithTtl)
+        }
+        self._recent.written(self.written)
+        return True
+
+    def _count_conflict(self) -> None:
+        self._conflicts += 1
+        is_late = self._conflicts >= limits.CONFLICTS_MAX and machine.monotonic_s() - self._began_s >= limits.REQUEST_S
+        if is_late or (self._is_divisible and self._conflicts >= limits.PIPELINE_CONFLICTS_MAX):
+            raise RedisError(f"LOADING zkv: other clients changed the keys during each of {self._conflicts} attempts")
+
+
+def _refusal(error: Exception) -> RedisError:
+    """The reply for an exception of an execution whose rows were current."""
+    if isinstance(error, RedisError):
+        return RedisError(str(error))
+    if isinstance(error, MissingPage):
+        name = error.key.decode(errors="replace")
+        return RedisError(
+            f"ERR zkv: the key '{name}' is damaged: a page is missing; delete the key or restore a backup"
+        )
+    log.error("a Redis command failed", exc_info=error)
+    return RedisError(
+        f"ERR zkv: the command failed with {type(error).__name__} and wrote nothing; see the gateway's log"
+    )

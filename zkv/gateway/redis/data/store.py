@@ -1,0 +1,77 @@
+"""What commands need from the tables of the databases."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from zkv.core.shard.atomic_batch import AtomicOperation
+
+Placed = tuple[int, AtomicOperation]  # number of the database, operation
+
+
+class RowAddress(NamedTuple):
+    """A row: the number of the database and the key of the row in its table."""
+
+    database: int
+    key: bytes
+
+
+class StoredRow(NamedTuple):
+    """A row as it was read. The cluster never gives a row the same version twice."""
+
+    value: bytes
+    version: int
+
+
+RowsByAddress = Mapping[RowAddress, StoredRow | None]  # None: there is no such row
+Versions = Mapping[RowAddress, int]  # 0: there is no such row
+
+
+class Loaded(NamedTuple):
+    """The result of a load. `is_one_moment`: all rows were like this at the same time."""
+
+    rows: RowsByAddress
+    is_one_moment: bool
+
+
+class Rows(Protocol):
+    """The tables with the rows of all databases. The methods raise ZkvError."""
+
+    async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
+        """Read rows."""
+
+    async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
+        """Read head rows and all their pages at one moment, whatever is written meanwhile. None: try again."""
+
+    async def hold(self, versions: Versions) -> bool:
+        """Whether rows that were loaded before all had these versions at one moment of this call.
+
+        Raises TooLarge or NotPossible if more of them are absent than a transaction can check.
+        """
+
+    async def commit(
+        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = ()
+    ) -> Sequence[int] | None:
+        """If the rows have the required versions, delete all keys of the `flushed` databases and then write.
+
+        Returns the versions of the writes; 0: unknown. None: there was a conflict, and nothing was written.
+        """
+
+    async def delete(self, versions: Versions) -> None:
+        """Delete each of these rows that still has its version."""
+
+    async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
+        """Return True when the row has another version, or False after the timeout."""
+
+    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
+        """The (key, type) pairs of some hash slots from `start` on, and the next slot; 0: these were the last ones.
+
+        `limit`: the least number of keys after which the reply ends with a slot; 0: return all, at one moment.
+        """
+
+    async def flush(self, databases: Sequence[int]) -> None:
+        """Delete all keys of these databases, however many they have."""
+
+
+def version_of(row: StoredRow | None) -> int:
+    """The version that a condition on this row requires."""
+    return 0 if row is None else row.version

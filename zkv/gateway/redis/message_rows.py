@@ -1,0 +1,51 @@
+"""Published messages as values of a row.
+
+A value is (text, messages), and its text is the name of the sender. A value that is too large is sent in parts. A part
+has no messages, and its text is `name id number count base64`. So a gateway of release 0.2.0 ignores it.
+"""
+
+from base64 import b64decode, b64encode
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.commands.registry import Message
+from zkv.net import machine
+
+_PARTS_S: Final = 600.0  # how long parts are kept whose sender has not sent the others
+_pack = msgspec.msgpack.Encoder().encode
+_unpack = msgspec.msgpack.Decoder(tuple[str, list[Message]]).decode
+
+
+def message_rows(sender: str, messages: Sequence[Message]) -> list[bytes]:
+    """The values to write, in order. The messages are published with the last one."""
+    whole = _pack((sender, messages))
+    if len(whole) <= limits.MESSAGE_BYTES_MAX:
+        return [whole]
+    size, name = limits.MESSAGE_BYTES_MAX * 2 // 3, machine.token_bytes(8).hex()
+    parts = [b64encode(whole[start : start + size]).decode() for start in range(0, len(whole), size)]
+    return [_pack((f"{sender} {name} {number} {len(parts)} {part}", ())) for number, part in enumerate(parts, 1)]
+
+
+class MessageReader:
+    """Decodes the values of the row, in the order of their versions."""
+
+    def __init__(self) -> None:
+        self._parts: dict[str, tuple[float, list[bytes]]] = {}  # by id, with the time of the first one
+
+    def read(self, value: bytes, now_s: float) -> Sequence[Message] | None:
+        """The messages that this value publishes. None: it is a last part, and an earlier one is missing."""
+        if self._parts:
+            self._parts = {name: one for name, one in self._parts.items() if now_s - one[0] < _PARTS_S}
+        text, messages = _unpack(value)
+        if " " not in text:
+            return messages
+        _, name, number, count, part = text.split(" ")
+        parts = self._parts.setdefault(name, (now_s, []))[1]
+        parts.append(b64decode(part))
+        if number != count:
+            return ()
+        del self._parts[name]
+        return _unpack(b"".join(parts))[1] if len(parts) == int(count) else None

@@ -1,8 +1,10 @@
 """Transactions through both clients, on real processes."""
 
 import asyncio
+import inspect
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 
@@ -113,3 +115,148 @@ def test_asyncio_transactions_count_every_call(client: zkv.Client, zkv_cluster: 
 
     asyncio.run(main())
     assert client.get("counter", table=TABLE) == b"10"
+
+
+Run = Callable[[Callable[[Transaction], object]], object]
+
+
+@pytest.fixture(params=["sync", "asyncio"])
+def transact(request: pytest.FixtureRequest, client: zkv.Client, zkv_cluster: Cluster) -> Run:
+    """`transact` of one client, for a function that is written for the synchronous one."""
+
+    class Blocking:
+        def __init__(self, txn: AsyncTransaction) -> None:
+            self.txn, self.loop = txn, asyncio.get_running_loop()
+
+        def __getattr__(self, name: str) -> object:
+            method = getattr(self.txn, name)
+            if not inspect.iscoroutinefunction(method):
+                return method
+            return lambda *args, **named: asyncio.run_coroutine_threadsafe(method(*args, **named), self.loop).result()
+
+    async def main(run: Callable[[Any], object]) -> object:
+        async with await zkv.connect_async(zkv_cluster.address, timeout_s=20) as own:
+            return await own.transact(lambda txn: asyncio.to_thread(run, Blocking(txn)))
+
+    return client.transact if request.param == "sync" else lambda run: asyncio.run(main(run))
+
+
+def torn_sum(client: zkv.Client, txn: Transaction) -> int:
+    """The sum of two accounts. At the first call, another transaction moves money between the two reads."""
+    first = int(txn.get(ACCOUNTS[0], table=TABLE) or 0)
+    if first == 100:
+        with client.transaction() as other:
+            other.increment(ACCOUNTS[0], -30, table=TABLE)
+            other.increment(ACCOUNTS[1], 30, table=TABLE)
+    return first + int(txn.get(ACCOUNTS[1], table=TABLE) or 0)
+
+
+def raise_error(txn: Transaction) -> None:
+    raise ValueError
+
+
+def raise_error_of_zkv(txn: Transaction) -> None:
+    raise zkv.ConditionFailed("the sum is wrong")
+
+
+WAYS_OUT: dict[str, Callable[[Transaction], object]] = {
+    "return": lambda txn: None,
+    "exception": raise_error,
+    "error of zkv": raise_error_of_zkv,
+    "failed read": lambda txn: txn.get("key", table="missing"),
+    "cancel": lambda txn: txn.cancel(),
+    "failed condition": lambda txn: txn.check("missing"),
+    "too large": lambda txn: [txn.put(str(number), "") for number in range(1_001)],
+}
+
+
+@pytest.mark.parametrize("way", WAYS_OUT)
+def test_function_that_saw_half_of_a_transaction_is_repeated(client: zkv.Client, transact: Run, way: str) -> None:
+    def audit(txn: Transaction) -> int:
+        total = torn_sum(client, txn)
+        if total != 200:
+            WAYS_OUT[way](txn)
+        return total
+
+    assert transact(audit) == 200
+
+
+@pytest.mark.parametrize("way", ["exception", "cancel"])
+def test_block_that_saw_half_of_a_transaction_raises_conflict(client: zkv.Client, way: str) -> None:
+    def audit() -> None:
+        with client.transaction() as txn:
+            assert torn_sum(client, txn) == 230
+            WAYS_OUT[way](txn)
+
+    with pytest.raises(zkv.Conflict):
+        audit()
+
+
+@pytest.mark.parametrize("count", [2, 1_200])
+def test_exception_after_consistent_reads_reaches_the_caller(client: zkv.Client, transact: Run, count: int) -> None:
+    keys = [f"row/{number}" for number in range(count)]
+    client.mput(dict.fromkeys(keys[:1_000], ""), table=TABLE)
+
+    def fail(txn: Transaction) -> None:
+        txn.mget(keys, table=TABLE)
+        raise KeyError
+
+    with pytest.raises(KeyError):
+        transact(fail)
+
+
+def test_exception_does_not_reach_the_caller_if_the_validation_fails(client: zkv.Client, zkv_cluster: Cluster) -> None:
+    with zkv_cluster.client(timeout_s=20) as own:
+
+        def fail(txn: Transaction) -> None:
+            txn.mget(ACCOUNTS, table=TABLE)
+            own.close()
+            raise KeyError
+
+        with pytest.raises(zkv.InvalidRequest, match="closed"):
+            own.transact(fail)
+
+
+@pytest.mark.parametrize("error", [KeyError(), zkv.Conflict("of another transaction")])
+def test_function_is_not_repeated_after_its_commit(client: zkv.Client, transact: Run, error: Exception) -> None:
+    def pay(txn: Transaction) -> None:
+        txn.mget(ACCOUNTS, table=TABLE)
+        txn.increment(ACCOUNTS[0], 1, table=TABLE)
+        txn.commit()
+        raise error
+
+    with pytest.raises(type(error)):
+        transact(pay)
+    assert client.get(ACCOUNTS[0], table=TABLE) == b"101"
+
+
+@pytest.mark.parametrize("read", ["get", "scan"])
+def test_checked_read_after_an_unchecked_one_loses_no_update(client: zkv.Client, transact: Run, read: str) -> None:
+    def add_one(txn: Transaction) -> None:
+        if txn.get(ACCOUNTS[0], table=TABLE, check=False) == b"100":
+            client.put(ACCOUNTS[0], "500", table=TABLE)
+        if read == "scan":
+            txn.scan(table=TABLE)
+        txn.put(ACCOUNTS[0], str(int(txn.get(ACCOUNTS[0], table=TABLE) or 0) + 1), table=TABLE)
+
+    transact(add_one)
+    assert client.get(ACCOUNTS[0], table=TABLE) == b"501"
+
+
+def test_function_that_would_not_run_is_refused(client: zkv.Client, zkv_cluster: Cluster) -> None:
+    async def coroutine(txn: Transaction) -> None:
+        txn.put("written", "x", table=TABLE)
+
+    def generator(txn: Transaction) -> Iterator[None]:
+        yield txn.put("written", "x", table=TABLE)
+
+    async def with_plain_function() -> None:
+        async with await zkv.connect_async(zkv_cluster.address, timeout_s=20) as own:
+            await own.transact(lambda txn: txn.put("written", "x", table=TABLE))
+
+    for run in (coroutine, lambda txn: coroutine(txn), generator):
+        with pytest.raises(zkv.InvalidRequest):
+            client.transact(run)
+    with pytest.raises(zkv.InvalidRequest, match="async def"):
+        asyncio.run(with_plain_function())
+    assert client.get("written", table=TABLE) is None

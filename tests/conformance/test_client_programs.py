@@ -75,6 +75,18 @@ client = zkv.connect(address)
 atexit.register(use)
 print("done", flush=True)
 """
+_AFTER_EXIT = """
+class Late:
+    def __del__(self, errors=zkv.ZkvError):
+        try:
+            self.client.put("a", "b", timeout_s=600)
+        except errors as error:
+            print(type(error).__name__, error.effect, flush=True)
+        self.client.close()
+
+late = Late()
+late.client = zkv.connect(address)
+"""
 _WAIT_SYNC = """
 client = zkv.connect(address)
 print("waits", flush=True)
@@ -123,10 +135,16 @@ def test_program_with_unclosed_clients_goes_on_with_warning(program: str, server
     assert "ResourceWarning: a zkv client was never closed" in err
 
 
-def test_program_that_calls_client_at_exit_ends(server: FakeServer) -> None:
+def test_each_exit_handler_can_use_the_client(server: FakeServer) -> None:
     started = start(_AT_EXIT, server)
     out, err = output(started)
-    assert (out.count("done"), started.returncode) == (3, 0), err
+    assert (out, started.returncode) == ("done\n" * 3, 0), err
+
+
+def test_call_after_the_exit_handlers_is_refused(server: FakeServer) -> None:
+    started = start(_AFTER_EXIT, server)
+    out, err = output(started)
+    assert (out, started.returncode) == ("InvalidRequest none\n", 0), err
 
 
 @pytest.mark.parametrize("program", [_WAIT_SYNC, _WAIT_ASYNC], ids=["sync", "asyncio"])

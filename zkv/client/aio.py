@@ -12,6 +12,7 @@ from zkv.client.async_io import AsyncIo
 from zkv.client.async_locks import AsyncLock
 from zkv.client.async_transaction import AsyncTransaction, transact
 from zkv.client.iterators.changes import AsyncChangeIterator
+from zkv.client.iterators.prefetch import AsyncPrefetch, MakeRequest
 from zkv.client.leases.async_lease import AsyncLease
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.client.snapshots.async_snapshot import AsyncSnapshot
@@ -20,11 +21,11 @@ from zkv.core.access.rules import AccessRules
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.append import append
-from zkv.core.client.changefeeds.changefeed import KEEP_S, ChangeBatch, Changefeed, ChangesRequest
+from zkv.core.client.changefeeds.changefeed import KEEP_S, Changefeed
 from zkv.core.client.operations import Bytes, Level, Receipt, VersionedValue
 from zkv.core.client.range_delete import RangeDelete
 from zkv.core.client.request import KeyRequest, Request
-from zkv.core.client.scan import Scan, ScanPage
+from zkv.core.client.scan import Scan
 from zkv.core.client.transactions.transaction import scan_range
 from zkv.core.client.transactions.waiting import wait_for_range, wait_for_row
 from zkv.core.shardmap.messages import MapSnapshot
@@ -183,13 +184,7 @@ class AsyncClient:
             cursor=cursor,
             page_size=page_size,
         )
-
-        def prefetch(request: KeyRequest[ScanPage]) -> "_PendingResult[ScanPage]":
-            page = self.ask(request, timeout_s=timeout_s)
-            page.add_done_callback(_retrieve_exception)
-            return _PendingResult(page, self._io)
-
-        return AsyncScanIterator(scan, prefetch)
+        return AsyncScanIterator(scan, lambda request, again: self._prefetch(request, again, timeout_s))
 
     async def receipt(self, request: KeyRequest[T], *, timeout_s: float | None = None) -> Receipt[T]:
         """See Client.receipt."""
@@ -226,13 +221,9 @@ class AsyncClient:
         timeout_s: float | None = None,
     ) -> AsyncChangeIterator:
         """See Client.watch; the iterator is asynchronous. `await feed.begin()` returns when the feed has begun."""
-
-        def ask(request: ChangesRequest, timeout_s: float | None) -> "_PendingResult[ChangeBatch]":
-            result = self.ask(request, timeout_s=timeout_s)
-            result.add_done_callback(_retrieve_exception)
-            return _PendingResult(result, self._io)
-
-        return AsyncChangeIterator(Changefeed(table, prefix=prefix, keep_s=keep_s, after=after), timeout_s, ask)
+        return AsyncChangeIterator(
+            Changefeed(table, prefix=prefix, keep_s=keep_s, after=after), timeout_s, self._prefetch
+        )
 
     def lock(self, name: Bytes, ttl_s: float = 10, wait_s: float | None = 60, *, table: str = "default") -> AsyncLock:
         """See Client.lock: `async with client.lock("jobs/nightly") as lock: ...`."""
@@ -329,6 +320,14 @@ class AsyncClient:
         now = now_ms()
         deadline_ms = now + self._timeout_ms if timeout_s is None else deadline_after(timeout_s, now)
         return self._io.ask(request, deadline_ms, now)
+
+    def _prefetch(self, request: Request[T], again: MakeRequest[T], timeout_s: float | None) -> Awaitable[T]:
+        def ask(one: Request[T], limit_s: float) -> Awaitable[T]:
+            result = self.ask(one, timeout_s=limit_s)
+            result.add_done_callback(_retrieve_exception)
+            return _PendingResult(result, self._io)
+
+        return AsyncPrefetch(ask, request, again, self._timeout_ms / 1_000 if timeout_s is None else timeout_s)
 
     async def close(self) -> None:
         """Close the connections. Calls in progress raise Unavailable, later calls InvalidRequest."""

@@ -1,10 +1,12 @@
 """Transactions of the asyncio client."""
 
 import asyncio
+import inspect
 from collections.abc import Awaitable, Callable, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
+from zkv.client.async_steps import run_steps_async
 from zkv.client.transaction import pauses
 from zkv.core.client import operations as ops
 from zkv.core.client.operations import Bytes, key_bytes
@@ -16,7 +18,7 @@ from zkv.core.client.transactions.transaction import (
     scan_range,
 )
 from zkv.core.client.transactions.writes import TransactionWrites
-from zkv.errors import Conflict, ZkvError
+from zkv.errors import Conflict, InvalidRequest, ZkvError
 
 if TYPE_CHECKING:
     from zkv.client.aio import AsyncClient
@@ -49,7 +51,7 @@ class AsyncTransaction(TransactionWrites):
             entry = await future
             row = ReadValue(entry.value, entry.version) if entry is not None else ReadValue(None, 0)
             self._buffer.row_read(table, key, row, check=check)
-        return {key: self._buffer.value(table, key) for key in wanted}
+        return self._values(table, wanted, check=check)
 
     async def scan(
         self,
@@ -69,7 +71,14 @@ class AsyncTransaction(TransactionWrites):
 
     async def commit(self) -> None:
         """Write everything, or raise an error."""
-        await self._client.ask(self._buffer.commit(), timeout_s=self._timeout_s)
+        was_open = not self._buffer.is_finished
+        try:
+            await self._client.ask(self._buffer.commit(), timeout_s=self._timeout_s)
+        except ZkvError as error:
+            if was_open:
+                self._buffer.commit_failed(error)
+                await self._validate(error)
+            raise
 
     async def __aenter__(self) -> "AsyncTransaction":
         return self
@@ -80,14 +89,19 @@ class AsyncTransaction(TransactionWrites):
         if kind is None and not self._buffer.is_finished:
             await self.commit()
         self.cancel()
+        await self._validate(error)
 
     async def has_conflict(self) -> bool:
         """Whether something that was read has changed since."""
         try:
-            await self._client.ask(self._buffer.validate(), timeout_s=self._timeout_s)
+            await run_steps_async(self._client, self._buffer.validation(), self._timeout_s)
         except Conflict:
             return True
         return False
+
+    async def _validate(self, error: BaseException | None) -> None:
+        if self._buffer.needs_validation(error):
+            await run_steps_async(self._client, self._buffer.validation(), self._timeout_s)
 
 
 async def transact(client: "AsyncClient", run: Callable[[AsyncTransaction], Awaitable[T]], timeout_s: float) -> T:
@@ -100,13 +114,16 @@ async def transact(client: "AsyncClient", run: Callable[[AsyncTransaction], Awai
         transaction = AsyncTransaction(client, timeout_s=max(end_s - loop.time(), 0.001))
         try:
             async with transaction:
-                return await run(transaction)
+                return await _awaitable(run(transaction))
         except Conflict as error:
+            if transaction.may_have_effect:
+                raise
             conflict = error
-        except ZkvError:
-            raise
-        except Exception:
-            if await transaction.has_conflict():
-                continue  # as in `transact`: the error may come from reads of different moments
-            raise
     raise conflict
+
+
+def _awaitable(result: Awaitable[T]) -> Awaitable[T]:
+    if not inspect.isawaitable(result):
+        what = "the asyncio client needs an async function for a transaction"
+        raise InvalidRequest(what, advice="define it with `async def`")
+    return result

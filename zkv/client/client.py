@@ -13,6 +13,7 @@ from zkv.client.cluster_methods import ClusterMethods
 from zkv.client.future import ResultFuture
 from zkv.client.io_thread import IoThread
 from zkv.client.iterators.changes import ChangeIterator
+from zkv.client.iterators.prefetch import MakeRequest, Prefetch
 from zkv.client.leases.lease import Lease
 from zkv.client.locks import Lock
 from zkv.client.pipeline import Pipeline
@@ -55,8 +56,9 @@ class Client(ClusterMethods):
     def __init__(self, *addresses: Given, timeout_s: float = 5.0, direct: bool = True, keys: KeyFile = None) -> None:
         self._timeout_ms = deadline_after(timeout_s, 0)
         self._io = IoThread(open_sockets(addresses, direct=direct, keys=keys))
-        # Stops the thread if the client is garbage-collected without `close`, and at the end of the program.
+        # Stops the thread if the client is garbage-collected without `close`.
         self._finalizer = weakref.finalize(self, self._io.stop, wait=False)
+        self._finalizer.atexit = False  # every `atexit` handler can use the client; the thread ends with the process
         self._unclosed = guards.Collected(guards.warn_unclosed)
         self._documents: DocumentStore | None = None
         try:
@@ -222,7 +224,7 @@ class Client(ClusterMethods):
             cursor=cursor,
             page_size=page_size,
         )
-        return ScanIterator(scan, lambda request: self.ask(request, timeout_s=timeout_s))
+        return ScanIterator(scan, lambda request, again: self._prefetch(request, again, timeout_s))
 
     def receipt(self, request: KeyRequest[T], *, timeout_s: float | None = None) -> Receipt[T]:
         """Execute a request for one key (see `zkv.requests`). Returns its result and the replicas that have it."""
@@ -269,21 +271,21 @@ class Client(ClusterMethods):
         each. HistoryGone is raised if a change is not kept any more. `timeout_s`: end the iteration if nothing changes
         for this long.
         """
-        return ChangeIterator(Changefeed(table, prefix=prefix, keep_s=keep_s, after=after), timeout_s, self.ask)
+        return ChangeIterator(Changefeed(table, prefix=prefix, keep_s=keep_s, after=after), timeout_s, self._prefetch)
 
     def lock(self, name: Bytes, ttl_s: float = 10, wait_s: float | None = 60, *, table: str = "default") -> Lock:
         """Return a lock that all clients of the cluster share: `with client.lock("jobs/nightly") as lock: ...`.
 
         The block waits up to `wait_s` for the lock (None: without end), else it raises Timeout. The lock is renewed
-        while the block runs, and ends `ttl_s` after the last renewal. The lock is the entry `name` of the table.
+        while the block runs, and expires `ttl_s` after the last renewal. It is the entry `name` of the table.
         """
         return Lock(self, name, ttl_s=ttl_s, wait_s=wait_s, table=table)
 
     def lease(self, ttl_s: float = 10) -> Lease:
-        """Return a lease for up to 1,000 keys, which end together: `with client.lease() as lease: lease.put(...)`.
+        """Return a lease for up to 1,000 keys, which expire together: `with client.lease() as lease: lease.put(...)`.
 
         The lease is renewed while the block runs, and revoked at its end. Its keys are then deleted. If the client
-        fails, they end `ttl_s` after the last renewal.
+        fails, they expire `ttl_s` after the last renewal.
         """
         return Lease(self, ttl_s=ttl_s)
 
@@ -294,7 +296,8 @@ class Client(ClusterMethods):
     def transact(self, run: Callable[[Transaction], T], *, timeout_s: float | None = None) -> T:
         """Call `run(txn)` and commit; repeat both if another write interferes. Returns what `run` returns.
 
-        `run` may be called several times, so it must have no other effect than its reads and writes through `txn`.
+        `run` may be called several times, so it must have no other effect than its reads and writes through `txn`. Its
+        result or exception reaches the caller only if all of its reads show one moment. It cannot be an async function.
         """
         return transact(self, run, self._timeout_ms / 1_000 if timeout_s is None else timeout_s)
 
@@ -303,7 +306,7 @@ class Client(ClusterMethods):
 
         Without names, the snapshot has all tables. Writes to its tables wait for some milliseconds while it is taken.
         """
-        return Snapshot(self, tables, timeout_s=timeout_s)
+        return Snapshot(self, tables, self._prefetch, timeout_s=timeout_s)
 
     def create_table(
         self,
@@ -358,6 +361,10 @@ class Client(ClusterMethods):
         now = now_ms()
         deadline_ms = now + self._timeout_ms if timeout_s is None else deadline_after(timeout_s, now)
         return self._io.ask(request, deadline_ms, now)
+
+    def _prefetch(self, request: Request[T], again: MakeRequest[T], timeout_s: float | None) -> Prefetch[T]:
+        timeout_s = self._timeout_ms / 1_000 if timeout_s is None else timeout_s
+        return Prefetch(lambda one, limit_s: self.ask(one, timeout_s=limit_s), request, again, timeout_s)
 
     def close(self) -> None:
         """Close the connections. Calls in progress raise Unavailable, later calls InvalidRequest."""

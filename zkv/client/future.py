@@ -7,6 +7,7 @@ A signal handler can raise between any two steps of the main thread, and then th
 has ended when its outcome is set, whatever the state of the lock is. Waiting threads check the outcome periodically.
 """
 
+import sys
 from collections import deque
 from collections.abc import Callable
 from threading import Lock
@@ -100,6 +101,8 @@ class ResultFuture(Generic[T_co]):
         while self._outcome is _PENDING:
             if self._chain.process.is_forked_child:
                 raise guards.forked()
+            if sys.is_finalizing():  # after the `atexit` handlers, other threads do not run
+                raise guards.program_ends(self._withdraw())
             if guards.is_io_thread():
                 raise guards.waits_in_io_thread(self._withdraw())
             self._has_waiter = True

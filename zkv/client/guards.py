@@ -7,6 +7,7 @@
 | the client is closed | InvalidRequest; nothing is sent |
 | an asyncio client is used from another event loop or thread | InvalidRequest; nothing is sent |
 | `__del__` waits for a result in the I/O thread of a client | InvalidRequest; nothing is sent |
+| `__del__` waits for a result after the `atexit` handlers | InvalidRequest; nothing is sent |
 | the I/O thread of a client is blocked | Timeout soon after the deadline |
 | a client was never closed | ResourceWarning; its connections are closed |
 """
@@ -64,6 +65,12 @@ def waits_in_io_thread(effect: Effect) -> InvalidRequest:
     """The error of a wait that would block the thread that brings the result."""
     what = "this call was made in the I/O thread of a client, probably by a `__del__` method, and cannot wait there"
     return InvalidRequest(what, effect=effect, advice="use `client.ask(...)` in `__del__`, which does not wait")
+
+
+def program_ends(effect: Effect) -> InvalidRequest:
+    """The error of a wait while Python shuts down, when the thread that brings the result has stopped."""
+    what = "this call was made while Python shuts down, probably by a `__del__` method"
+    return InvalidRequest(what, effect=effect, advice="make the call earlier, or in an `atexit` handler")
 
 
 def io_thread_began() -> None:

@@ -4,6 +4,7 @@ Callers append requests to a deque and wake the thread only if it sleeps. It che
 """
 
 import socket
+import sys
 import threading
 import time
 from collections import deque
@@ -67,7 +68,7 @@ class IoThread:
         if self._process.is_forked_child:
             return
         self._wake()
-        if wait and threading.current_thread() is not self._thread:
+        if wait and not sys.is_finalizing() and threading.current_thread() is not self._thread:
             self._thread.join(_CLOSE_S)
 
     def _wake_once(self) -> None:

@@ -1,35 +1,56 @@
-"""Locks of the synchronous client. A lock is an entry with an end; its version is the fencing token."""
+"""Locks of the synchronous client. The rules are in `zkv.core.client.lock_rules`."""
 
 import os
 import socket
 import threading
-import time
-from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
+from zkv.client.steps import RenewalThread, run_steps
 from zkv.core.client import operations as ops
-from zkv.core.client.lock_rules import (
-    WAIT_S_MAX,
-    lock_timeout,
-    lost_lock,
-    not_held,
-    renewal_interval_s,
-)
+from zkv.core.client.lock_rules import LockState, lock_timeout
 from zkv.core.client.operations import Bytes
-from zkv.errors import ConditionFailed, Timeout, ZkvError
+from zkv.core.client.transactions.steps import Steps
+from zkv.errors import ZkvError
+from zkv.net import machine
+from zkv.net.clock import now_ms
 
 if TYPE_CHECKING:
     from zkv.client.client import Client
 
-
-def lock_owner() -> str:
-    """The value of a lock's entry: it names the process that holds the lock."""
-    return f"{socket.gethostname()}:{os.getpid()}"
+T = TypeVar("T")
 
 
-class Lock:
-    """At most one client holds the lock. It ends by itself `ttl_s` after the last renewal.
+def lock_owner() -> bytes:
+    """The value of a lock's entry: the host, the process, and a random text for one call of `acquire`."""
+    return os.fsencode(f"{socket.gethostname()}:{os.getpid():07}:{machine.token_bytes(8).hex()}")
+
+
+class LockAttributes:
+    """What the locks of both clients know without a request."""
+
+    def __init__(self, state: LockState, wait_s: float | None) -> None:
+        self.name = state.name
+        self._state = state
+        self._wait_s = wait_s
+
+    @property
+    def token(self) -> int | None:
+        """The fencing token, which rises with each holder. None: this object does not hold the lock."""
+        return self._state.token
+
+    @token.setter
+    def token(self, token: int | None) -> None:
+        self._state.token = token
+
+    @property
+    def remaining_s(self) -> float:
+        """The time until the lock can expire. 0: it is not held, was lost, or can have expired."""
+        return self._state.left_ms / 1_000
+
+
+class Lock(LockAttributes):
+    """At most one client holds the lock. It expires `ttl_s` after the last renewal.
 
     `with client.lock(name) as lock:` waits for the lock, renews it while the block runs, and releases it. `token`, the
     fencing token, rises with each holder. A holder that was suspended may have lost the lock without notice. So another
@@ -37,66 +58,38 @@ class Lock:
     """
 
     def __init__(self, client: "Client", name: Bytes, *, ttl_s: float, wait_s: float | None, table: str) -> None:
-        self.name = ops.key_bytes(name)
-        self.token: int | None = None
+        super().__init__(LockState(ops.key_bytes(name), table, ttl_s, now_ms), wait_s)
         self._client = client
-        self._ttl_s = ops.ttl_ms(ttl_s) / 1_000
-        self._wait_s = wait_s
-        self._table = table
-        self._released = threading.Event()
+        self._mutex = threading.RLock()
+        self._renewal: RenewalThread | None = None
 
     def acquire(self, *, wait_s: float | None = None) -> bool:
         """Take the lock. Returns False if it is not free within `wait_s` (default: that of `client.lock`)."""
-        wait_s = self._wait_s if wait_s is None else wait_s
-        deadline = None if wait_s is None else time.monotonic() + wait_s
-        while True:
-            try:
-                self.token = self._client.put(
-                    self.name, lock_owner(), table=self._table, if_absent=True, ttl_s=self._ttl_s
-                )
-            except ConditionFailed as taken:
-                left_s = WAIT_S_MAX if deadline is None else min(deadline - time.monotonic(), WAIT_S_MAX)
-                if left_s <= 0:
-                    return False
-                with suppress(Timeout):  # too little time is left for a reply
-                    self._client.wait(self.name, version=taken.version or 0, table=self._table, timeout_s=left_s)
-            else:
-                return True
+        return self._run(self._state.acquire(lock_owner(), self._wait_s if wait_s is None else wait_s))
 
     def extend(self, ttl_s: float | None = None) -> None:
-        """The lock ends `ttl_s` from now (default: that of `client.lock`). Raises ConditionFailed if it was lost."""
-        duration_s = self._ttl_s if ttl_s is None else ttl_s
-        try:
-            self._client.expire(self.name, duration_s, table=self._table, if_version=self._held())
-        except ConditionFailed as error:
-            raise lost_lock(self.name, error) from error
+        """The lock expires `ttl_s` from now (default: that of `client.lock`). Raises ConditionFailed if it was lost."""
+        self._run(self._state.renew() if ttl_s is None else self._state.extend(ops.ttl_ms(ttl_s)))
 
     def release(self) -> None:
         """Free the lock. Raises ConditionFailed if it was lost before."""
-        token, self.token = self._held(), None
-        try:
-            self._client.delete(self.name, table=self._table, if_version=token)
-        except ConditionFailed as error:
-            raise lost_lock(self.name, error) from error
+        self._run(self._state.release())
 
     def owned(self) -> bool:
         """Whether this object holds the lock now."""
-        if self.token is None:
-            return False
-        entry = self._client.get_entry(self.name, table=self._table)
-        return entry is not None and entry.version == self.token
+        return self._run(self._state.owned())
 
     def __enter__(self) -> "Lock":
         if not self.acquire():
             raise lock_timeout(self.name, self._wait_s)
-        self._released.clear()
-        threading.Thread(target=self._renew, name="zkv-lock", daemon=True).start()
+        self._renewal = RenewalThread(self._client, self._state, self._mutex)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._released.set()
+        if self._renewal is not None:
+            self._renewal.stop()
         if self.token is None:
             return  # the block has released it
         try:
@@ -105,19 +98,5 @@ class Lock:
             if error is None:
                 raise
 
-    def _held(self) -> int:
-        if self.token is None:
-            raise not_held(self.name)
-        return self.token
-
-    def _renew(self) -> None:
-        """Extend the lock until the block ends or the lock is lost. Other errors are followed by another attempt."""
-        token = self.token
-        interval_s = renewal_interval_s(self._ttl_s)
-        while not self._released.wait(interval_s) and self.token == token and token is not None:
-            try:
-                self._client.expire(self.name, self._ttl_s, table=self._table, if_version=token, timeout_s=interval_s)
-            except ConditionFailed:
-                return  # lost: `owned` and `release` say so
-            except ZkvError:
-                continue
+    def _run(self, steps: Steps[T]) -> T:
+        return run_steps(self._client, steps, mutex=self._mutex)

@@ -3,8 +3,8 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Generic, TypeVar
 
-from zkv.client.future import ResultFuture
-from zkv.core.client.request import KeyRequest
+from zkv.client.iterators.prefetch import MakeRequest, Prefetch
+from zkv.core.client.request import Request
 from zkv.core.client.scan import Scan, ScanPage, ScanRow, VersionedRow
 from zkv.errors import ZkvError
 
@@ -17,9 +17,9 @@ class _Pages(Generic[PendingPage]):
     After an error, the next call requests the page again. StopIteration would look like the end of the table.
     """
 
-    def __init__(self, scan: Scan, ask: Callable[[KeyRequest[ScanPage]], PendingPage]) -> None:
+    def __init__(self, scan: Scan, fetch: Callable[[Request[ScanPage], MakeRequest[ScanPage]], PendingPage]) -> None:
         self._scan = scan
-        self._ask: Callable[[KeyRequest[ScanPage]], PendingPage] = ask
+        self._fetch = fetch
         self._page: ScanPage | None = None
         self._rows: Iterator[ScanRow] = iter(())
         self._last: ScanRow | None = None
@@ -55,10 +55,10 @@ class _Pages(Generic[PendingPage]):
 
     def _request_next(self) -> PendingPage | None:
         request = self._scan.next_request()
-        return self._ask(request) if request is not None else None
+        return self._fetch(request, self._scan.next_request) if request is not None else None
 
 
-class ScanIterator(_Pages[ResultFuture[ScanPage]]):
+class ScanIterator(_Pages[Prefetch[ScanPage]]):
     """Iterates over (key, value). After an error, `next` retries. `cursor` is the current position."""
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
@@ -80,7 +80,7 @@ class ScanIterator(_Pages[ResultFuture[ScanPage]]):
             pending = self._next_page()
             if pending is None:
                 raise StopIteration
-            self._start_page(pending.result())
+            self._start_page(pending.wait().result())
 
 
 class _VersionedRows(Iterator[VersionedRow]):

@@ -1,10 +1,12 @@
 """Transactions of the synchronous client."""
 
+import inspect
 import time
 from collections.abc import Callable, Iterable, Iterator
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from zkv.client.steps import run_steps
 from zkv.core.client import operations as ops
 from zkv.core.client.operations import Bytes, key_bytes
 from zkv.core.client.scan import Scan, ScanPage
@@ -15,7 +17,7 @@ from zkv.core.client.transactions.transaction import (
     scan_range,
 )
 from zkv.core.client.transactions.writes import TransactionWrites
-from zkv.errors import Conflict, ZkvError
+from zkv.errors import Conflict, InvalidRequest, ZkvError
 from zkv.net import machine
 
 if TYPE_CHECKING:
@@ -30,7 +32,8 @@ class Transaction(TransactionWrites):
     """All of its writes take effect together, and only if nothing that it has read has changed.
 
     Leaving the `with` block commits; an exception discards the writes. `commit` raises Conflict if a row that was read
-    has changed, and ConditionFailed if a condition of the caller does not hold. Both have no effect.
+    has changed, and ConditionFailed if a condition of the caller does not hold. Both have no effect. A block that
+    ends with an exception or after `cancel` raises Conflict if its reads may show different moments.
     """
 
     def __init__(self, client: "Client", *, timeout_s: float | None = None) -> None:
@@ -53,7 +56,7 @@ class Transaction(TransactionWrites):
             entry = future.result()
             row = ReadValue(entry.value, entry.version) if entry is not None else ReadValue(None, 0)
             self._buffer.row_read(table, key, row, check=check)
-        return {key: self._buffer.value(table, key) for key in wanted}
+        return self._values(table, wanted, check=check)
 
     def scan(
         self,
@@ -73,7 +76,14 @@ class Transaction(TransactionWrites):
 
     def commit(self) -> None:
         """Write everything, or raise an error."""
-        self._client.ask(self._buffer.commit(), timeout_s=self._timeout_s).result()
+        was_open = not self._buffer.is_finished
+        try:
+            self._client.ask(self._buffer.commit(), timeout_s=self._timeout_s).result()
+        except ZkvError as error:
+            if was_open:
+                self._buffer.commit_failed(error)
+                self._validate(error)
+            raise
 
     def __enter__(self) -> "Transaction":
         return self
@@ -84,18 +94,25 @@ class Transaction(TransactionWrites):
         if kind is None and not self._buffer.is_finished:
             self.commit()
         self.cancel()
+        self._validate(error)
 
     def has_conflict(self) -> bool:
         """Whether something that was read has changed since."""
         try:
-            self._client.ask(self._buffer.validate(), timeout_s=self._timeout_s).result()
+            run_steps(self._client, self._buffer.validation(), self._timeout_s)
         except Conflict:
             return True
         return False
 
+    def _validate(self, error: BaseException | None) -> None:
+        if self._buffer.needs_validation(error):
+            run_steps(self._client, self._buffer.validation(), self._timeout_s)
+
 
 def transact(client: "Client", run: Callable[[Transaction], T], timeout_s: float) -> T:
     """Call `run` with a new transaction and commit it; repeat both after a Conflict until `timeout_s`."""
+    if inspect.isgeneratorfunction(run) or inspect.isasyncgenfunction(run):
+        raise InvalidRequest("the function of a transaction cannot be a generator", advice="return a list")
     conflict = Conflict("other writes interfered until the timeout")
     end_s = time.monotonic() + timeout_s
     for pause_s in pauses(lambda: end_s - time.monotonic()):
@@ -103,16 +120,21 @@ def transact(client: "Client", run: Callable[[Transaction], T], timeout_s: float
         transaction = Transaction(client, timeout_s=max(end_s - time.monotonic(), 0.001))
         try:
             with transaction:
-                return run(transaction)
+                return _finished(run(transaction))
         except Conflict as error:
+            if transaction.may_have_effect:
+                raise
             conflict = error
-        except ZkvError:
-            raise
-        except Exception:
-            if transaction.has_conflict():
-                continue  # reads of different moments may contradict each other; then the error is not the caller's
-            raise
     raise conflict
+
+
+def _finished(result: T) -> T:
+    """The result of a transaction's function. Raises InvalidRequest for a coroutine, whose body has not run."""
+    if inspect.iscoroutine(result):
+        result.close()
+        what = "the synchronous client cannot run an async function in a transaction"
+        raise InvalidRequest(what, advice="use a plain function, or a client of `zkv.connect_async`")
+    return result
 
 
 def pauses(left_s: Callable[[], float]) -> Iterator[float]:

@@ -1,12 +1,13 @@
 """Consistent snapshots of the synchronous client."""
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
-from zkv.client.future import ResultFuture
+from zkv.client.iterators.prefetch import MakeRequest, Prefetch
+from zkv.core.client.request import Request
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import (
     CloseRequest,
@@ -21,13 +22,17 @@ if TYPE_CHECKING:
     from zkv.client.client import Client
 
 _SHARDS_AT_A_TIME: Final = 4  # each with a page of up to 1 MiB
+Fetch = Callable[[Request[EntryPage], MakeRequest[EntryPage], float | None], Prefetch[EntryPage]]  # ..., timeout_s
 
 
 class Snapshot:
     """The rows of several tables as of one moment, inside a `with` block. Each table can be read once."""
 
-    def __init__(self, client: "Client", tables: tuple[str, ...], *, timeout_s: float | None = None) -> None:
+    def __init__(
+        self, client: "Client", tables: tuple[str, ...], fetch: Fetch, *, timeout_s: float | None = None
+    ) -> None:
         self._client = client
+        self._fetch = fetch
         self._request = SnapshotRequest(tables)
         self._timeout_s = timeout_s
         self._open: OpenSnapshot | None = None
@@ -47,37 +52,30 @@ class Snapshot:
     def entries(self, table: str = "default") -> Iterator[SnapshotEntry]:
         """As `scan`, with the version and the remaining time of each row."""
         reader = start_reading(self.contents, table, self._read)
-        return self._entries(reader)
+        return (entry for page in self._pages(deque([reader]), 1) for entry in page)
 
     def pages(self, table: str = "default") -> Iterator[tuple[SnapshotEntry, ...]]:
         """As `entries`, in groups and in no order: several shards are read at the same time."""
         start_reading(self.contents, table, self._read)
         shards = len(self.contents.tables[table][1])
         waiting = deque([TableReader(self.contents, table, shard) for shard in range(shards)])
-        asked: deque[tuple[TableReader, ResultFuture[EntryPage]]] = deque()
+        return self._pages(waiting, _SHARDS_AT_A_TIME)
+
+    def _pages(self, waiting: deque[TableReader], at_a_time: int) -> Iterator[tuple[SnapshotEntry, ...]]:
+        asked: deque[tuple[TableReader, Prefetch[EntryPage]]] = deque()
         while waiting or asked:
-            while waiting and len(asked) < _SHARDS_AT_A_TIME:
+            while waiting and len(asked) < at_a_time:
                 self._ask(waiting.popleft(), asked)
             reader, pending = asked.popleft()
-            page = pending.result()
+            page = pending.wait().result()
             reader.add_page(page)
             self._ask(reader, asked)
             yield page.entries
 
-    def _ask(self, reader: TableReader, asked: "deque[tuple[TableReader, ResultFuture[EntryPage]]]") -> None:
+    def _ask(self, reader: TableReader, asked: deque[tuple[TableReader, Prefetch[EntryPage]]]) -> None:
         request = reader.next_request()
         if request is not None:
-            asked.append((reader, self._client.ask(request, timeout_s=self._timeout_s)))
-
-    def _entries(self, reader: TableReader) -> Iterator[SnapshotEntry]:
-        request = reader.next_request()
-        pending = self._client.ask(request, timeout_s=self._timeout_s) if request is not None else None
-        while pending is not None:
-            page = pending.result()
-            reader.add_page(page)
-            request = reader.next_request()
-            pending = self._client.ask(request, timeout_s=self._timeout_s) if request is not None else None
-            yield from page.entries
+            asked.append((reader, self._fetch(request, reader.next_request, self._timeout_s)))
 
     def __enter__(self) -> "Snapshot":
         self._open = self._client.ask(self._request, timeout_s=self._timeout_s).result()

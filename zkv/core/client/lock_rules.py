@@ -1,15 +1,165 @@
-"""What the locks of both clients have in common: intervals and errors."""
+"""The rules of locks, and when locks and leases are renewed.
 
+A lock is an entry with a TTL. Its version is the fencing token.
+"""
+
+from collections.abc import Callable
 from typing import Final
 
-from zkv.errors import ConditionFailed, InvalidRequest, Timeout
+from zkv.core.client import operations as ops
+from zkv.core.client.transactions.steps import Steps, result_of
+from zkv.core.client.transactions.waiting import wait_for_row
+from zkv.errors import ConditionFailed, InvalidRequest, Timeout, ZkvError
 
-WAIT_S_MAX: Final = 60.0  # of one request that waits for the lock; it is repeated
+_REQUEST_S_MAX: Final = 60.0  # of one request that waits for the lock or renews it; it is repeated
+_RETRY_MS_MAX: Final = 500  # between a failed renewal and the next one
 
 
-def renewal_interval_s(ttl_s: float) -> float:
-    """The time between two renewals. Two may fail before the lock ends."""
-    return ttl_s / 3
+class Renewable:
+    """A lock or a lease. It is renewed a third of its TTL after the last successful renewal began.
+
+    A TTL counts from the moment at which the request was sent, because the shard cannot have applied it earlier.
+    """
+
+    def __init__(self, ttl_s: float, clock: Callable[[], int]) -> None:
+        self.ttl_ms = ops.ttl_ms(ttl_s)
+        self._clock = clock
+        self._renewed_ms = clock()
+        self._retry_ms = self._renewed_ms
+
+    @property
+    def pause_s(self) -> float:
+        """The time until `keep_alive` is due."""
+        return max(max(self._renewed_ms + self.ttl_ms // 3, self._retry_ms) - self._clock(), 1) / 1_000
+
+    @property
+    def renewal_timeout_s(self) -> float:
+        """The timeout for the requests of `keep_alive`."""
+        return min(self.ttl_ms / 1_000, _REQUEST_S_MAX)
+
+    def renew(self) -> Steps[None]:
+        """Begin the TTL again."""
+        raise NotImplementedError
+
+    def keep_alive(self) -> Steps[None]:
+        """Renew. After an error, the next attempt follows soon; the holder's own calls report a loss."""
+        try:
+            yield from self.renew()
+        except ZkvError:
+            self._retry_ms = self._clock() + min(self.ttl_ms // 30, _RETRY_MS_MAX)
+
+
+class LockState(Renewable):
+    """One lock, as its holder knows it. `token` None: it is not held."""
+
+    def __init__(self, name: bytes, table: str, ttl_s: float, clock: Callable[[], int]) -> None:
+        super().__init__(ttl_s, clock)
+        self.name = name
+        self.token: int | None = None
+        self._table = table
+        self._expires_ms = 0
+        self._lost_token = 0
+
+    @property
+    def left_ms(self) -> int:
+        """The time until the lock can expire. 0: it is not held, was lost, or can have expired."""
+        if self.token is None or self.token == self._lost_token:
+            return 0
+        return max(self._expires_ms - self._clock(), 0)
+
+    def acquire(self, owner: bytes, wait_s: float | None, *, may_hold: bool = False) -> Steps[bool]:
+        """Take the lock. Returns False if it is not free within `wait_s`; None: wait without a limit.
+
+        `owner`: the value of the entry, which no other caller uses. `may_hold`: an earlier call had the same value.
+        """
+        deadline_ms = None if wait_s is None else self._clock() + wait_s * 1_000
+        unanswered: ZkvError | None = None
+        while True:
+            try:
+                other = yield from self._take(owner, may_hold=may_hold or unanswered is not None)
+            except ZkvError as error:
+                if unanswered is not None:
+                    raise _perhaps_taken(error) from unanswered
+                if error.effect != "unknown":
+                    raise
+                unanswered = error  # the next attempt finds out whether this one has taken the lock
+                continue
+            if other is None:
+                return True
+            left_s = _REQUEST_S_MAX if deadline_ms is None else (deadline_ms - self._clock()) / 1_000
+            if left_s <= 0:
+                return False
+            if other:
+                yield from self._wait(other, min(left_s, _REQUEST_S_MAX))
+
+    def renew(self) -> Steps[None]:
+        """Begin the TTL again. Raises ConditionFailed if the lock was lost."""
+        return self.extend(self.ttl_ms)
+
+    def extend(self, ttl_ms: int) -> Steps[None]:
+        """The lock expires `ttl_ms` from now. Raises ConditionFailed if it was lost."""
+        token, began_ms = self._held(), self._clock()
+        if token == self._lost_token and token:
+            raise lost_lock(self.name)
+        self._expires_ms = min(self._expires_ms, began_ms + ttl_ms)  # it can take effect without a reply
+        try:
+            yield from result_of(ops.expire(self.name, ttl_ms / 1_000, table=self._table, if_version=token))
+        except ConditionFailed as error:
+            self._lost_token = token
+            raise lost_lock(self.name, error.version) from error
+        if self.token == token:
+            self._renewed_ms, self._expires_ms = began_ms, began_ms + ttl_ms
+
+    def release(self) -> Steps[None]:
+        """Free the lock. Raises ConditionFailed if it was lost before."""
+        token, self.token = self._held(), None
+        try:
+            yield from result_of(ops.delete(self.name, table=self._table, if_version=token))
+        except ConditionFailed as error:
+            raise lost_lock(self.name, error.version) from error
+
+    def owned(self) -> Steps[bool]:
+        """Whether the entry has the version `token` now."""
+        if self.token is None:
+            return False
+        entry = yield from result_of(ops.get_entry(self.name, table=self._table))
+        return entry is not None and entry.version == self.token
+
+    def _take(self, owner: bytes, *, may_hold: bool) -> Steps[int | None]:
+        """One attempt. Returns None if the lock is held now, else the version of its entry; 0: there may be none."""
+        began_ms, ttl_s = self._clock(), self.ttl_ms / 1_000
+        try:
+            token = yield from result_of(ops.put(self.name, owner, table=self._table, if_absent=True, ttl_s=ttl_s))
+            is_recent = self._clock() - began_ms <= self.ttl_ms // 2
+        except ConditionFailed as taken:
+            if not may_hold:
+                return taken.version or 0
+            entry = yield from result_of(ops.get_entry(self.name, table=self._table))
+            if entry is None or entry.value != owner:
+                return 0 if entry is None else entry.version
+            token, is_recent = entry.version, False
+        if not is_recent:  # the entry may have expired, and another client may hold the lock
+            began_ms = self._clock()
+            try:
+                yield from result_of(ops.expire(self.name, ttl_s, table=self._table, if_version=token))
+            except ConditionFailed as lost:
+                return lost.version or 0
+            except ZkvError as error:
+                raise _perhaps_taken(error) from None
+        self.token, self._renewed_ms, self._expires_ms = token, began_ms, began_ms + self.ttl_ms
+        return None
+
+    def _wait(self, version: int, timeout_s: float) -> Steps[None]:
+        try:
+            yield from result_of(wait_for_row(self._table, self.name, version), timeout_s)
+        except Timeout:
+            return  # the next attempt shows whether the shard answers
+
+    def _held(self) -> int:
+        if self.token is None:
+            what = f"the lock {self.name.decode(errors='replace')} is not held by this object"
+            raise InvalidRequest(what, advice="acquire it")
+        return self.token
 
 
 def lock_timeout(name: bytes, wait_s: float | None) -> Timeout:
@@ -18,14 +168,14 @@ def lock_timeout(name: bytes, wait_s: float | None) -> Timeout:
     return Timeout(what, effect="none", advice="try again, or read its entry to see which process holds it")
 
 
-def lost_lock(name: bytes, cause: ConditionFailed) -> ConditionFailed:
-    """The error of a lock that ended before its release."""
-    what = f"the lock {name.decode(errors='replace')} was lost: its time ended before it was renewed"
-    error = ConditionFailed(what, version=cause.version)
+def lost_lock(name: bytes, version: int | None = None) -> ConditionFailed:
+    """The error of a lock that was lost before its release. `version`: that of its entry now."""
+    what = f"the lock {name.decode(errors='replace')} was lost: it expired, or another client changed its entry"
+    error = ConditionFailed(what, version=version)
     error.advice = "another client may have worked at the same time: check its work, and use a longer ttl_s"
     return error
 
 
-def not_held(name: bytes) -> InvalidRequest:
-    """The error of a call that needs the lock."""
-    return InvalidRequest(f"the lock {name.decode(errors='replace')} is not held by this object", advice="acquire it")
+def _perhaps_taken(error: ZkvError) -> ZkvError:
+    error.effect, error.advice = "unknown", "try again; if this call has taken the lock, it expires after its TTL"
+    return error

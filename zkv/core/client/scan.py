@@ -6,16 +6,19 @@ exists.
 """
 
 from base64 import b64decode, urlsafe_b64encode
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.client.operations import Bytes, plain_bytes, read_level
 from zkv.core.client.request import SCAN, KeyRequest, ReplyInfo
+from zkv.core.client.retry_policy import is_temporary
 from zkv.core.shard.commands import OPERATION_BYTES, Page
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix, partition_key
-from zkv.errors import InvalidRequest, TooLarge
+from zkv.errors import InvalidRequest, TooLarge, ZkvError
+
+_AHEAD_S_MIN: Final = 0.05  # a request that was sent later than this before its use was not fetched ahead
 
 ScanRow = tuple[bytes, int, bytes]  # user key, version, value
 
@@ -94,6 +97,14 @@ def page_of(window: ScanWindow, page: Page, info: ShardDescriptor, partitioner: 
         return ScanPage(rows, info.start if info.start > low else None, partitioner)
     finished = not info.end or (high and high <= info.end)
     return ScanPage(rows, None if finished else info.end, partitioner)
+
+
+def must_fetch_again(error: ZkvError, ahead_s: float, left_s: float) -> bool:
+    """Whether a request that failed is repeated for the consumer of an iterator.
+
+    `ahead_s`: how long before the consumer's call it was sent. `left_s`: what is left of the timeout of that call.
+    """
+    return is_temporary(error) and ahead_s >= _AHEAD_S_MIN and left_s > 0
 
 
 class Scan:

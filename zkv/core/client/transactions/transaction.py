@@ -2,6 +2,9 @@
 
 Reads return the transaction's own writes. What was read becomes a condition of the commit, so a commit succeeds only if
 nothing that was read has changed since. The shells do the reads, and send the request that `commit` returns.
+
+Until then, reads of different moments can contradict each other. So a transaction that ends in any other way validates
+its reads before the caller gets a result or an exception that rests on them.
 """
 
 from collections.abc import Iterable, Sequence
@@ -11,7 +14,9 @@ from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.operations import Bytes, key_bytes
 from zkv.core.client.request import CommitRequest, ReplyInfo
+from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import ScanPage
+from zkv.core.client.transactions.steps import Steps, result_of
 from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import (
     OPERATION_BYTES,
@@ -42,11 +47,14 @@ class TransactionBuffer:
 
     def __init__(self) -> None:
         self._reads: dict[RowKey, ReadValue] = {}
+        self._unchecked: dict[RowKey, None] = {}  # reads that are no conditions
         self._checks: list[tuple[str, AtomicOperation]] = []
+        self._consistent = 1  # so many of the first checks are known to show one moment
         self._writes: list[tuple[str, AtomicOperation]] = []
         self._by_key: dict[RowKey, list[Operation | PutWithTtl]] = {}
         self._indexed = 0  # the writes that `_by_key` has
         self.is_finished = False
+        self.may_have_effect = False  # the commit was sent, and was not refused
 
     def needs_read(self, table: str, key: bytes) -> bool:
         """Whether the value of the row depends on the store: it was not read, and not overwritten."""
@@ -55,9 +63,20 @@ class TransactionBuffer:
 
     def row_read(self, table: str, key: bytes, row: ReadValue, *, check: bool) -> None:
         """The store has returned this row. `check`: the commit must find the same version."""
-        self._reads[table, key] = row
+        if (table, key) not in self._reads:
+            self._reads[table, key], self._unchecked[table, key] = row, None
         if check:
-            self._checks.append((table, CheckVersion(key, row.version)))
+            self.rely_on(table, key)
+
+    def rely_on(self, table: str, key: bytes) -> None:
+        """If the row was read, the commit must find the same version."""
+        if (table, key) in self._unchecked:
+            del self._unchecked[table, key]
+            self._checks.append((table, CheckVersion(key, self._reads[table, key].version)))
+
+    def version(self, table: str, key: bytes) -> int:
+        """The version of a row that was read; 0: there was no row."""
+        return self._reads[table, key].version
 
     def value(self, table: str, key: bytes) -> bytes | None:
         """The value as this transaction sees it."""
@@ -78,6 +97,9 @@ class TransactionBuffer:
         Each page shows one shard at one moment, so each is a condition of its own.
         """
         values: dict[bytes, bytes | None] = {}
+        for place in [one for one in self._unchecked if one[0] == table and _is_inside(one[1], start, end)]:
+            del self._unchecked[place]
+            self._reads[place] = ReadValue(None, 0)  # the scan replaces it, and its condition covers the key
         first = start
         for page in pages:
             after = end if page.position is None else page.position
@@ -86,9 +108,9 @@ class TransactionBuffer:
             first = after
             for key, version, value in page.rows:
                 values[key] = value
-                self._reads.setdefault((table, key), ReadValue(value, version))
+                self._reads[table, key] = ReadValue(value, version)
         for own_table, key in self._writes_by_key():
-            if own_table == table and start <= key and (not end or key < end):
+            if own_table == table and _is_inside(key, start, end):
                 values[key] = self.value(table, key)
         return sorted((key, value) for key, value in values.items() if value is not None)
 
@@ -108,11 +130,36 @@ class TransactionBuffer:
         """Finish the transaction. Returns the request that commits it."""
         self._require_open()
         self.is_finished = True
-        return commit_request(self._checks, self._writes)
+        request = commit_request(self._checks, self._writes)
+        self.may_have_effect = True
+        return request
 
-    def validate(self) -> CommitRequest[None]:
-        """A request that fails with Conflict if something that was read has changed."""
-        return commit_request(self._checks, [])
+    def commit_failed(self, error: ZkvError) -> None:
+        """The request of `commit` has ended with this error."""
+        self.may_have_effect = error.effect != "none"
+
+    def needs_validation(self, error: BaseException | None) -> bool:
+        """Whether `validation` must precede the end of the transaction: with this exception, or without one."""
+        if self.may_have_effect or len(self._checks) <= self._consistent:
+            return False
+        return error is None or (
+            isinstance(error, Exception) and not (isinstance(error, Conflict) or is_temporary(error))
+        )
+
+    def validation(self) -> Steps[None]:
+        """Raise Conflict if something that was read has changed, or the error that prevents the check.
+
+        Rows that exist have each version only once. So they can be checked in several requests, after all else.
+        """
+        checks, most = [*self._checks], limits.BATCH_OPERATIONS_MAX
+        batches = [checks]
+        if len(checks) > most:
+            rows = [check for check in checks if _is_of_row(check[1])]
+            batches = [[check for check in checks if not _is_of_row(check[1])]]
+            batches += [rows[first : first + most] for first in range(0, len(rows), most)]
+        for batch in batches:
+            yield from result_of(commit_request(batch, []))
+        self._consistent = len(checks)
 
     def _writes_by_key(self) -> dict[RowKey, list[Operation | PutWithTtl]]:
         """The writes of each row. Only reads need it, so it is not kept up to date."""
@@ -186,6 +233,14 @@ def operation_bytes(operation: AtomicOperation) -> int:
         return len(operation.start) + len(operation.end) + OPERATION_BYTES
     value = operation.value if isinstance(operation, Put | PutIf | PutWithTtl) else b""
     return len(operation.key) + OPERATION_BYTES + len(value)
+
+
+def _is_inside(key: bytes, start: bytes, end: bytes) -> bool:
+    return start <= key and (not end or key < end)
+
+
+def _is_of_row(check: AtomicOperation) -> bool:
+    return isinstance(check, CheckVersion) and check.version > 0
 
 
 def _integer(value: bytes | None) -> int:

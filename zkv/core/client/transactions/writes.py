@@ -46,6 +46,22 @@ class TransactionWrites:
         """Require this version of a row at the commit; 0: no row; None: a row of any version."""
         self._buffer.check(table, key_bytes(key), version)
 
+    def version_read(self, key: Bytes, *, table: str = "default") -> int:
+        """The version with which this transaction has read a row; 0: there was none. Raises KeyError if it has not."""
+        return self._buffer.version(table, key_bytes(key))
+
+    @property
+    def may_have_effect(self) -> bool:
+        """Whether the commit has succeeded, or its outcome is unknown. Then the transaction must not be repeated."""
+        return self._buffer.may_have_effect
+
     def cancel(self) -> None:
         """Discard the writes."""
         self._buffer.is_finished = True
+
+    def _values(self, table: str, keys: list[bytes], *, check: bool) -> dict[bytes, bytes | None]:
+        """The result of `mget`, once its rows are read. Rows of earlier unchecked reads become conditions, too."""
+        if check:
+            for key in keys:
+                self._buffer.rely_on(table, key)
+        return {key: self._buffer.value(table, key) for key in keys}

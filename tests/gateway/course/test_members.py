@@ -17,6 +17,9 @@ class RecordingClient:
     def __init__(self) -> None:
         self.moves: list[tuple[object, ...]] = []
 
+    async def ask(self, request: object) -> None:
+        """The request that refreshes the map."""
+
     async def shard_map(self) -> MapSnapshot:
         return snapshot(
             tables=(table(1),), nodes=tuple(map(node, ("n1", "n2", "n3", "n4"))), shards=(shard(7, leader=2),)

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.gateway.gateways import running_gateway
+from zkv.gateway.http.transactions import REQUESTS_TABLE
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 
@@ -32,13 +33,16 @@ def ports() -> Iterator[list[int]]:
 
 
 @pytest.fixture(scope="module")
-def address(ports: list[int]) -> Iterator[str]:
+def cluster(ports: list[int]) -> Iterator[Cluster]:
+    with Cluster(options={"node1": ["--metrics", f"127.0.0.1:{ports[1]}"]}) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def address(cluster: Cluster, ports: list[int]) -> Iterator[str]:
     """The address of a gateway."""
     address = f"127.0.0.1:{ports[0]}"
-    with (
-        Cluster(options={"node1": ["--metrics", f"127.0.0.1:{ports[1]}"]}) as cluster,
-        running_gateway(cluster, "--http", address),
-    ):
+    with running_gateway(cluster, "--http", address):
         yield address
 
 
@@ -123,6 +127,25 @@ def test_a_repeated_request_takes_effect_once(address: str) -> None:
     assert ask(address, "GET", f"{KEYS}/orders") == (200, "1")
     status, problem = ask(address, "POST", f"{KEYS}/orders/increment", '{"by": 2}', Idempotency_Key="order-1")
     assert (status, json.loads(problem)["effect"]) == (422, "none")
+
+
+def test_response_is_stored_with_a_ttl_also_after_its_table_was_dropped(address: str, cluster: Cluster) -> None:
+    with cluster.client(timeout_s=20) as client:
+        for count in (1, 2):
+            response = ask(address, "POST", f"{KEYS}/drops/increment", Idempotency_Key="drop")
+            assert response == (200, f'{{"value":{count}}}\n')
+            entry = client.get_entry("drop", table=REQUESTS_TABLE)
+            assert entry is not None
+            assert entry.ttl_s is not None
+            assert ask(address, "DELETE", f"/v1/tables/{REQUESTS_TABLE}")[0] == 204
+
+
+def test_repeated_request_for_a_lock_gets_its_token(address: str) -> None:
+    first = ask(address, "PUT", "/v1/locks/repeated?ttl=60s", Idempotency_Key="mine")
+    assert first[0] == 200
+    assert ask(address, "PUT", "/v1/locks/repeated?ttl=60s", Idempotency_Key="mine") == first
+    assert ask(address, "PUT", "/v1/locks/repeated?ttl=60s", Idempotency_Key="other")[0] == 409
+    assert ask(address, "PUT", "/v1/locks/repeated?ttl=60s")[0] == 409
 
 
 def test_metrics_come_from_one_process_or_from_all(address: str, ports: list[int]) -> None:

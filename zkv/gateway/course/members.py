@@ -11,6 +11,7 @@ from zkv.gateway.course.ring import Ring, port_in
 from zkv.gateway.course.values import to_json
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http.messages import Request, Response
+from zkv.gateway.http.tables import current_map
 
 
 class NodeBody(msgspec.Struct):
@@ -43,7 +44,7 @@ class Members:
 
     async def ring(self) -> Ring:
         """The nodes now."""
-        return Ring(self._first, await self._client.shard_map())
+        return Ring(self._first, await current_map(self._client))
 
     async def join(self, request: Request) -> Response:
         """A node gets its share of the data. It must run, as in the course."""

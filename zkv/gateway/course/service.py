@@ -94,7 +94,7 @@ class CourseService:
         """Follow the shard map, and listen for nodes that join."""
         while True:
             try:
-                ring = await self._members.ring()
+                ring = Ring(self._first.port, await self._client.shard_map())
             except ZkvError as error:
                 log.warning("course: %s", error)
             else:

@@ -1,4 +1,6 @@
-"""Locks for HTTP clients. The holder keeps the token, and renews the lock before it ends."""
+"""Locks for HTTP clients. The holder keeps the token, and renews the lock before it expires."""
+
+from hashlib import blake2b
 
 from zkv.client.aio import AsyncClient
 from zkv.client.async_locks import AsyncLock
@@ -6,6 +8,7 @@ from zkv.errors import InvalidRequest
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http.messages import Request, Response, to_json
 from zkv.gateway.http.problems import simple_problem
+from zkv.gateway.http.transactions import Once, once_of
 
 _TTL_S = 10.0
 
@@ -23,7 +26,7 @@ class Locks:
         lock = self._lock(query, name, ttl_s=_TTL_S if ttl_s is None else ttl_s)
         if lock.token is not None:
             await lock.extend()
-        elif not await lock.acquire(wait_s=a.duration_s(query.get("wait"), "wait") or 0.0):
+        elif not await _acquire(lock, once_of(request), a.duration_s(query.get("wait"), "wait") or 0.0):
             return simple_problem(409, "another client holds the lock")
         return Response(200, to_json({"token": lock.token}))
 
@@ -39,3 +42,11 @@ class Locks:
         lock = self._client.lock(name, ttl_s=ttl_s, table=query.get("table", "default"))
         lock.token = a.number(query.get("token"), "token")
         return lock
+
+
+async def _acquire(lock: AsyncLock, once: Once | None, wait_s: float) -> bool:
+    """With an Idempotency-Key, the entry names the request. So its repetition gets the token through any gateway."""
+    if once is None:
+        return await lock.acquire(wait_s=wait_s)
+    digest = blake2b(once.fingerprint + once.key, digest_size=16)
+    return await lock.acquire_as(b"http:" + digest.hexdigest().encode(), wait_s)

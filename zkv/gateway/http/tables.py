@@ -1,6 +1,7 @@
 """Tables, and the rows of a table page by page."""
 
 from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -9,7 +10,9 @@ from zkv import limits
 from zkv.client.aio import AsyncClient
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.core.client.scan import VersionedRow
+from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.core.shardmap.creation_options import delimiter_of
+from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import InvalidRequest, NoSuchTable, ZkvError
 from zkv.gateway.http import arguments as a
@@ -95,7 +98,7 @@ class Tables:
         return Response(200, to_json({"rows": page, "cursor": found.cursor}))
 
     async def _rows(self) -> list[Row]:
-        shard_map = ShardMap(await self._client.shard_map())
+        shard_map = ShardMap(await current_map(self._client))
         return [
             {
                 "table": name,
@@ -106,6 +109,16 @@ class Tables:
             }
             for name, info in sorted(shard_map.tables_by_name.items())
         ]
+
+
+async def current_map(client: AsyncClient) -> MapSnapshot:
+    """The shard map as the cluster has it now. The client's own map can lack a change that another gateway has made.
+
+    A client reads the map again before it reports a missing table, and no table has the empty name.
+    """
+    with suppress(NoSuchTable):
+        await client.ask(SnapshotRequest([""]))
+    return await client.shard_map()
 
 
 async def _lines(

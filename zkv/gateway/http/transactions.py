@@ -1,21 +1,19 @@
 """Transactions of HTTP clients, `{"if": [...], "then": [...], "else": [...]}`, and requests that take effect once.
 
 All rows are read first and become conditions of the commit. So the whole response is known before the commit. With an
-`Idempotency-Key`, the same commit stores it, and a repeated request gets the stored one.
+`Idempotency-Key`, the same commit stores it with its TTL, and a repeated request gets the stored one.
 """
 
 import asyncio
-from contextlib import suppress
+from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
 import msgspec
 
 from zkv.client.aio import AsyncClient
-from zkv.client.transaction import pauses
-from zkv.core.client import operations as ops
-from zkv.core.client.transactions.transaction import ReadValue, TransactionBuffer
-from zkv.errors import Conflict, InvalidRequest, ZkvError
+from zkv.client.async_transaction import AsyncTransaction, transact
+from zkv.errors import InvalidRequest, NoSuchTable
 from zkv.gateway.http import rows
 from zkv.gateway.http.messages import Request
 from zkv.gateway.http.problems import KeyReused
@@ -74,44 +72,35 @@ class Transactions:
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
-        self._has_table = False
 
     async def run(self, body: TransactionBody, once: Once | None = None) -> Result:
         """Execute the transaction; after a conflict with another write, again. Raises Conflict after the timeout."""
-        if once is not None and not self._has_table:
-            await self._client.create_table(REQUESTS_TABLE, if_not_exists=True)
-            self._has_table = True
-        loop = asyncio.get_running_loop()
-        end_s = loop.time() + _TIMEOUT_S
-        conflict = Conflict("other writes interfered until the timeout")
-        for pause_s in pauses(lambda: end_s - loop.time()):
-            await asyncio.sleep(pause_s)
-            try:
-                return await self._attempt(body, once, max(end_s - loop.time(), 0.001))
-            except Conflict as error:
-                conflict = error
-        raise conflict
+        return await transact(self._client, lambda txn: self._attempt(txn, body, once), _TIMEOUT_S)
 
-    async def _attempt(self, body: TransactionBody, once: Once | None, timeout_s: float) -> Result:
-        attempt = _Attempt(self._client, timeout_s)
-        if once is not None and (earlier := await self._earlier(attempt, once)) is not None:
+    async def _attempt(self, txn: AsyncTransaction, body: TransactionBody, once: Once | None) -> Result:
+        if once is not None and (earlier := await self._earlier(txn, once)) is not None:
+            txn.cancel()
             return earlier
-        await attempt.read([(one.table, one.name()) for one in body.conditions])
-        succeeded = all(one.holds(*attempt.row(one.table, one.name())) for one in body.conditions)
+        values = await _read(txn, body.conditions)
+        succeeded = all(
+            one.holds(txn.version_read(one.name(), table=one.table), value)
+            for one, value in zip(body.conditions, values, strict=True)
+        )
         operations = body.then if succeeded else body.otherwise
-        await attempt.read([(one.table, one.name()) for one in operations if not isinstance(one, rows.Put)])
-        result = Result(succeeded, [attempt.execute(one) for one in operations])
+        await _read(txn, [one for one in operations if not isinstance(one, rows.Put)])
+        result = Result(succeeded, [await _execute(txn, one) for one in operations])
         if once is not None:
-            attempt.put(REQUESTS_TABLE, once.key, msgspec.msgpack.encode(Stored(once.fingerprint, result)))
-        await attempt.commit()
-        if once is not None:
-            await self._limit(once)
+            stored = msgspec.msgpack.encode(Stored(once.fingerprint, result))
+            txn.put(once.key, stored, table=REQUESTS_TABLE, ttl_s=KEPT_S)
         return result
 
-    async def _earlier(self, attempt: "_Attempt", once: Once) -> Result | None:
+    async def _earlier(self, txn: AsyncTransaction, once: Once) -> Result | None:
         """The response to an earlier request with this key."""
-        await attempt.read([(REQUESTS_TABLE, once.key)])
-        _, value = attempt.row(REQUESTS_TABLE, once.key)
+        try:
+            value = await txn.get(once.key, table=REQUESTS_TABLE)
+        except NoSuchTable:
+            await self._client.create_table(REQUESTS_TABLE, if_not_exists=True)
+            value = await txn.get(once.key, table=REQUESTS_TABLE)
         if value is None:
             return None
         stored = _stored.decode(value)
@@ -119,59 +108,31 @@ class Transactions:
             raise KeyReused("another request had the same Idempotency-Key")
         return stored.result
 
-    async def _limit(self, once: Once) -> None:
-        """Forget the response after a day. A transaction cannot set an end, so this is a separate write."""
-        with suppress(ZkvError):  # the request itself has succeeded
-            await self._client.expire(once.key, KEPT_S, table=REQUESTS_TABLE)
+
+async def _read(txn: AsyncTransaction, named: Sequence[rows.Condition | rows.Operation]) -> list[bytes | None]:
+    """Read rows of any tables at the same time. Returns their values, in order."""
+    keys: dict[str, list[bytes]] = {}
+    for one in named:
+        keys.setdefault(one.table, []).append(one.name())
+    reads = [txn.mget(names, table=table) for table, names in keys.items()]
+    found = [await reads[0]] if len(reads) == 1 else await asyncio.gather(*reads)
+    by_table = dict(zip(keys, found, strict=True))
+    return [by_table[one.table][one.name()] for one in named]
 
 
-class _Attempt:
-    """One attempt to execute a transaction."""
-
-    def __init__(self, client: AsyncClient, timeout_s: float) -> None:
-        self._client = client
-        self._timeout_s = timeout_s
-        self._buffer = TransactionBuffer()
-        self._versions: dict[tuple[str, bytes], int] = {}
-
-    async def read(self, keys: list[tuple[str, bytes]]) -> None:
-        """Read the rows that are not known yet."""
-        asked = [
-            (table, key, self._client.ask(ops.get_entry(key, table=table), timeout_s=self._timeout_s))
-            for table, key in dict.fromkeys(keys)
-            if (table, key) not in self._versions
-        ]
-        for table, key, future in asked:
-            entry = await future
-            row = ReadValue(entry.value, entry.version) if entry is not None else ReadValue(None, 0)
-            self._versions[table, key] = row.version
-            self._buffer.row_read(table, key, row, check=True)
-
-    def row(self, table: str, key: bytes) -> tuple[int, bytes | None]:
-        """Version and value of a row that was read."""
-        return self._versions[table, key], self._buffer.value(table, key)
-
-    def execute(self, operation: rows.Operation) -> rows.Row:
-        """Add the operation, and return its result."""
-        table, key, buffer = operation.table, operation.name(), self._buffer
-        match operation:
-            case rows.Put():
-                self.put(table, key, operation.content())
-                return {"stored": True}
-            case rows.Get():
-                return rows.row_of(key, buffer.value(table, key))
-            case rows.Delete():
-                existed = buffer.value(table, key) is not None
-                buffer.write(table, ops.operation_of(ops.delete(key, table=table)))
-                return {"deleted": existed}
-            case rows.Increment():
-                buffer.write(table, ops.operation_of(ops.increment(key, operation.by, table=table)))
-                return {"value": int(buffer.value(table, key) or b"0")}
-
-    def put(self, table: str, key: bytes, value: bytes) -> None:
-        """Add a write."""
-        self._buffer.write(table, ops.operation_of(ops.put(key, value, table=table)))
-
-    async def commit(self) -> None:
-        """Write everything, or raise an error."""
-        await self._client.ask(self._buffer.commit(), timeout_s=self._timeout_s)
+async def _execute(txn: AsyncTransaction, operation: rows.Operation) -> rows.Row:
+    """Add the operation, and return its result. Its row was read before, so no request is sent."""
+    table, key = operation.table, operation.name()
+    match operation:
+        case rows.Put():
+            txn.put(key, operation.content(), table=table)
+            return {"stored": True}
+        case rows.Get():
+            return rows.row_of(key, await txn.get(key, table=table))
+        case rows.Delete():
+            existed = await txn.get(key, table=table) is not None
+            txn.delete(key, table=table)
+            return {"deleted": existed}
+        case rows.Increment():
+            txn.increment(key, operation.by, table=table)
+            return {"value": int(await txn.get(key, table=table) or b"0")}

@@ -145,3 +145,19 @@ def test_lock_command_runs_a_command(zkv_cluster: Cluster, client: zkv.Client) -
     assert run(["put", "brief", "1", "--ttl", "100ms", *address]) == 0
     run_until(lambda: run(["get", "brief", *address]) == 3, within_s=20)
     assert run(["put", "brief", "1", "--ttl", "soon", *address]) == 2
+    assert run(["lock", "cli", *address, "--", "/no/such/command"]) == 1
+    assert client.get("cli") is None
+
+
+@pytest.mark.release
+def test_busy_lease_lasts_as_long_as_its_block(client: zkv.Client) -> None:
+    def write(first: int) -> None:
+        while time.monotonic() - began < 6:
+            lease.put(keys[first], "1")
+
+    keys, began = [f"busy/{number}" for number in range(4)], time.monotonic()
+    with client.lease(ttl_s=2) as lease, ThreadPoolExecutor() as pool:
+        lease.put("busy/quiet", "1")
+        list(pool.map(write, [0, 1, 2, 3, 3]))
+        assert None not in client.mget([*keys, "busy/quiet"]).values()
+    assert set(client.mget(keys).values()) == {None}

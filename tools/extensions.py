@@ -88,6 +88,7 @@ def compilable(tree: Path, *, everything: bool = False) -> list[str]:
     }
     packages = (*_HOT, "zkv/core", "zkv/sim") if everything else _HOT
     files = {name for name in able if name.startswith(packages) and (everything or not _COLD.search(name))}
+    files = {name for name in files if not name.startswith("zkv/sim/gateways")}  # heirs of asyncio's classes
     while heirs := {name for name in able - files if bases[name] & files}:
         files |= heirs
     while inherited := files & {base for name in texts.keys() - files for base in bases[name]}:

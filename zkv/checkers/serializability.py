@@ -6,7 +6,8 @@ order of the writes of a key. So all dependencies are known, and no orders need 
 - ww: a transaction replaced the version of another one;
 - wr: it read the version of another one;
 - rw: it read a version that another one replaced;
-- time: it ended before another one began.
+- time: it ended before another one began;
+- order: it was sent before another one, in one pipeline.
 
 The history is strictly serializable if and only if the graph has no cycle (Adya 1999).
 """
@@ -45,7 +46,8 @@ class ReadRange(NamedTuple):
 class Transaction:
     """One transaction of a client, or one request for a single key. No row is deleted.
 
-    `effect`: "done" if the commit succeeded. `versions`: those of `writes` that the reply had.
+    `effect`: "done" if the commit succeeded. `versions`: those of `writes` that the reply had. `after`: the one that
+    was sent before it in its pipeline.
     """
 
     name: str
@@ -56,6 +58,7 @@ class Transaction:
     ranges: list[ReadRange] = field(default_factory=list)
     writes: dict[Key, bytes] = field(default_factory=dict)
     versions: dict[Key, int] = field(default_factory=dict)
+    after: "Transaction | None" = None
 
 
 class Write(NamedTuple):
@@ -87,7 +90,8 @@ def violations(history: Sequence[Transaction]) -> list[str]:
     found = _Writes(history)
     if found.errors:
         return found.errors
-    cycle = _shortest_cycle([*_data_dependencies(found), *_time_dependencies(found.committed)])
+    sent = [Dependency(one.after, one, f"{one.after.name} was sent before {one.name}") for one in history if one.after]
+    cycle = _shortest_cycle([*_data_dependencies(found), *_time_dependencies(found.committed), *sent])
     if not cycle:
         return []
     steps = [dependency.why for dependency in cycle if dependency.why]
@@ -224,7 +228,7 @@ def _version(write: Write) -> float:
 
 
 def _name(key: Key) -> str:
-    return f"{key[0]}/{key[1].decode(errors='replace')}"
+    return f"{key[0]}/{key[1].decode(errors='replace')}".removeprefix("/")
 
 
 def _seconds(time_ns: int) -> str:

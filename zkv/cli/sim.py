@@ -35,6 +35,10 @@ def sim(
         int | None,
         typer.Option(metavar="N", min=1, max=5, help="Number of coordinators."),
     ] = None,
+    gateways: Annotated[
+        int | None,
+        typer.Option(metavar="N", min=1, max=5, help="Number of gateways, with loads of Redis and MongoDB clients."),
+    ] = None,
     trace: Annotated[bool, typer.Option("--trace", help="Print each event of the run.")] = False,
     shrink: Annotated[
         bool, typer.Option("--shrink", help="Search a smaller run with the same failure and print its plan.")
@@ -44,16 +48,18 @@ def sim(
 ) -> None:
     """Simulate clusters with faults and delays from a seed.
 
-    The replicas, coordinators and clients run their real code. Equal seeds and plans give equal runs, with equal values
-    of `trace`. The exit code is 0 only if every run passes.
+    The replicas, coordinators, gateways and clients run their real code. Equal seeds and plans give equal runs, with
+    equal values of `trace`. The exit code is 0 only if every run passes.
 
     Example: zkv sim --seed 7 --json
     Example: zkv sim --seed 1000 --runs 500 --jobs 2
     Example: zkv sim --seed 1 --runs 100 --elastic
     Example: zkv sim --seed 1 --runs 100 --coordinators 3
+    Example: zkv sim --seed 1 --runs 100 --gateways 2
     """
     settings = decode_plan(plan)
-    changes: dict[str, object] = {"bursts": bursts, "calm_ms": None if calm is None else int(calm * 1_000)}
+    changes: dict[str, object] = {"bursts": bursts, "gateways": gateways}
+    changes |= {"calm_ms": None if calm is None else int(calm * 1_000)}
     settings = replace(settings, **{name: value for name, value in changes.items() if value is not None})
     settings = replace(settings, quiet=True) if quiet else settings
     settings = replace(settings, elastic=True) if elastic else settings

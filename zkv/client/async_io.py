@@ -76,7 +76,7 @@ class AsyncIo:
             self._loop.remove_reader(self._sockets.poller.fileno())
             self._submit_inbox()
             for token, outcome in self._sockets.router.abandon():
-                _set_outcome(token, outcome)
+                set_outcome(token, outcome)
         self._sockets.close()
 
     def release_function(self) -> Callable[[], None]:
@@ -147,7 +147,7 @@ class AsyncIo:
         """Set the results that have arrived. Returns whether there were any."""
         finished = self._sockets.finished()
         for token, outcome in finished:
-            _set_outcome(token, outcome)
+            set_outcome(token, outcome)
         return bool(finished)
 
     def _set_timer(self, now: int) -> None:
@@ -161,7 +161,8 @@ class AsyncIo:
         self._timer = self._loop.call_at(due_s, self._receive)
 
 
-def _set_outcome(token: object, outcome: object) -> None:
+def set_outcome(token: object, outcome: object) -> None:
+    """Give the future of a request its result or error."""
     assert isinstance(token, asyncio.Future)
     if token.done():
         return  # the caller was cancelled

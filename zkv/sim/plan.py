@@ -23,6 +23,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     without_clients: tuple[int, ...] = ()  # clients to leave out, numbered from 1
     operations: int = 0  # maximum per client; 0: no limit
     coordinators: int = 1
+    gateways: int = 0  # with these, the loads are those of Redis and MongoDB clients (zkv.sim.gateways)
     elastic: bool = False  # also add, drain, replace and remove nodes (zkv.sim.faults.cluster_changes)
     whims: bool = False  # also send conflicting admin commands (zkv.sim.faults.conflicting_admin)
     # rounds of all availability tests at the end; 0: the seed selects the tests (zkv.sim.faults.availability)

@@ -36,6 +36,8 @@ from zkv.sim.faults.conflicting_admin import with_conflicting_admin
 from zkv.sim.faults.coordinator_group import coordinator_group_errors, with_coordinator_group
 from zkv.sim.faults.injector import FaultInjector
 from zkv.sim.faults.swarm import draw, small_limits
+from zkv.sim.gateways.part import Gateways, traced_log
+from zkv.sim.gateways.swarm import with_gateways
 from zkv.sim.load_checks import check_loads
 from zkv.sim.plan import Plan
 from zkv.sim.processes.client import SimClient
@@ -59,7 +61,7 @@ def simulate(seed: int, plan: Plan | None = None, *, story: Callable[[str], None
     """Run the seed. A failure of the simulated system is in the report, never raised."""
     run = Run(seed, plan or Plan(), story)
     try:
-        with small_limits(run.limits), _rare_garbage_collection():
+        with small_limits(run.limits), _rare_garbage_collection(), traced_log(run.world, run.report), run.ending():
             run.go()
     except Exception as error:  # any error of the simulated system is a result of the run
         run.report.fail(str(error) if isinstance(error, InvariantViolation) else describe_error(error))
@@ -88,6 +90,8 @@ class Run:
         swarm = with_coordinator_group(self.world.rng, swarm, plan.without) if plan.coordinators > 1 else swarm
         self.swarm = swarm = with_cluster_changes(self.world.rng, swarm, plan.without) if plan.elastic else swarm
         self.swarm = swarm = with_conflicting_admin(self.world.rng, swarm, plan.without) if plan.whims else swarm
+        if plan.gateways:
+            self.swarm = swarm = with_gateways(self.world.rng, swarm, plan.without, plan.include)
         self.limits = swarm.limits | (
             draw_snapshot_limits(self.world.rng("chunks"), swarm.kinds) if plan.elastic else {}
         )
@@ -101,6 +105,8 @@ class Run:
         )
         self._processes: dict[str, Process] = {}
         self.clients: list[SimClient] = []
+        self._connected: list[SimClient] = []  # the clients, and the processes of `gateways`
+        self.gateways: Gateways | None = None
         self.checkers = RaftInvariants(self.world, lambda: self.cluster.coordinator.core.state)
         self.cluster.on_map_lost = self.checkers.map_lost
         self._alone_ms = draw_single_node_ms(self.world.rng("lonely start"), plan.without) if plan.elastic else 0
@@ -121,7 +127,7 @@ class Run:
     def _register_coordinator(self, coordinator: SimCoordinator) -> None:
         self._processes[coordinator.name] = coordinator
         self.checkers.add_coordinator(coordinator)
-        for client in self.clients:
+        for client in self._connected:
             coordinator.on_lifecycle_change(client.wake)
 
     def _register(self, node: SimNode) -> None:
@@ -132,7 +138,7 @@ class Run:
         """Start a new node, which registers itself."""
         node = self.cluster.add_node()
         self._register(node)
-        for client in self.clients:
+        for client in self._connected:
             node.on_lifecycle_change(client.wake)
         node.start()
         return node
@@ -169,18 +175,35 @@ class Run:
             kill_joining_node(self.cluster, newcomers, self._join)
         self._create_clients()
         self._create_tables()
+        if self._plan.gateways:
+            self.gateways = Gateways(self.world, self.swarm, self._plan.gateways, self._new_program, self.report)
+            self.gateways.add_faults(self.injector)
+            self.gateways.prepare()
         for number in range(self._plan.bursts):
             if number:
                 self._quiet_period()
             self._burst()
         self._check_recovery()
+        if self.gateways is not None:
+            self.gateways.check()
         self._check_history()
+
+    @contextmanager
+    def ending(self) -> Iterator[None]:
+        """End the processes of the gateways after the block."""
+        try:
+            yield
+        finally:
+            if self.gateways is not None:
+                self.gateways.end()
 
     def _burst(self) -> None:
         """Run load and faults."""
         until_us = self.world.now_us + self._plan.burst_ms * MS
         for load in self.loads:
             load.start()
+        if self.gateways is not None:
+            self.gateways.start()
         if not self._plan.quiet:
             self.injector.start()
         if self._plan.every_ms:
@@ -189,6 +212,8 @@ class Run:
         for load in self.loads:
             load.stop()
         self.injector.stop()
+        if self.gateways is not None:
+            self.gateways.stop()
 
     def _quiet_period(self) -> None:
         """Run a quiet period between two bursts, with little load and the usual pace of the balancer."""
@@ -225,29 +250,19 @@ class Run:
 
     def _create_clients(self) -> None:
         nodes = [node.address for node in self.cluster.nodes]
-        for number in range(1, self._plan.clients + 1):
-            if number in self._plan.without_clients:
+        for number in range(1, 2 if self._plan.gateways else self._plan.clients + 1):
+            if number in self._plan.without_clients and not self._plan.gateways:
                 continue
             name = f"client{number}"
             rng = self.world.rng(f"client {name}")
             group = tuple(self.cluster.coordinator_addresses())
             known = rng.choice([group, tuple(nodes), (rng.choice(nodes),), (*group, *nodes)])
             direct = known == group or rng.random() < 0.7
-            self.cluster.clients.append(name)
-            client = SimClient(
-                self.world,
-                self.cluster.network,
-                name,
-                self.cluster.clock(name),
-                addresses=known,
-                direct=direct,
-                process_at=self._process,
-                recorder=self.recorder,
-            )
-            for process in self._processes.values():
-                process.on_lifecycle_change(client.wake)
+            client = self._new_client(name, known, direct=direct)
             client.watch = partial(self.checkers.after_client_turn, client)
             self.clients.append(client)
+            if self._plan.gateways:  # this client only sends admin commands and final reads
+                return
             pause_us = rng.choice([4, 15, 50]) * MS
             load = ClientWorkload(
                 self.world,
@@ -259,6 +274,27 @@ class Run:
                 self.swarm,
             )
             self.loads.append(load)
+
+    def _new_client(self, name: str, addresses: tuple[str, ...], *, direct: bool) -> SimClient:
+        self.cluster.clients.append(name)
+        client = SimClient(
+            self.world,
+            self.cluster.network,
+            name,
+            self.cluster.clock(name),
+            addresses=addresses,
+            direct=direct,
+            process_at=self._process,
+            recorder=self.recorder,
+        )
+        for process in self._processes.values():
+            process.on_lifecycle_change(client.wake)
+        self._connected.append(client)
+        return client
+
+    def _new_program(self, name: str) -> SimClient:
+        addresses = (*self.cluster.coordinator_addresses(), *[node.address for node in self.cluster.nodes])
+        return self._new_client(name, addresses, direct=True)
 
     def _process(self, name: str) -> Process:
         return self._processes[name]
@@ -338,7 +374,8 @@ class Run:
         return False
 
     def _availability_tests(self) -> list[AvailabilityScenario]:
-        return [] if self._plan.quiet else draw_tests(self.world.rng, self._plan.without, self._plan.trials)
+        is_tested = not self._plan.quiet and not self._plan.gateways
+        return draw_tests(self.world.rng, self._plan.without, self._plan.trials) if is_tested else []
 
     def _test_availability(self, scenario: AvailabilityScenario, rng: Random) -> None:
         """Stall disks or stop nodes once more. Without other faults, it is known which requests must succeed."""

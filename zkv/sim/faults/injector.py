@@ -90,6 +90,10 @@ class FaultInjector:
         }
         self._actions |= {kind: lambda kind=kind: self._admin[kind].inject(kind, self._rng) for kind in self._admin}
 
+    def add(self, kind: str, inject: Callable[[Random], str]) -> None:
+        """Add a kind of fault. `inject` returns what it has done; "": nothing."""
+        self._actions[kind] = lambda: inject(self._rng)
+
     def start(self) -> None:
         """Start injecting faults."""
         self._period += 1
@@ -166,7 +170,8 @@ class FaultInjector:
                 self._world.log(f"* {name}: {effect}")
         self._schedule(kind)
 
-    def _undo_later(self, max_ms: int, undo: Callable[[], None]) -> str:
+    def undo_later(self, max_ms: int, undo: Callable[[], None]) -> str:
+        """Undo the current fault after a random time, unless `stop` is earlier. Returns that time as text."""
         delay_us = int(self._rng.choice([0.02, 0.2, 1.0]) * max_ms * (0.5 + self._rng.random()) * MS)
         self._later(delay_us, undo)
         return f"for {delay_us // MS} ms"
@@ -183,14 +188,14 @@ class FaultInjector:
             return ""
         power = self._rng.random() < 0.5
         node.kill(power=power)
-        down = self._undo_later(3_000, lambda: self._start(node))
+        down = self.undo_later(3_000, lambda: self._start(node))
         return f"{node.name} {'loses power' if power else 'is killed'} {down}"
 
     def _kill_all(self) -> str:
         power = self._rng.random() < 0.5
         for node in self._cluster.nodes:
             node.kill(power=power)
-            self._undo_later(1_000, lambda node=node: self._start(node))  # type: ignore[misc]  # binds the variable
+            self.undo_later(1_000, lambda node=node: self._start(node))  # type: ignore[misc]  # binds the variable
         return "every node loses power" if power else "every node is killed"
 
     def _pause(self) -> str:
@@ -198,7 +203,7 @@ class FaultInjector:
         if node is None or node.paused:
             return ""
         node.pause()
-        return f"{node.name} {self._undo_later(3_000, node.resume)}"
+        return f"{node.name} {self.undo_later(3_000, node.resume)}"
 
     def _stop_node(self) -> str:
         node = self._random_node()
@@ -214,7 +219,7 @@ class FaultInjector:
             return ""
         node.kill()
         self._cluster.replace_data_dir(node)
-        return f"{node.name} loses its disk and is down {self._undo_later(2_000, lambda: self._start(node))}"
+        return f"{node.name} loses its disk and is down {self.undo_later(2_000, lambda: self._start(node))}"
 
     def _kill_coordinator(self) -> str:
         coordinator = self._random_coordinator()
@@ -222,13 +227,13 @@ class FaultInjector:
             return ""
         if self._rng.random() < 0.3:
             coordinator.pause()
-            return f"{coordinator.name} paused {self._undo_later(3_000, coordinator.resume)}"
+            return f"{coordinator.name} paused {self.undo_later(3_000, coordinator.resume)}"
         if len(self._cluster.coordinators) > 1 and self._rng.random() < 0.3:
             coordinator.stop()
             self._later(2 * SECOND, lambda: self._start_coordinator(coordinator))
             return f"{coordinator.name} (SIGTERM)"
         coordinator.kill(power=self._rng.random() < 0.5)
-        down = self._undo_later(5_000, lambda: self._start_coordinator(coordinator))
+        down = self.undo_later(5_000, lambda: self._start_coordinator(coordinator))
         return f"{coordinator.name} is killed {down}"
 
     def _lose_coordinator(self) -> str:
@@ -238,7 +243,7 @@ class FaultInjector:
             return ""
         coordinator.kill()
         self._cluster.replace_data_dir(coordinator)
-        down = self._undo_later(2_000, lambda: self._start_coordinator(coordinator))
+        down = self.undo_later(2_000, lambda: self._start_coordinator(coordinator))
         return f"{coordinator.name} loses its disk and is down {down}"
 
     def _start_coordinator(self, coordinator: SimCoordinator) -> None:
@@ -281,7 +286,7 @@ class FaultInjector:
     def _cut(self, links: list[Link], max_ms: int) -> str:
         how: Cut = "hold" if self._rng.random() < 0.5 else "drop"
         self._cluster.network.cut(links, how)
-        return f"({how}) {self._undo_later(max_ms, lambda: self._cluster.network.repair(links))}"
+        return f"({how}) {self.undo_later(max_ms, lambda: self._cluster.network.repair(links))}"
 
     def _isolate(self) -> str:
         name = self._rng.choice(self._cluster.names())
@@ -310,7 +315,7 @@ class FaultInjector:
         source, target = self._rng.sample(self._cluster.names(), 2)
         extra_us = self._rng.choice([20, 150, 700]) * MS
         self._cluster.network.slow(source, target, extra_us)
-        heal = self._undo_later(3_000, lambda: self._cluster.network.slow(source, target, 0))
+        heal = self.undo_later(3_000, lambda: self._cluster.network.slow(source, target, 0))
         return f"{source} to {target} by {extra_us // MS} ms {heal}"
 
     # Disks
@@ -325,7 +330,7 @@ class FaultInjector:
         def repair() -> None:
             speed.stall_probability = 0.0
 
-        return self._undo_later(2_000, repair)
+        return self.undo_later(2_000, repair)
 
     def _impair_coordinator_disk(self) -> str:
         """Slow down or fill its disk: no map change becomes durable, so none is published."""
@@ -342,7 +347,7 @@ class FaultInjector:
             disk.full = False
             speed.stall_probability = 0.0
 
-        return f"{'full' if disk.full else 'slow'} {self._undo_later(3_000, repair)}"
+        return f"{'full' if disk.full else 'slow'} {self.undo_later(3_000, repair)}"
 
     def _full_disk(self) -> str:
         """Free space falls below the reserve, or to zero, which the log notices at its next segment."""
@@ -353,7 +358,7 @@ class FaultInjector:
         def repair() -> None:
             folder.is_below_reserve = folder.disk.full = False
 
-        return f"{'no' if folder.disk.full else 'little'} space {self._undo_later(3_000, repair)}"
+        return f"{'no' if folder.disk.full else 'little'} space {self.undo_later(3_000, repair)}"
 
     def _damage_disk(self) -> str:
         """Damage the disk of a stopped node. Its next start must detect that, unless no data is missing."""
@@ -363,7 +368,7 @@ class FaultInjector:
         node.kill(power=self._rng.random() < 0.5)
         folder = node.machine.data_dir
         effect = folder.flip() if self._rng.random() < 0.7 else folder.lose_rows()
-        return f"{node.name}: {effect or 'no damage'}, down {self._undo_later(1_000, lambda: self._start(node))}"
+        return f"{node.name}: {effect or 'no damage'}, down {self.undo_later(1_000, lambda: self._start(node))}"
 
     def _fail_flush(self) -> str:
         """Fail the node's next flush, if one is soon. The node then exits and must not use its data directory again."""

@@ -7,6 +7,7 @@ et al. 2012). Each draw has its own random generator, so a plan can leave out a 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
+from importlib import import_module
 from random import Random
 
 from zkv import limits
@@ -86,7 +87,7 @@ class Swarm:
     disk: DiskSpeed
     drift: float  # clocks run at 1 - drift to 1 + drift
     timing: Timing  # of every replica
-    limits: dict[str, int]  # lower values for names in `zkv.limits`, so that runs reach them
+    limits: dict[str, float]  # lower values, so that runs reach them: see `small_limits`
     every_us: dict[str, int]
 
     @property
@@ -100,7 +101,8 @@ class Swarm:
         order = "in order" if weather.ordered else "reordered"
         network = f"{weather.latency_us} us + {weather.jitter_us} us, {order}"
         losses = f"{weather.loss:.0%} lost, {weather.doubled:.0%} doubled"
-        reduced = ", ".join(f"{name} {value}" for name, value in self.limits.items()) or "default limits"
+        reduced = ", ".join(f"{name.rpartition('.')[2]} {value}" for name, value in self.limits.items())
+        reduced = reduced or "default limits"
         timing = f"heartbeats every {self.timing.heartbeat_ms} ms, hibernate after {self.timing.hibernate_after_ms} ms"
         timing += f"; flush {self.disk.flush_us} us"
         return f"network {network}, {losses}; drift {self.drift:.2%}; {timing}; {reduced}"
@@ -123,7 +125,9 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
         every_us["ploys"] = int(0.2 * SECOND)  # one scenario after the other
     kinds = tuple(kind for kind in kinds if kind not in without)
     squeeze = rng("squeeze")
-    reduced = {name: squeeze.choice(values) for name, values in _SMALL_LIMITS.items() if squeeze.random() < 0.4}
+    reduced: dict[str, float] = {
+        name: squeeze.choice(values) for name, values in _SMALL_LIMITS.items() if squeeze.random() < 0.4
+    }
     return Swarm(
         kinds,
         _draw_weather(rng("weather"), kinds),
@@ -156,13 +160,18 @@ def _draw_weather(rng: Random, kinds: tuple[str, ...]) -> NetworkConditions:
 
 
 @contextmanager
-def small_limits(lower: Mapping[str, int]) -> Iterator[None]:
-    """Lower these limits within the block."""
-    previous = {name: getattr(limits, name) for name in lower}
+def small_limits(lower: Mapping[str, float]) -> Iterator[None]:
+    """Lower these limits within the block. A name without a module is one of `zkv.limits`."""
+    previous = {name: getattr(*_place_of(name)) for name in lower}
     for name, value in lower.items():
-        setattr(limits, name, value)
+        setattr(*_place_of(name), value)
     try:
         yield
     finally:
         for name, value in previous.items():
-            setattr(limits, name, value)
+            setattr(*_place_of(name), value)
+
+
+def _place_of(limit: str) -> tuple[object, str]:
+    module, _, name = limit.rpartition(".")
+    return import_module(module) if module else limits, name

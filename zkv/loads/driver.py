@@ -1,0 +1,100 @@
+"""What a load needs from its surroundings: connections to gateways, and clocks."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple, Protocol
+
+from zkv.client.aio import AsyncClient
+from zkv.errors import Effect
+
+Words = Sequence[str | int]
+Document = dict[str, Any]
+DATABASE: Final = "load"  # of all collections
+
+# MongoDB's codes for a gateway or cluster that is not available, and for transactions that must be repeated.
+_PASSING_CODES: Final = frozenset({6, 43, 89, 91, 112, 189, 251, 262, 462, 10107, 11600, 11602})
+
+
+class ErrorReply(NamedTuple):
+    """An error reply of Redis."""
+
+    text: str
+
+
+class Unanswered(Exception):
+    """A command got no reply, or one that says that a gateway or the cluster is not available."""
+
+    def __init__(self, what: str, effect: Effect = "unknown") -> None:
+        super().__init__(what)
+        self.effect: Effect = effect
+
+
+class Refused(Exception):
+    """A MongoDB command got an error that is its result, such as a duplicate key."""
+
+    def __init__(self, what: str, code: int) -> None:
+        super().__init__(f"error {code}: {what}")
+        self.code = code
+
+
+def checked(reply: Mapping[str, Any]) -> Document:
+    """The reply to a MongoDB command, unless it is an error or has one. Raises Unanswered or Refused."""
+    error = next(iter(reply.get("writeErrors", ())), reply.get("writeConcernError")) if reply["ok"] else reply
+    if error is None:
+        return dict(reply)
+    code, what = error["code"], error["errmsg"]
+    if "TransientTransactionError" in reply.get("errorLabels", ()):
+        raise Unanswered(what, "none")
+    raise Unanswered(what) if code in _PASSING_CODES else Refused(what, code)
+
+
+class RedisConnection(Protocol):
+    """A connection with protocol 2. Strings of replies are text. After Unanswered, it is closed."""
+
+    async def send(self, commands: Sequence[Words], timeout_s: float) -> list[Any]:
+        """Send a pipeline and return its replies. Raises Unanswered."""
+
+    async def receive(self, timeout_s: float) -> Any:
+        """The next message of a subscription, or None after the timeout. Raises Unanswered."""
+
+    async def close(self) -> None:
+        """Close the connection."""
+
+
+class MongoSession(Protocol):
+    """A session of a driver, in `DATABASE`. Methods raise Unanswered or Refused."""
+
+    async def command(self, command: Document) -> Document:
+        """Send a command once; after `begin`, as part of the transaction."""
+
+    async def write(self, command: Document) -> Document:
+        """Send an insert, update, delete or findAndModify as a retryable write."""
+
+    async def begin(self) -> None:
+        """Begin a transaction with the next command."""
+
+    async def commit(self) -> None:
+        """Commit the transaction, with retries."""
+
+    async def close(self) -> None:
+        """Abort an open transaction, and end the session."""
+
+
+class Driver(Protocol):
+    """The gateways of a cluster, numbered from 0."""
+
+    @property
+    def gateways(self) -> int:
+        """Their number."""
+
+    @property
+    def client(self) -> AsyncClient:
+        """A native client of the cluster."""
+
+    def now_ns(self) -> int:
+        """The time of the histories."""
+
+    async def redis(self, gateway: int) -> RedisConnection:
+        """Connect to a gateway. Raises Unanswered."""
+
+    async def mongo(self, gateway: int, *, is_hasty: bool) -> MongoSession:
+        """Begin a session at a gateway. A hasty one sends a write again before the first attempt can have ended."""

@@ -1,0 +1,33 @@
+"""All kinds of load, and a run of several."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from zkv.loads import mongo_documents, mongo_indexes, mongo_model, redis_keys, redis_messages, redis_model
+from zkv.loads.load import Load, persist
+from zkv.loads.resharding import Resharding
+
+_CLASSES: Final[Sequence[type[Load]]] = (
+    *(redis_keys.Appends, redis_keys.Registers, redis_keys.Pipelines, redis_keys.Bank),
+    *(redis_messages.Queue, redis_messages.Flushes, redis_messages.Channel, redis_model.Model),
+    *(mongo_documents.Appends, mongo_documents.Bank, mongo_documents.Queue, mongo_indexes.Indexes, mongo_model.Model),
+    Resharding,
+)
+LOADS: Final = {load.name: load for load in _CLASSES}
+
+
+async def prepare(loads: Sequence[Load]) -> None:
+    """Create what the loads need. Raises WrongReply."""
+    await asyncio.gather(*[persist(load.prepare) for load in loads])
+
+
+async def run(loads: Sequence[Load], stopping: asyncio.Event) -> None:
+    """Run the loads until `stopping` is set, and their last steps have ended."""
+    await asyncio.gather(*[load.run(stopping) for load in loads])
+
+
+async def finish(loads: Sequence[Load]) -> list[str]:
+    """Check all loads, after the last fault. Returns their failures."""
+    await asyncio.gather(*[load.finish() for load in loads])
+    return [failure for load in loads for failure in load.failures]

@@ -1,0 +1,87 @@
+"""A load of MongoDB clients: sessions at random gateways, cursors and transactions."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Any, TypeVar
+
+from bson import Int64
+
+from zkv.loads.driver import Document, MongoSession, Refused, Unanswered
+from zkv.loads.load import Load
+
+T = TypeVar("T")
+_TOO_LARGE = 263  # a transaction cannot write a document that is stored in pieces
+
+
+class MongoLoad(Load):
+    """Methods raise Unanswered or Refused."""
+
+    @asynccontextmanager
+    async def session(self, *, is_hasty: bool = False) -> AsyncIterator[MongoSession]:
+        """A session at a random gateway."""
+        session = await self.driver.mongo(self.gateway(), is_hasty=is_hasty)
+        try:
+            yield session
+        finally:
+            await session.close()
+
+    async def command(self, command: Document) -> Document:
+        """Send a command once."""
+        async with self.session() as session:
+            return await session.command(command)
+
+    async def write(self, command: Document) -> Document:
+        """Send a retryable write. Some are sent again while the first attempt runs."""
+        async with self.session(is_hasty=self.rng.random() < 0.4) as session:
+            return await session.write(command)
+
+    async def read(self, command: Document) -> list[Document]:
+        """All documents of a command that opens a cursor."""
+        async with self.session() as session:
+            return await all_of(session, await session.command(command))
+
+    async def transact(self, run: Callable[[MongoSession], Awaitable[T]]) -> T:
+        """One attempt of a transaction."""
+        async with self.session(is_hasty=self.rng.random() < 0.2) as session:
+            await session.begin()
+            try:
+                result = await run(session)
+            except Unanswered as error:
+                raise Unanswered(str(error), "none") from error
+            except Refused as error:
+                if error.code == _TOO_LARGE:
+                    raise Unanswered(str(error), "none") from error
+                raise
+            await session.commit()
+            return result
+
+
+async def all_of(session: MongoSession, reply: Document, *, batch: int = 4) -> list[Document]:
+    """The documents in the reply that has opened a cursor, and the rest of the cursor."""
+    cursor = reply["cursor"]
+    documents: list[Document] = [*cursor["firstBatch"]]
+    while cursor["id"]:
+        more = {"getMore": Int64(cursor["id"]), "collection": cursor["ns"].partition(".")[2], "batchSize": batch}
+        cursor = (await session.command(more))["cursor"]
+        documents += cursor["nextBatch"]
+    return documents
+
+
+def update(collection: str, where: Document, change: Document, **options: Any) -> Document:
+    """The command for one update."""
+    return {"update": collection, "updates": [{"q": where, "u": change, **options}]}
+
+
+def count(collection: str) -> Document:
+    """The command of pymongo's `count_documents({})`."""
+    return {
+        "aggregate": collection,
+        "pipeline": [{"$match": {}}, {"$group": {"_id": 1, "n": {"$sum": 1}}}],
+        "cursor": {},
+    }
+
+
+def create_indexes(collection: str, *fields: str, unique: str = "") -> Document:
+    """The command that creates an index on each field, with the field's name. `unique`: one of the fields."""
+    indexes = [{"key": {one: 1}, "name": one} | ({"unique": True} if one == unique else {}) for one in fields]
+    return {"createIndexes": collection, "indexes": indexes}

@@ -1,0 +1,215 @@
+"""Redis clients that share keys: lists that only grow, registers, pipelines and a bank."""
+
+from collections.abc import Sequence
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from zkv.checkers import list_append, serializability
+from zkv.checkers.check_all import check_all
+from zkv.checkers.history import ENDLESS_NS, Args, Outcome, Recorder, Verb
+from zkv.checkers.list_append import Elements, ListTransaction
+from zkv.checkers.serializability import ReadRow, Transaction
+from zkv.checkers.verdict import Status
+from zkv.loads.driver import Driver, Unanswered, Words
+from zkv.loads.load import Scale, Step, expect, persist, unpadded
+from zkv.loads.redis_load import RedisLoad, success_of
+
+_CLIENTS: Final = 3
+_READ_SCRIPT: Final = """local all = {}
+for i, key in ipairs(KEYS) do
+  if key:sub(1, 4) == 'list' then all[i] = redis.call('LRANGE', key, 0, -1) else all[i] = redis.call('GET', key) end
+end
+return all"""
+_TRANSFER_SCRIPT: Final = "redis.call('DECRBY', KEYS[1], ARGV[1]) return redis.call('INCRBY', KEYS[2], ARGV[1])"
+
+
+class Appends(RedisLoad):
+    """Appends to lists and strings, alone and in transactions. Reads by single commands, MGET and scripts."""
+
+    name = "redis appends"
+
+    def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
+        super().__init__(driver, rng, scale)
+        self._history: list[ListTransaction] = []
+
+    def steps(self) -> Sequence[Step]:
+        """See Load.steps."""
+        return [self._step] * _CLIENTS
+
+    async def _step(self) -> None:
+        generation = len(self._history) // (4 * self.scale.key_uses)
+        keys = [f"{kind}:{generation}:{number}" for kind in ("list", "text") for number in range(2)]
+        one = ListTransaction(self.unique(), self.driver.now_ns())
+        self._history.append(one)
+        kind = self.rng.choice(("single", "single", "multi", "multi", "mget", "script"))
+        keys = keys[2:] if kind == "mget" else self.rng.sample(keys, 1 if kind == "single" else self.rng.randint(2, 4))
+        if kind in ("single", "multi"):
+            one.appends = {key: one.name for key in keys if self.rng.random() < 0.7}
+        with self.recorded(one):
+            replies = await self._send(kind, keys, [self._command(key, one) for key in keys])
+        one.reads = {key: _elements(reply) for key, reply in zip(keys, replies, strict=True) if key not in one.appends}
+
+    async def _send(self, kind: str, keys: Sequence[str], commands: Sequence[Words]) -> Any:
+        if kind == "single":
+            return [await self.call(*commands[0])]
+        if kind == "multi":
+            return await self.multi(commands)
+        return await (self.call("MGET", *keys) if kind == "mget" else self.call("EVAL", _READ_SCRIPT, len(keys), *keys))
+
+    def _command(self, key: str, one: ListTransaction) -> Words:
+        if key not in one.appends:
+            return _read_command(key)
+        return ("RPUSH", key, self.padded(one.name)) if key.startswith("list") else ("APPEND", key, f"{one.name} ")
+
+    async def check(self) -> None:
+        """See Load.check."""
+        keys = dict.fromkeys(key for one in self._history for key in (*one.appends, *one.reads))
+        final = {key: _elements(await persist(partial(self.call, *_read_command(key)))) for key in keys}
+        self.fail(*list_append.violations(self._history, final))
+
+
+def _read_command(key: str) -> Words:
+    return ("LRANGE", key, 0, -1) if key.startswith("list") else ("GET", key)
+
+
+def _elements(reply: Any) -> Elements:
+    return tuple(map(unpadded, reply)) if isinstance(reply, list) else tuple((reply or "").split())
+
+
+class Registers(RedisLoad):
+    """SET, GET and DEL of a register, and INCRBY of a counter."""
+
+    name = "redis registers"
+
+    def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
+        super().__init__(driver, rng, scale)
+        self._recorder = Recorder()
+
+    def steps(self) -> Sequence[Step]:
+        """See Load.steps."""
+        return [self._step] * _CLIENTS
+
+    async def _step(self) -> None:
+        generation = len(self._recorder.calls) // (2 * self.scale.key_uses)
+        register, counter, value = f"register:{generation}", f"counter:{generation}", self.unique()
+        choices: list[tuple[Verb, Args, Words]] = [
+            (Verb.PUT, Args(value=value), ("SET", register, value)),
+            (Verb.PUT, Args(value=value), ("SET", register, value, "EX", 1_000_000)),
+            (Verb.GET, Args(), ("GET", register)),
+            (Verb.GET, Args(), ("GET", register)),
+            (Verb.DELETE, Args(), ("DEL", register)),
+            (Verb.INCREMENT, Args(by=1), ("INCR", counter)),
+            (Verb.INCREMENT, Args(by=3), ("INCRBY", counter, 3)),
+            (Verb.GET, Args(), ("GET", counter)),
+        ]
+        await self._record(*self.rng.choice(choices))
+
+    async def _record(self, verb: Verb, args: Args, words: Words) -> None:
+        token = self._recorder.invoke("redis", str(words[1]).encode(), verb, args, self.driver.now_ns())
+        try:
+            reply = await self.call(*words)
+        except Unanswered as error:
+            self._recorder.complete(token, self.driver.now_ns(), outcome=None, effect=error.effect)
+            raise
+        outcome = {
+            Verb.GET: Outcome(value=reply, found=reply is not None),
+            Verb.DELETE: Outcome(found=bool(reply)),
+            Verb.INCREMENT: Outcome(value=str(reply)),
+        }.get(verb, Outcome())
+        self._recorder.complete(token, self.driver.now_ns(), outcome=outcome, effect="done")
+
+    async def check(self) -> None:
+        """See Load.check."""
+        for key in dict.fromkeys(call.key for call in self._recorder.calls):
+            await persist(partial(self._record, Verb.GET, Args(), ("GET", key)))
+        self.fail(*(str(verdict) for verdict in check_all(self._recorder.calls) if verdict.status is not Status.PASSED))
+
+
+class Pipelines(RedisLoad):
+    """Pipelines of plain SETs and GETs. Each key has one writer, which counts up, and leaves it after an error."""
+
+    name = "redis pipelines"
+
+    def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
+        super().__init__(driver, rng, scale)
+        self._history: list[Transaction] = []
+        self._keys = [self._new_keys() for _ in range(2)]  # of each writer, with their last values
+
+    def _new_keys(self) -> dict[str, int]:
+        return {f"pipeline:{self.unique()}": 0 for _ in range(2)}
+
+    def steps(self) -> Sequence[Step]:
+        """See Load.steps."""
+        return [self._step]
+
+    async def _step(self) -> None:
+        """Both writers send a pipeline at the same time."""
+        pipelines = [self._pipeline_of(writer) for writer in range(len(self._keys))]
+        await self.together([partial(self._send, writer, commands) for writer, commands in enumerate(pipelines)])
+
+    def _pipeline_of(self, writer: int) -> list[Words]:
+        commands: list[Words] = []
+        own = self._keys[writer]
+        for key in self.rng.sample([key for keys in self._keys for key in keys], self.rng.randint(2, 4)):
+            if key in own:
+                own[key] += 1
+            commands.append(("SET", key, own[key]) if key in own else ("GET", key))
+        return commands
+
+    async def _send(self, writer: int, commands: Sequence[Words]) -> None:
+        sent = [self._transaction_of(words) for words in commands]
+        self._history += sent
+        try:
+            previous = None
+            for one, words, reply in zip(sent, commands, await self.pipeline(commands), strict=True):
+                value = success_of(reply, words)
+                one.effect, one.ended_ns, one.after, previous = "done", self.driver.now_ns(), previous, one
+                if words[0] == "GET":
+                    one.reads["", str(words[1]).encode()] = ReadRow(int(value or 0), value and value.encode())
+                else:
+                    one.versions["", str(words[1]).encode()] = int(words[2])
+        except Unanswered:
+            self._keys[writer] = self._new_keys()
+            raise
+
+    def _transaction_of(self, words: Words) -> Transaction:
+        writes = {("", str(words[1]).encode()): str(words[2]).encode()} if words[0] == "SET" else {}
+        return Transaction(" ".join(map(str, words)), self.driver.now_ns(), ENDLESS_NS, writes=writes)
+
+    async def check(self) -> None:
+        """See Load.check."""
+        self.fail(*serializability.violations(self._history))
+
+
+class Bank(RedisLoad):
+    """Transfers by WATCH, by a script and by MSET. The balances always sum to 0."""
+
+    name = "redis bank"
+    _accounts: Final = ("account:ada", "account:bob", "account:eve")
+
+    def steps(self) -> Sequence[Step]:
+        """See Load.steps."""
+        return [self._transfer_with_watch, self._transfer_with_watch, self._transfer_with_script, self._audit]
+
+    async def _transfer_with_watch(self) -> None:
+        (source, target), amount = self.rng.sample(self._accounts, 2), self.rng.randint(1, 9)
+        async with self.connection() as connection:
+            reads: list[Words] = [("WATCH", source, target), ("GET", source), ("GET", target)]
+            replies = await connection.send(reads, self.timeout_s())
+            _, one, other = [success_of(reply, reads) for reply in replies]
+            write = ("MSET", source, int(one or 0) - amount, target, int(other or 0) + amount)
+            success_of((await connection.send([("MULTI",), write, ("EXEC",)], self.timeout_s()))[-1], write)
+
+    async def _transfer_with_script(self) -> None:
+        await self.call("EVAL", _TRANSFER_SCRIPT, 2, *self.rng.sample(self._accounts, 2), self.rng.randint(1, 9))
+
+    async def _audit(self) -> None:
+        script = ("EVAL_RO", _READ_SCRIPT, len(self._accounts))
+        words = (*self.rng.choice([("MGET",), script]), *self._accounts)
+        balances = await self.call(*words)
+        expect(sum(int(balance or 0) for balance in balances), 0, f"the sum of {balances} by {words[0]}")
+
+    async def check(self) -> None:
+        """See Load.check."""
+        await persist(self._audit)

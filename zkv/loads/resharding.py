@@ -1,0 +1,54 @@
+"""Splits, merges and moves of the shards in which the gateways store their rows."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.documents.store.keys import TABLE
+from zkv.errors import ZkvError
+from zkv.loads.driver import Unanswered
+from zkv.loads.load import Load, Step
+
+_CHANGE_S: Final = 1.0  # the mean time between two changes
+_SHARDS_MAX: Final = 10  # of a table
+
+
+class Resharding(Load):
+    """It checks nothing: the other loads show the effects."""
+
+    name = "resharding"
+
+    def steps(self) -> Sequence[Step]:
+        """See Load.steps."""
+        return [self._step]
+
+    def pause_s(self) -> float:
+        """See Load.pause_s."""
+        return self.rng.expovariate(1 / max(_CHANGE_S, 20 * self.scale.pause_s))
+
+    async def _step(self) -> None:
+        try:
+            shard_map = await self.driver.client.shard_map()
+            tables = [info for info in shard_map.tables if info.name == TABLE or info.name.startswith("redis-")]
+            if tables:
+                [table] = self.rng.choices(tables, [4 if info.name in (TABLE, "redis-0") else 1 for info in tables])
+                shards = [info for info in shard_map.shards if info.table == table.table]
+                await self._change(table.name, shards, [node.node for node in shard_map.nodes])
+        except ZkvError as error:
+            raise Unanswered(str(error), error.effect) from error
+
+    async def _change(self, table: str, shards: Sequence[ShardDescriptor], nodes: Sequence[str]) -> None:
+        client, shard, choice = self.driver.client, self.rng.choice(shards), self.rng.random()
+        voters = [voter.node for voter in shard.membership.voters]
+        others = [node for node in nodes if node not in voters]
+        if choice < 0.5 and len(shards) < _SHARDS_MAX:
+            await client.split_table(table, b"%04x" % self.rng.randrange(0x10000 if table == TABLE else 0x4000))
+            self.counts["splits"] += 1
+        elif choice < 0.7 and shard.start:
+            await client.merge_shards(table, shard.start)
+            self.counts["merges"] += 1
+        elif choice < 0.85 and others:
+            await client.move_replica(shard.shard, self.rng.choice(voters), self.rng.choice(others))
+            self.counts["moves"] += 1
+        else:
+            await client.transfer_leadership(shard.shard, self.rng.choice(voters))

@@ -1,0 +1,73 @@
+"""A simulated gateway process with the shipped Redis and MongoDB services."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from zkv.errors import ZkvError
+from zkv.gateway.service import Listener, Service, load_service
+from zkv.loads.driver import Unanswered
+from zkv.sim.gateways.event_loop import SimulatedLoop
+from zkv.sim.gateways.program import Program
+from zkv.sim.gateways.transport import SimulatedTransport, connect
+from zkv.sim.processes.client import SimClient
+
+_RESTART_S = 0.5  # after a start that failed
+
+
+class SimGateway(Program):
+    """`protocols`: the names of those that it serves."""
+
+    def __init__(self, process: SimClient, fail: Callable[[str], None], protocols: Sequence[str]) -> None:
+        super().__init__(process, fail)
+        self._protocols = protocols
+        self._listener = Listener(self.name, 1)
+        self._services: dict[str, Service] = {}  # those that accept connections
+        self._transports: list[SimulatedTransport] = []
+        self.loop.create_task(self._start_services())
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether it accepts connections of all protocols."""
+        return len(self._services) == len(self._protocols)
+
+    async def _start_services(self) -> None:
+        for name in self._protocols:
+            while name not in self._services:
+                service = load_service(name)(self.client, [self._listener])
+                try:
+                    await service.start()
+                    self._services[name] = service
+                except ZkvError:
+                    await asyncio.sleep(_RESTART_S)
+
+    def accept(self, name: str, loop: SimulatedLoop, protocol: asyncio.Protocol, latency_us: int) -> None:
+        """Accept a client of the protocol with this name. Raises Unanswered."""
+        if (service := self._services.get(name)) is None:
+            raise Unanswered(f"{self.name} refuses the connection", "none")
+        server = (self.loop, lambda: service.connection(self._listener))
+        self._transports = [transport for transport in self._transports if not transport.is_closing()]
+        self._transports.append(connect(self.process.world, (loop, protocol), server, latency_us))
+
+    def kill(self) -> None:
+        """See Program.kill. Its connections are closed."""
+        super().kill()
+        self._services = {}
+        for transport in self._transports:
+            transport.close()
+
+    def start(self) -> None:
+        """See Program.start."""
+        super().start()
+        self.loop.create_task(self._start_services())
+
+    def stop(self) -> None:
+        """Simulate SIGTERM: stop the services, and end."""
+        services, self._services = [*self._services.values()], {}
+        starts = self.process.starts
+
+        async def stop() -> None:
+            for service in reversed(services):
+                await service.stop()
+            self.process.world.after(0, lambda: self.kill() if self.process.starts == starts else None)
+
+        self.loop.create_task(stop())

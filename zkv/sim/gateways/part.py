@@ -1,0 +1,159 @@
+"""The part of a run that concerns gateways: their processes, their faults, and the loads of their clients."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from functools import partial
+from random import Random
+from typing import Any
+
+from zkv.loads import kinds
+from zkv.loads.driver import Refused
+from zkv.loads.load import Scale, WrongReply, persist
+from zkv.loads.mongo_load import MongoLoad
+from zkv.loads.redis_load import RedisLoad
+from zkv.sim.environment.world import SECOND, InvariantViolation, World
+from zkv.sim.faults.injector import FaultInjector
+from zkv.sim.faults.swarm import Swarm
+from zkv.sim.gateways import garbage
+from zkv.sim.gateways.drivers import SimDriver
+from zkv.sim.gateways.gateway import SimGateway
+from zkv.sim.gateways.program import Program
+from zkv.sim.processes.client import SimClient
+from zkv.sim.report import Report
+
+_STEP_US = 300 * SECOND  # longer than any wait of a load
+_GARBAGE_S = 120  # until gateways have deleted what no key or collection uses
+_GARBAGE_POLL_S = 2
+
+
+class Gateways:
+    """`new_process` creates a process with a native client."""
+
+    def __init__(
+        self, world: World, swarm: Swarm, count: int, new_process: Callable[[str], SimClient], report: Report
+    ) -> None:
+        self._world = world
+        self._report = report
+        names = [name for name in swarm.kinds if name in kinds.LOADS]
+        self._protocols = [one for one in ("redis", "mongo") if any(name.startswith(one) for name in names)]
+        self._gateways = [
+            SimGateway(new_process(f"gateway{number}"), report.fail, self._protocols) for number in range(1, count + 1)
+        ]
+        self._program = Program(new_process("loads"), report.fail)
+        self._driver = SimDriver(self._program, self._gateways, world.rng("drivers"))
+        is_alone = [name for name in names if name.startswith("mongo")] == ["mongo model"]
+        pause_s = world.rng("load pace").choice([0.04, 0.1])
+        self._scale = Scale(pause_s, padding=40, key_uses=20, may_restore=is_alone)
+        self._loads = [kinds.LOADS[name](self._driver, world.rng(f"load {name}"), self._scale) for name in names]
+        self._stopping = asyncio.Event()
+        self._running: asyncio.Task[None] | None = None
+
+    def add_faults(self, injector: FaultInjector) -> None:
+        """Let the injector kill, pause and stop gateways."""
+        injector.add("kill gateway", partial(self._inject, injector, SimGateway.kill))
+        injector.add("stop gateway", partial(self._inject, injector, SimGateway.stop))
+        injector.add("pause gateway", partial(self._inject, injector, lambda gateway: gateway.process.pause()))
+
+    def _inject(self, injector: FaultInjector, fault: Callable[[SimGateway], None], rng: Random) -> str:
+        gateway = rng.choice(self._gateways)
+        if not gateway.is_serving or gateway.process.paused:
+            return ""
+        fault(gateway)
+        return f"{gateway.name} {injector.undo_later(3_000, partial(self._repair, gateway))}"
+
+    def _repair(self, gateway: SimGateway) -> None:
+        gateway.process.resume()
+        if not gateway.is_serving:
+            gateway.kill()
+            gateway.start()
+
+    def prepare(self) -> None:
+        """Wait for the gateways, and create what the loads need."""
+        if not self._world.run(self._world.now_us + _STEP_US, self._all_serve):
+            raise InvariantViolation("the gateways have not started")
+        self._complete(kinds.prepare(self._loads))
+
+    def _all_serve(self) -> bool:
+        return all(gateway.is_serving for gateway in self._gateways)
+
+    def start(self) -> None:
+        """Start the loads."""
+        self._wait_for(self._running)
+        self._stopping = asyncio.Event()
+        self._running = self._program.loop.create_task(kinds.run(self._loads, self._stopping))
+
+    def stop(self) -> None:
+        """Stop the loads, and repair all gateways."""
+        self._program.loop.call_soon(self._stopping.set)
+        for gateway in self._gateways:
+            self._repair(gateway)
+
+    def check(self) -> None:
+        """Check the loads after the cluster has recovered. Then delete all data, and check that no garbage remains."""
+        self._wait_for(self._running)
+        for failure in self._complete(kinds.finish(self._loads)):
+            self._report.fail(failure)
+        if self._report.passed:
+            self._complete(self._check_garbage())
+        for program in (*self._gateways, self._program):
+            program.loop.forget_finished()
+
+    async def _check_garbage(self) -> None:
+        arguments = (self._driver, self._world.rng("garbage"), self._scale)
+        if "redis" in self._protocols:
+            await persist(partial(garbage.delete_keys, RedisLoad(*arguments)))
+        if "mongo" in self._protocols:
+            await persist(partial(garbage.delete_documents, MongoLoad(*arguments)))
+        for _ in range(_GARBAGE_S // _GARBAGE_POLL_S):
+            if not (rows := await persist(partial(garbage.remaining_rows, self._driver.client))):
+                return
+            await asyncio.sleep(_GARBAGE_POLL_S)
+        raise WrongReply(f"{len(rows)} rows remain {_GARBAGE_S} s after all data was deleted: {rows[:3]}")
+
+    def _complete(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        return self._wait_for(self._program.loop.create_task(coroutine))
+
+    def _wait_for(self, task: "asyncio.Task[Any] | None") -> Any:
+        if task is None:
+            return None
+        if not self._world.run(self._world.now_us + _STEP_US, task.done):
+            raise InvariantViolation(f"the loads of the gateways have not ended within {_STEP_US // SECOND} s")
+        try:
+            return task.result()
+        except (WrongReply, Refused) as error:
+            raise InvariantViolation(str(error)) from error
+
+    def end(self) -> None:
+        """End all processes, and add the outcomes of the loads to the report."""
+        for program in (*self._gateways, self._program):
+            program.kill()
+        for load in self._loads:
+            self._report.outcomes |= {f"{load.name} {outcome}": count for outcome, count in load.counts.items()}
+
+
+class _Log(logging.Handler):
+    def __init__(self, world: World, report: Report) -> None:
+        super().__init__()
+        self._world = world
+        self._report = report
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self._world.log(f"a gateway logs: {record.getMessage()}")
+        if record.levelno >= logging.ERROR:
+            self._report.fail(f"a gateway logs an error: {record.getMessage()}")
+
+
+@contextmanager
+def traced_log(world: World, report: Report) -> Iterator[None]:
+    """Within the block, the log of the gateways is part of the trace. An error in it is a failure."""
+    log = logging.getLogger("zkv")
+    before = log.handlers, log.propagate, log.level
+    log.handlers, log.propagate = [_Log(world, report)], False
+    log.setLevel(logging.INFO)
+    try:
+        yield
+    finally:
+        log.handlers, log.propagate = before[:2]
+        log.setLevel(before[2])

@@ -1,0 +1,80 @@
+"""A simulated process that runs asyncio code with the shipped AsyncClient."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any, cast
+
+from zkv.client.aio import AsyncClient
+from zkv.client.async_io import AsyncIo, set_outcome
+from zkv.core.client.request import Request
+from zkv.errors import ZkvError
+from zkv.net.machine import Machine
+from zkv.sim.environment.world import SECOND, describe_error
+from zkv.sim.gateways.event_loop import SimulatedLoop
+from zkv.sim.processes.client import SimClient
+
+_WALL_S = 1_700_000_000  # in 2023; all programs have the same wall clock
+_TIMEOUT_MS = 5_000
+
+
+class Program:
+    """`process` sends the requests of `client`, and runs `loop` after each turn. `fail` receives unhandled errors."""
+
+    def __init__(self, process: SimClient, fail: Callable[[str], None]) -> None:
+        self.process = process
+        self.name = process.name
+        self._fail = fail
+        self._begin()
+        process.watch = lambda: self.loop.run_ready()
+
+    def _begin(self) -> None:
+        world = self.process.world
+        rng = world.rng(f"program {self.name} {self.process.starts}")
+
+        def now_s() -> float:
+            return world.now_us / SECOND
+
+        own = Machine(lambda: _WALL_S + now_s(), now_s, rng.random, rng.randbytes)
+        self.loop = SimulatedLoop(world, own, self.process.wake, self._unhandled)
+        self.client: AsyncClient = _Client(_Io(self.process, self.loop))
+
+    def kill(self) -> None:
+        """End the process. It sends nothing more."""
+        self.process.ended()
+        self.loop.end()
+
+    def start(self) -> None:
+        """Start the process again, without any state."""
+        self.process.crash()
+        self._begin()
+
+    def _unhandled(self, context: dict[str, Any]) -> None:
+        error = context.get("exception")
+        is_of_request = "future" in context and not isinstance(context["future"], asyncio.Task)
+        if not (is_of_request and isinstance(error, ZkvError)):  # the caller of a request can have ended
+            self._fail(f"{self.name} did not handle {describe_error(error) if error else context['message']}")
+
+
+class _Io:
+    """Takes the place of AsyncIo."""
+
+    def __init__(self, process: SimClient, loop: SimulatedLoop) -> None:
+        self._process = process
+        self._loop = loop
+
+    def check_caller(self) -> None:
+        """There is no other thread or process."""
+
+    def ask(self, request: Request[Any], deadline_ms: int, now_ms: int) -> "asyncio.Future[Any]":
+        future = self._loop.create_future()
+        if not self._loop.is_ended:
+            self._process.send_admin(request, deadline_ms - now_ms, partial(set_outcome, future))
+        return future
+
+
+class _Client(AsyncClient):
+    def __init__(self, io: _Io) -> None:
+        self._timeout_ms = _TIMEOUT_MS
+        self._io = cast(AsyncIo, io)
+        self._documents = None

@@ -1,0 +1,80 @@
+"""Draws the loads, faults and tiny limits of a seed with gateways."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from zkv.loads.kinds import LOADS
+from zkv.sim.environment.world import SECOND
+from zkv.sim.faults.swarm import CONDITIONS, TIMED_FAULTS, Swarm
+
+GATEWAY_FAULTS: Final = ("kill gateway", "pause gateway", "stop gateway")
+_CLIENT_LOADS: Final = tuple(name for name in LOADS if name != "resharding")
+_CALM_SHARE: Final = 0.5  # of the seeds have no faults of nodes or links, so that more commands succeed
+_CONDITIONS: Final = ("squeeze", "loss", "doubles", "reorder", "doze")
+# The other conditions are loads of the native client. Fast clocks let rows expire early, which no gateway can prevent.
+_UNUSED: Final = ("clock jump", "clock leap", "creation", *(kind for kind in CONDITIONS if kind not in _CONDITIONS))
+
+# The other small limits of the core refuse a transaction of a gateway for ever.
+_SQUEEZED: Final = (
+    "APPEND_BYTES_MAX",
+    "LOG_CACHE_BYTES_PER_NODE_MAX",
+    "SNAPSHOT_CHUNK_BYTES",
+    "SESSIONS_PER_SHARD_MAX",
+)
+_REDIS, _STORE = "zkv.gateway.redis.limits.", "zkv.documents.store.limits."
+_ALWAYS: Final[dict[str, tuple[float, ...]]] = {
+    _REDIS + "PAGE_BYTES": (30, 100, 300),
+    _REDIS + "SWEEP_INTERVAL_S": (3.0,),
+}
+_SOMETIMES: Final[dict[str, tuple[float, ...]]] = {
+    _REDIS + "PAGES_AHEAD": (1, 2),
+    _REDIS + "DELETED_PAGES_MAX": (1, 3),
+    _REDIS + "CACHE_BYTES": (1_000, 5_000),
+    _REDIS + "LOAD_ROWS_MAX": (1, 3),
+    _REDIS + "COMMANDS_OF_KEY_MAX": (2,),
+    _REDIS + "PIPELINE_COMMANDS_MAX": (2,),
+    _REDIS + "PLAIN_COMMANDS_MAX": (1, 2),
+    _REDIS + "FLUSH_ROWS_MAX": (1, 4),
+    _REDIS + "SWEEP_ROWS_MAX": (2,),
+    _REDIS + "MESSAGE_ROW_BYTES": (20,),
+    _STORE + "PAGE_ROWS": (2, 5),
+    _STORE + "FIRST_PAGE_ROWS": (1, 3),
+    _STORE + "READ_ROWS": (2, 5),
+    _STORE + "MODIFY_PAGE_ROWS": (2, 3),
+    _STORE + "WRITE_OPERATIONS": (20, 40),
+    _STORE + "GROUP_STATEMENTS": (1, 2),
+    _STORE + "QUEUE_JOBS": (2,),
+    _STORE + "BUILD_PAGE_ROWS": (1, 3),
+    _STORE + "GARBAGE_PAGE_ROWS": (1,),
+    _STORE + "DROP_REQUESTS": (1,),
+    _STORE + "ROW_BYTES": (200, 400),
+    _STORE + "PIECES_AT_ONCE": (1, 2),
+    _STORE + "CACHED_DOCUMENT_BYTES": (1_000,),
+    _STORE + "CACHED_LOOKUPS": (2,),
+    _STORE + "CACHED_SESSIONS": (1, 3),
+}
+
+
+def with_gateways(
+    rng: Callable[[str], Random], swarm: Swarm, without: tuple[str, ...], include: tuple[str, ...]
+) -> Swarm:
+    """Add two loads, faults of gateways, and their limits. Loads in `include` replace those that the seed draws."""
+    loads = [name for name in _CLIENT_LOADS if name in include] or rng("gateway loads").sample(_CLIENT_LOADS, 2)
+    drawn = [kind for kind in (*GATEWAY_FAULTS, "resharding") if rng(f"swarm {kind}").random() < 0.6 or kind in include]
+    calm = (*TIMED_FAULTS, "squeeze", "loss") if rng("calm cluster").random() < _CALM_SHARE else ()
+    others = [kind for kind in swarm.kinds if kind in include or kind not in calm]
+    kinds = tuple(kind for kind in (*others, *drawn, *loads) if kind not in (*without, *_UNUSED))
+    every_us = {kind: rng(f"pace {kind}").choice([1, 3, 8]) * SECOND for kind in GATEWAY_FAULTS}
+    sizes = rng("gateway limits")
+    limits = {name: sizes.choice(values) for name, values in _ALWAYS.items()}
+    limits |= {name: sizes.choice(values) for name, values in _SOMETIMES.items() if sizes.random() < 0.5}
+    return replace(
+        swarm,
+        kinds=kinds,
+        weather=swarm.weather if "loss" in kinds else replace(swarm.weather, loss=0.0),
+        drift=min(swarm.drift, 0.0001),
+        limits={name: swarm.limits[name] for name in _SQUEEZED if name in swarm.limits and "squeeze" in kinds} | limits,
+        every_us=swarm.every_us | every_us,
+    )

@@ -169,6 +169,10 @@ class FaultContext:
         """A random node other than `except_for`."""
         return self.rng.choice([name for name in self.nodes() if name != except_for])
 
+    def random_gateway(self) -> str:
+        """The name of a gateway."""
+        return self.rng.choice(self.cluster.gateways).name
+
     def nodes(self) -> list[str]:
         """The names of all nodes."""
         return [name for name in self.cluster.names if name not in self.cluster.coordinators]

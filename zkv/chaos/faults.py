@@ -28,6 +28,7 @@ class Needs(Enum):
     PROCESSES = "a cluster of the run's own"
     NETWORK = "a network of the run's own"
     DISK = "a small file system"
+    GATEWAYS = "--gateways"
 
 
 class Fault(NamedTuple):
@@ -79,9 +80,27 @@ def pause_coordinator(context: FaultContext) -> None:
     _pause(context, context.random_coordinator())
 
 
+def kill_gateway(context: FaultContext) -> None:
+    """kill -9 of a gateway."""
+    _kill(context, context.random_gateway())
+
+
+def pause_gateway(context: FaultContext) -> None:
+    """SIGSTOP of a gateway. Its commands continue after their clients have sent them to another one."""
+    _pause(context, context.random_gateway())
+
+
+def restart_gateway(context: FaultContext) -> None:
+    """SIGTERM of a gateway, and a restart."""
+    _restart(context, context.random_gateway())
+
+
 def restart(context: FaultContext) -> None:
-    """SIGTERM of a node or a coordinator, and a restart on the same data directory. The exit status must be 0."""
-    name = context.rng.choice([*context.nodes(), context.random_coordinator()])
+    """SIGTERM of a node or a coordinator, and a restart on the same data directory."""
+    _restart(context, context.rng.choice([*context.nodes(), context.random_coordinator()]))
+
+
+def _restart(context: FaultContext, name: str) -> None:
     status = context.cluster.terminate(name)
     if status != Exit.OK:
         raise ChaosFailed(f"{name} ended with exit status {status} after SIGTERM")
@@ -204,6 +223,9 @@ FAULTS: dict[str, Fault] = {
     "pause-leader": Fault(pause_leader, Needs.PROCESSES, "SIGSTOP of a shard leader"),
     "pause-coordinator": Fault(pause_coordinator, Needs.PROCESSES, "SIGSTOP of a coordinator"),
     "restart": Fault(restart, Needs.PROCESSES, "SIGTERM and a restart"),
+    "kill-gateway": Fault(kill_gateway, Needs.GATEWAYS, "kill -9 of a gateway"),
+    "pause-gateway": Fault(pause_gateway, Needs.GATEWAYS, "SIGSTOP of a gateway"),
+    "restart-gateway": Fault(restart_gateway, Needs.GATEWAYS, "SIGTERM of a gateway and a restart"),
     "torn-log": Fault(torn_log, Needs.PROCESSES, "a torn tail in a node's log"),
     "flipped-log": Fault(flipped_log, Needs.PROCESSES, "a flipped bit in a node's log"),
     "lost-disk": Fault(lost_disk, Needs.PROCESSES, "a node restarts with an empty data directory"),

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -10,16 +11,21 @@ from typing import Self
 import msgspec
 
 from zkv.chaos.errors import ChaosFailed
+from zkv.chaos.gateway_load import GatewayLoadSettings
 from zkv.chaos.load import LoadSettings
 
 _END_S = 45.0  # far beyond the longest deadline of a request
+_GATEWAY_END_S = 300.0  # with the final reads and the checks
+
+Settings = LoadSettings | GatewayLoadSettings
 
 
 class LoadProcesses:
     """The load processes. If this process ends, their stdin is closed and they end too."""
 
-    def __init__(self, settings: list[LoadSettings], folder: Path) -> None:
+    def __init__(self, settings: Sequence[Settings], folder: Path) -> None:
         self._logs = [folder / f"load-{one.name}.log" for one in settings]
+        self._end_s = _GATEWAY_END_S if any(isinstance(one, GatewayLoadSettings) for one in settings) else _END_S
         self._processes = [_start(one, log) for one, log in zip(settings, self._logs, strict=True)]
 
     def check_processes(self) -> None:
@@ -33,7 +39,7 @@ class LoadProcesses:
         for process in self._processes:
             assert process.stdin is not None
             process.stdin.close()
-        end = time.monotonic() + _END_S
+        end = time.monotonic() + self._end_s
         problems = [_wait_for_end(process, log, end) for process, log in zip(self._processes, self._logs, strict=True)]
         if any(problems):
             raise ChaosFailed("; ".join(filter(None, problems)))
@@ -49,8 +55,8 @@ class LoadProcesses:
             process.communicate()  # also closes its pipe
 
 
-def _start(settings: LoadSettings, log: Path) -> subprocess.Popen[bytes]:
-    command = [sys.executable, "-m", "zkv.chaos.load", msgspec.json.encode(settings).decode()]
+def _start(settings: Settings, log: Path) -> subprocess.Popen[bytes]:
+    command = [sys.executable, "-m", type(settings).__module__, msgspec.json.encode(settings).decode()]
     with log.open("wb") as output:
         # In its own session, so that Ctrl-C reaches only the run, which then stops the load.
         return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=output, start_new_session=True)

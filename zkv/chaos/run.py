@@ -21,10 +21,11 @@ from zkv.chaos.event_log import Listener, RunLog
 from zkv.chaos.fault_context import FaultContext, Target
 from zkv.chaos.faults import FAULTS, Needs
 from zkv.chaos.final_reads import read_all
+from zkv.chaos.gateway_load import GatewayLoadSettings, read_result
 from zkv.chaos.history_file import now_ns
 from zkv.chaos.keys import FAULT_SPLIT_POINTS, GENERATION_S, HASH, RANGE, SHARDS, SPLITS, parse_name
 from zkv.chaos.load import LoadSettings
-from zkv.chaos.load_processes import LoadProcesses
+from zkv.chaos.load_processes import LoadProcesses, Settings
 from zkv.chaos.namespaces import Namespaces
 from zkv.chaos.network import Network
 from zkv.chaos.proxy import SOCKETS
@@ -41,6 +42,7 @@ from zkv.testing.cluster import Cluster, coordinator_names
 _PROCESSES, _TASKS = 3, 8
 _QUIET_S = (1.0, 3.0)  # time between two faults
 _REPLICAS = 3
+_GATEWAY_RESULT = "gateways.json"
 
 
 class RunSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,6 +56,7 @@ class RunSettings(msgspec.Struct, frozen=True, kw_only=True):
     folder: Path
     nodes: int = 3
     coordinators: int = 1
+    gateways: int = 0
     kinds: tuple[str, ...] = ()
     address: str = ""
     rate_per_s: float = 400.0
@@ -105,6 +108,7 @@ class _Run:
             is_recorded = self._try_step(load.stop)
             generations = math.ceil((now_ns() - began_ns) / 1e9 / GENERATION_S)
             run_log.log(f"the load has ended; reading all keys of {generations} generations")
+            self._check_gateway_logs()
             self._try_step(lambda: read_all(client, tables, generations, settings.folder / "history-final.jsonl"))
             final_accounts = settings.folder / "applications-final.jsonl"
             self._try_step(lambda: read_banks(client, tables, began_ns, final_accounts))
@@ -121,6 +125,7 @@ class _Run:
             self._failures,
             is_recorded,
             records_of(settings.folder),
+            read_result(settings.folder / _GATEWAY_RESULT),
         )
         result = verdict.judge_run(calls, run_data, shard_of)
         title = f"zkv chaos --seed {settings.seed}: {'passed' if result.passed else 'FAILED'}"
@@ -133,11 +138,11 @@ class _Run:
         settings = self._settings
         if settings.address:
             reason = "an existing cluster only gets faults that need no access to its processes"
-            return {Needs.ADDRESS}, dict.fromkeys((Needs.PROCESSES, Needs.NETWORK, Needs.DISK), reason)
-        if not settings.not_isolated:
-            return set(Needs), {}
-        absent = {Needs.DISK: settings.not_isolated}
-        if not SOCKETS.exists():  # proxies need it to identify the source of a connection
+            return {Needs.ADDRESS}, {needs: reason for needs in Needs if needs is not Needs.ADDRESS}
+        absent = {} if settings.gateways else {Needs.GATEWAYS: "--gateways is not set"}
+        if settings.not_isolated:
+            absent[Needs.DISK] = settings.not_isolated
+        if settings.not_isolated and not SOCKETS.exists():  # proxies need it to identify the source of a connection
             absent[Needs.NETWORK] = f"{settings.not_isolated}, and there is no {SOCKETS}"
         return set(Needs) - set(absent), absent
 
@@ -154,7 +159,9 @@ class _Run:
             self._stack.callback(self._disk.close)
             places[names[-1]] = replace(places[names[-1]], folder=self._disk.folder)
             self._run_log.log(f"{names[-1]} has its data directory on a small file system")
-        self._cluster = Cluster(settings.nodes, data, coordinators=settings.coordinators, places=places)
+        self._cluster = Cluster(
+            settings.nodes, data, coordinators=settings.coordinators, gateways=settings.gateways, places=places
+        )
         self._stack.callback(self._cluster.stop)
         description = f"{settings.nodes} nodes" + (
             f" and {settings.coordinators} coordinators" if coordinators[1:] else ""
@@ -190,9 +197,9 @@ class _Run:
                 for table in tables:
                     client.drop_table(table)
 
-    def _loads(self, addresses: list[str], tables: list[str], began_ns: int) -> list[LoadSettings]:
+    def _loads(self, addresses: list[str], tables: list[str], began_ns: int) -> list[Settings]:
         settings = self._settings
-        return [
+        loads: list[Settings] = [
             LoadSettings(
                 name=f"p{number}",
                 addresses=addresses,
@@ -205,6 +212,18 @@ class _Run:
             )
             for number in range(1, _PROCESSES + 1)
         ]
+        if self._cluster is not None and settings.gateways:
+            loads.append(
+                GatewayLoadSettings(
+                    name="gateways",
+                    addresses=addresses,
+                    gateways=self._cluster.gateways,
+                    seed=settings.seed,
+                    rate_per_s=settings.rate_per_s,
+                    result=str(settings.folder / _GATEWAY_RESULT),
+                )
+            )
+        return loads
 
     def _ports(self, client: zkv.Client) -> list[str]:
         """The listening addresses of all processes of the cluster."""
@@ -222,6 +241,14 @@ class _Run:
             context.sleep(*_QUIET_S)
         while time.monotonic() < end:
             context.sleep(0.5, 0.5)
+
+    def _check_gateway_logs(self) -> None:
+        """A gateway survives an unexpected exception in a command, but logs it."""
+        if self._cluster is None:
+            return
+        for gateway in self._cluster.gateways:
+            if "Traceback" in self._cluster.log(gateway.name):
+                self._failures.append(f"{gateway.name} has logged an unexpected exception")
 
     def _end_cluster(self, *, passed: bool) -> None:
         """Stop the cluster. Its data is kept only if the run failed."""

@@ -9,6 +9,7 @@ import msgspec
 
 from zkv.chaos import application_checks, history_stats
 from zkv.chaos.event_log import FaultInterval
+from zkv.chaos.gateway_load import GatewayResult
 from zkv.checkers import linearizability
 from zkv.checkers.check_all import check_all
 from zkv.checkers.history import Call
@@ -54,7 +55,8 @@ class RunData:
     """What the run itself recorded. `skipped`: the kinds of faults that were not possible, and why.
 
     `is_recorded`: whether the history is complete. In an incomplete one, missing operations would look like faults.
-    `applications`: the records of transfers, locks and rows with an end. None: the run had none.
+    `applications`: the records of transfers, locks and rows with a TTL. `gateways`: the result of the loads of
+    gateways. None: the run had none.
     """
 
     seed: int
@@ -65,6 +67,7 @@ class RunData:
     failures: Sequence[str]
     is_recorded: bool = True
     applications: Sequence[application_checks.Record] | None = None
+    gateways: GatewayResult | None = None
 
     @property
     def timeline(self) -> Path:
@@ -97,6 +100,11 @@ def judge_run(calls: Sequence[Call], ran: RunData, shard_of: Callable[[Call], in
     )
     pauses, quiet = history_stats.longest_pauses(calls, ran.spans, shard_of)
     by_checker = {one.checker: one.status for one in verdicts}
+    if ran.gateways is not None:
+        operations |= {name: dict(counts) for name, counts in ran.gateways.counts.items()}
+        for name, found in ran.gateways.failures.items():
+            failures += found if ran.gateways.counts[name].get("done") else [*found, f"{name}: no step has succeeded"]
+            by_checker[name] = Status.VIOLATION if found else Status.PASSED
     return RunVerdict(
         passed=not failures,
         seed=ran.seed,

@@ -1,11 +1,15 @@
 """Checks one list to which clients append unique elements while others clear it, as a flush or a drop does."""
 
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+from operator import attrgetter
 
 from zkv.checkers.history import ENDLESS_NS
 from zkv.errors import Effect
+
+_BEGAN = attrgetter("began_ns")
 
 
 @dataclass(slots=True)
@@ -19,7 +23,7 @@ class Span:
 
 
 def violations(appends: Sequence[Span], clears: Sequence[Span], reads: Sequence[Span]) -> Iterator[str]:
-    """Why the history is wrong, in words. `reads`: those with a reply."""
+    """Why the history is wrong, in words. `appends`: in the order of their starts. `reads`: those with a reply."""
     append_of = {element: append for append in appends for element in append.elements}
     before: dict[str, str] = {}  # the element before each one; "": it is the first
     for read in reads:
@@ -35,21 +39,21 @@ def violations(appends: Sequence[Span], clears: Sequence[Span], reads: Sequence[
 def _returned(read: Span, append_of: dict[str, Span], clears: Sequence[Span]) -> Iterator[str]:
     done = [clear.began_ns for clear in clears if clear.effect == "done" and clear.ended_ns < read.began_ns]
     cleared_ns = max(done, default=0)
+    elements = set(read.elements)
     for element in read.elements:
         append = append_of.get(element)
         if append is None or append.effect == "none":
             yield f"a read returned {element}, which was not appended"
+        elif not elements.issuperset(append.elements):
+            yield f"torn: a read has only some of {list(append.elements)}"
         elif append.effect == "done" and append.ended_ns < cleared_ns:
             yield f"a read returned {element} after the list was cleared"
 
 
 def _lost(read: Span, appends: Sequence[Span], clears: Sequence[Span]) -> Iterator[str]:
     possible = [clear.ended_ns for clear in clears if clear.effect != "none" and clear.began_ns < read.ended_ns]
-    kept_from_ns, elements = max(possible, default=0), set(read.elements)
-    for append in appends:
-        found = elements.intersection(append.elements)
-        is_due = append.effect == "done" and kept_from_ns < append.began_ns and append.ended_ns < read.began_ns
-        if found and len(found) < len(append.elements):
-            yield f"torn: a read has only some of {list(append.elements)}"
-        elif is_due and not found:
+    first, last = (bisect_right(appends, time_ns, key=_BEGAN) for time_ns in (max(possible, default=0), read.began_ns))
+    elements = set(read.elements)
+    for append in appends[first:last]:
+        if append.effect == "done" and append.ended_ns < read.began_ns and append.elements[0] not in elements:
             yield f"lost: a read lacks {append.elements[0]}, which was acknowledged before and not cleared"

@@ -4,6 +4,7 @@ import random
 import signal
 import tempfile
 from collections.abc import Callable
+from importlib.util import find_spec
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Annotated, Self
@@ -13,6 +14,7 @@ import typer
 
 from zkv.cli.options import FAILED, finite, require_matplotlib
 from zkv.cli.render import cell_text, note, print_json, show_table
+from zkv.errors import StartError
 
 if TYPE_CHECKING:
     from zkv.chaos.verdict import RunVerdict
@@ -30,6 +32,9 @@ def chaos(
     coordinators: Annotated[
         int, typer.Option(min=1, max=5, help="Number of coordinators of the new cluster: 1, 3 or 5.")
     ] = 1,
+    gateways: Annotated[
+        int, typer.Option(min=0, max=5, help="Number of gateways, with loads of redis-py and pymongo.")
+    ] = 0,
     faults: Annotated[
         str, typer.Option(metavar="KIND[,...]", help="Inject only these kinds of faults (`list` shows all).")
     ] = "",
@@ -58,6 +63,7 @@ def chaos(
     gets two temporary tables.
 
     Example: zkv chaos --for 60s --faults kill-leader,cut-pair
+    Example: zkv chaos --for 10m --gateways 2
     """
     from zkv.chaos import isolation  # only for this command
     from zkv.chaos.faults import FAULTS
@@ -70,6 +76,8 @@ def chaos(
         return
     seconds = _seconds(duration)
     _check_options(coordinators, address, keep, yes=yes)
+    if gateways:
+        _check_gateway_options(address)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that SIGTERM stops all child processes, too
     seed = random.SystemRandom().randrange(1 << 32) if seed is None else seed
     folder = Path(tempfile.mkdtemp(prefix=f"zkv-chaos-{seed}-")) if keep is None else keep.absolute()
@@ -79,6 +87,7 @@ def chaos(
         folder=folder,
         nodes=nodes,
         coordinators=coordinators,
+        gateways=gateways,
         kinds=tuple(kind.strip() for kind in faults.split(",") if kind.strip()),
         address=address,
         rate_per_s=rate,
@@ -104,6 +113,13 @@ def _check_options(coordinators: int, address: str, keep: Path | None, *, yes: b
         raise typer.BadParameter("--address needs --yes: the cluster gets load and malformed frames")
     if keep is not None and keep.exists() and any(keep.iterdir()):
         raise typer.BadParameter(f"--keep {keep} is not empty")
+
+
+def _check_gateway_options(address: str) -> None:
+    if address:
+        raise typer.BadParameter("--gateways needs a new cluster, not --address: its loads flush databases")
+    if find_spec("redis") is None:
+        raise StartError("redis-py, which sends the load of Redis, is not installed", advice="run `pip install redis`")
 
 
 def _isolate(enter: Callable[[], str], address: str, *, namespaces: bool) -> str:

@@ -127,7 +127,7 @@ class Load:
                 try:
                     await step()
                 except Unanswered as error:
-                    self.counts[f"unanswered ({error.effect})"] += 1
+                    self.counts[error.effect] += 1
                 else:
                     self.counts["done"] += 1
             with suppress(TimeoutError):

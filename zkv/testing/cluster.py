@@ -23,7 +23,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NoSuchTable, StartError, Timeout, ZkvError
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, PROCESS_KEYS, make_key_files
 from zkv.server.settings import without_settings
-from zkv.testing.gateway import HOST, Gateway
+from zkv.testing.gateway import Gateway, replica_set_uri
 from zkv.testing.health import serves, unhealthy_reason
 from zkv.testing.ports import ClaimedPorts
 from zkv.testing.process_reaper import ProcessReaper
@@ -164,8 +164,7 @@ class Cluster:
     @property
     def mongo_uri(self) -> str:
         """All gateways as a replica set, so that a driver fails over. Starts "gateway1" if there is none."""
-        hosts = ",".join(f"{HOST}:{gateway.mongo_port}" for gateway in self.gateways or [self.gateway()])
-        return f"mongodb://{hosts}/?replicaSet=rs0"
+        return replica_set_uri(self.gateways or [self.gateway()])
 
     def address_of(self, name: str) -> str:
         """HOST:PORT of one process."""

@@ -1,5 +1,6 @@
 """The addresses of one gateway of a test cluster."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 HOST = "127.0.0.1"
@@ -33,3 +34,8 @@ class Gateway:
         """The options of `zkv gateway` for these ports."""
         ports = {"--redis": self.redis_port, "--mongo": self.mongo_port, "--http": self.http_port}
         return [word for option, port in ports.items() for word in (option, f"{HOST}:{port}")]
+
+
+def replica_set_uri(gateways: Iterable[Gateway]) -> str:
+    """For a MongoDB driver that uses the gateways as one replica set."""
+    return f"mongodb://{','.join(f'{HOST}:{gateway.mongo_port}' for gateway in gateways)}/?replicaSet=rs0"

@@ -11,7 +11,7 @@ from random import Random
 from typing import Any, Final
 
 from zkv.errors import ZkvError
-from zkv.gateway.redis.cluster_rows import table_name
+from zkv.gateway.redis.tables import table_name
 from zkv.loads.backups import SavedRow, backup, restore
 from zkv.loads.driver import Driver, ErrorReply, Unanswered, Words
 from zkv.loads.load import PATIENT_S, Scale, Step, expect

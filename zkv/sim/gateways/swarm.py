@@ -27,12 +27,20 @@ _REDIS, _STORE = "zkv.gateway.redis.limits.", "zkv.documents.store.limits."
 _ALWAYS: Final[dict[str, tuple[float, ...]]] = {
     _REDIS + "PAGE_BYTES": (30, 100, 300),
     _REDIS + "SWEEP_INTERVAL_S": (3.0,),
+    _STORE + "LEASE_MS": (2_000, 6_000),
+    "zkv.gateway.mongo.limits.HOUSEKEEPING_S": (1.0, 4.0),
 }
 _SOMETIMES: Final[dict[str, tuple[float, ...]]] = {
     _REDIS + "PAGES_AHEAD": (1, 2),
     _REDIS + "DELETED_PAGES_MAX": (1, 3),
     _REDIS + "CACHE_BYTES": (1_000, 5_000),
     _REDIS + "LOAD_ROWS_MAX": (1, 3),
+    _REDIS + "SCAN_ROWS_MAX": (1, 3),
+    _REDIS + "PLAIN_COMMANDS_MIN": (1,),
+    _REDIS + "READ_CONFLICTS_MAX": (1,),
+    _REDIS + "FLUSH_CONFLICTS_MAX": (1,),
+    _REDIS + "MESSAGE_BYTES_MAX": (60,),
+    _REDIS + "GATEWAY_TTL_S": (3.0,),
     _REDIS + "COMMANDS_OF_KEY_MAX": (2,),
     _REDIS + "PIPELINE_COMMANDS_MAX": (2,),
     _REDIS + "PLAIN_COMMANDS_MAX": (1, 2),

@@ -21,6 +21,7 @@ def test_sequence_repeats_no_kind_before_all_occurred() -> None:
 def test_impossible_kinds_are_skipped_with_the_reason() -> None:
     assert select_kinds((), set(Needs), {}) == (list(FAULTS), {})
     absent = {Needs.NETWORK: "no network", Needs.DISK: "no disk", Needs.PROCESSES: "not ours"}
+    absent[Needs.GATEWAYS] = "no gateways"
     kinds, skipped = select_kinds((), {Needs.ADDRESS}, absent)
     assert kinds == ["split-and-merge", "garbage"]
     assert skipped["full-disk"] == "no disk"

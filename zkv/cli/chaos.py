@@ -76,8 +76,7 @@ def chaos(
         return
     seconds = _seconds(duration)
     _check_options(coordinators, address, keep, yes=yes)
-    if gateways:
-        _check_gateway_options(address)
+    _check_gateway_options(gateways, address)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that SIGTERM stops all child processes, too
     seed = random.SystemRandom().randrange(1 << 32) if seed is None else seed
     folder = Path(tempfile.mkdtemp(prefix=f"zkv-chaos-{seed}-")) if keep is None else keep.absolute()
@@ -115,10 +114,10 @@ def _check_options(coordinators: int, address: str, keep: Path | None, *, yes: b
         raise typer.BadParameter(f"--keep {keep} is not empty")
 
 
-def _check_gateway_options(address: str) -> None:
-    if address:
+def _check_gateway_options(gateways: int, address: str) -> None:
+    if gateways and address:
         raise typer.BadParameter("--gateways needs a new cluster, not --address: its loads flush databases")
-    if find_spec("redis") is None:
+    if gateways and find_spec("redis") is None:
         raise StartError("redis-py, which sends the load of Redis, is not installed", advice="run `pip install redis`")
 
 

@@ -74,6 +74,9 @@ class MemoryRows:
             if version_of(self._get(address)) == version:
                 del self.rows[address]
 
+    def sweep_at(self, pages):
+        """There is no sweeper."""
+
     async def names(self, database, start, limit):
         rows = sorted((one.key, row.value) for one in self.rows if one.database == database and (row := self._get(one)))
         return [name for key, row in rows if (name := r.name_of(key, row, r.now_ms()))], 0

@@ -1,15 +1,20 @@
 """Replies rest on rows of one moment, whatever a gateway has cached and whatever other gateways write."""
 
 import asyncio
+import random
 from itertools import count
 
 import pytest
 
+from tests.gateway.redis.conftest import RedisClient
 from zkv.errors import Timeout, Unavailable
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import COMMANDS, Command, first_key
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.execution import Call, Group
+from zkv.gateway.redis.pubsub import Channels
+from zkv.gateway.redis.service import RedisServer
+from zkv.net import machine
 
 LIBRARY = (
     "#!lua name=shop\nredis.register_function('price', function(keys) return redis.call('INCRBY', keys[1], %d) end)"
@@ -148,6 +153,38 @@ def test_a_large_collection_is_read_whole_beside_a_writer(redis, remote, rows, m
     beside(rows, lambda number: remote.ask("HSET", "accounts", "000", 1_000 + number, "199", 1_000 - number))
     assert sum(map(int, redis("HVALS", "accounts"))) == 200_000
     assert rows.snapshots == snapshots
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_transfers_through_three_gateways_keep_their_sum(rows, loop, monkeypatch, caplog, seed):
+    choose = random.Random(seed)
+    small = {"PAGE_BYTES": 40, "PAGES_AHEAD": 1, "LOAD_ROWS_MAX": choose.choice([2, 5, 50]), "CACHE_BYTES": 3_000}
+    for name, value in small.items():
+        monkeypatch.setattr(limits, name, value)
+    monkeypatch.setattr("zkv.gateway.redis.attempts._PAUSE_S", 0)
+    monkeypatch.setattr(machine, "random", choose.random)
+    servers = [RedisServer(rows, lambda *_: None, 6379, Channels()) for _ in range(3)]
+    transfer = "redis.call('HINCRBY', KEYS[1], ARGV[1], -1); return redis.call('HINCRBY', KEYS[2], ARGV[2], 1)"
+    total = """local sum = 0
+        for _, key in ipairs(KEYS) do for _, one in ipairs(redis.call('HVALS', key)) do sum = sum + one end end
+        return sum"""
+
+    async def between():
+        for _ in range(choose.randrange(4)):
+            await asyncio.sleep(0)
+
+    async def work(client):
+        for _ in range(25):
+            keys, fields = choose.choices("ab", k=2), choose.choices(range(20), k=2)
+            assert isinstance(await client.ask("EVAL", transfer, 2, *keys, *fields), int)
+            assert await client.ask(choose.choice(["EVAL", "EVAL_RO"]), total, 2, "a", "b") == 0
+
+    async def run():
+        await asyncio.gather(*[work(RedisClient(server, loop)) for server in servers * 2])
+
+    rows.between = between
+    loop.run_until_complete(run())
+    assert caplog.records == []
 
 
 def test_a_read_of_one_page_needs_two_requests(redis, remote, rows):

@@ -175,11 +175,15 @@ def test_messages_arrive_after_an_outage_of_the_feed(gateway, table):
     assert received(subscriber) == ["hello"]
 
 
-def test_subscribers_are_disconnected_when_the_cluster_has_dropped_messages(gateway, table, loop):
+@pytest.mark.parametrize(
+    ("errors", "value"),
+    [([HistoryGone("dropped")], b""), ([], b"malformed"), ([], msgspec.msgpack.encode(("other id 2 2 eA==", [])))],
+)
+def test_subscribers_are_disconnected_when_messages_are_lost(gateway, table, loop, errors, value):
     connect = gateway()
     subscriber, bystander = subscribed(connect()), connect()
-    table.feed_errors = [HistoryGone("dropped")]
-    table.messages.append(b"")
+    table.feed_errors = [*errors]
+    table.messages.append(value)
     run_until(loop, lambda: not subscriber.is_open)
     assert bystander.is_open
     assert received(subscribed(bystander)) == []

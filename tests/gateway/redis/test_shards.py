@@ -54,7 +54,7 @@ class Connection(asyncio.Transport):
 
 
 @pytest.fixture
-def on_shards(zkv_cluster, loop):
+def on_shards(zkv_cluster, loop, monkeypatch):
     """Returns a client of each gateway, a client of the cluster, and the table of a new database.
 
     The keys `a` and `b` are in different shards.
@@ -71,6 +71,7 @@ def on_shards(zkv_cluster, loop):
             await connection("SELECT", database)
         return clients, services, connections
 
+    monkeypatch.setattr(limits, "SWEEP_KEYS_S", 0.05)
     database = next(DATABASES)
     clients, services, connections = loop.run_until_complete(start())
     yield *connections, clients[0], f"redis-{database}"
@@ -178,7 +179,8 @@ def test_watch_sees_a_plain_set_and_a_del_but_no_flush_of_an_absent_key(on_shard
 
 def test_one_pass_of_the_sweeper_leaves_only_the_rows_of_keys(on_shards, loop, monkeypatch):
     one, _, client, table = on_shards
-    for name, value in {"SWEEP_INTERVAL_S": 0, "WATCH_S": 0, "SCAN_ROWS_MAX": 3, "DELETED_PAGES_MAX": 1}.items():
+    monkeypatch.setattr("zkv.gateway.redis.sweeper._RESTORE_S", 0)
+    for name, value in {"SWEEP_KEYS_MAX": 0, "WATCH_S": 0, "SCAN_ROWS_MAX": 3, "DELETED_PAGES_MAX": 1}.items():
         monkeypatch.setattr(limits, name, value)
 
     async def run():
@@ -194,5 +196,24 @@ def test_one_pass_of_the_sweeper_leaves_only_the_rows_of_keys(on_shards, loop, m
         assert len(await one("LRANGE", "kept", 0, -1)) == 300
         left = [key for key in await row_keys(client, table) if key[:4] != r.head_key(b"kept")[:4]]
         assert left == [r.head_key(b"replaced")]
+
+    loop.run_until_complete(run())
+
+
+def test_a_gateway_deletes_the_pages_that_its_writes_leave_without_a_pass(on_shards, loop, monkeypatch):
+    one, other, client, table = on_shards
+    monkeypatch.setattr(limits, "DELETED_PAGES_MAX", 1)
+
+    async def run():
+        await one.pipeline(("RPUSH", "kept", *LONG), ("EXPIRE", "kept", 100))
+        await other("PERSIST", "kept")
+        kept = await row_keys(client, table)
+        await one.pipeline(("RPUSH", "a", *LONG), ("EXPIRE", "a", 100), ("RPUSH", "b", *LONG))
+        await one("DEL", "b")
+        later_ms = r.now_ms() + 100_000
+        monkeypatch.setattr(r, "now_ms", lambda: later_ms)
+        while len(left := await row_keys(client, table)) > len(kept):
+            pass
+        assert left == kept
 
     loop.run_until_complete(run())

@@ -144,6 +144,8 @@ class Attempts(Generic[T]):
         versions = await self._rows.commit(view.required, writes, view.flushed)
         if versions is None:
             return False
+        if view.left_pages:
+            self._rows.sweep_at(view.left_pages)
         if view.flushed:
             self._recent.clear()
         self.written = {

@@ -1,7 +1,7 @@
 """The rows of the Redis databases in zkv: a range table for each database, split by hash slots."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
@@ -18,7 +18,16 @@ from zkv.core.shard.key_layout import unpack_row
 from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.store import Loaded, Placed, RowAddress, RowsByAddress, StoredRow, Versions, version_of
+from zkv.gateway.redis.data.store import (
+    Loaded,
+    PagesOfKey,
+    Placed,
+    RowAddress,
+    RowsByAddress,
+    StoredRow,
+    Versions,
+    version_of,
+)
 from zkv.gateway.redis.tables import create_table, drop_table, scan_pages, table_name
 from zkv.net import machine
 
@@ -44,10 +53,14 @@ class RowReader:
 
 
 class ClusterRows:
-    """Reads and writes rows through a client. A table is created with the first write to its database."""
+    """Reads and writes rows through a client. A table is created with the first write to its database.
+
+    `to_sweep`: what `sweep_at` has got. The sweeper removes from it.
+    """
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
+        self.to_sweep: dict[PagesOfKey, int] = {}
 
     # Reads -----------------------------------------------------------------------------------------------------------
 
@@ -216,6 +229,12 @@ class ClusterRows:
             request = KeyRequest[object](WRITE, table_name(database), MAJORITY, deletes, _unchanged, size, single=False)
             with suppress(NoSuchTable):
                 await self._client.ask(request, timeout_s=limits.REQUEST_S)
+
+    def sweep_at(self, pages: Mapping[PagesOfKey, int]) -> None:
+        """See Rows.sweep_at."""
+        for one, at_ms in pages.items():
+            if one in self.to_sweep or len(self.to_sweep) < limits.SWEEP_KEYS_MAX:
+                self.to_sweep[one] = at_ms
 
     async def flush(self, databases: Sequence[int]) -> None:
         """See Rows.flush. Few rows are deleted by one transaction. Otherwise the tables are dropped."""

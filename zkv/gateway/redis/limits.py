@@ -28,6 +28,8 @@ FLUSH_CONFLICTS_MAX = 10  # then a flush of fewer rows does so too
 
 WATCH_S = 600.0  # how long the marker of a watched key that does not exist is kept at least
 SWEEP_INTERVAL_S = 300.0  # between two passes of the sweeper
+SWEEP_KEYS_S = 2.0  # between two sweeps of the keys whose pages this gateway expects to be left
+SWEEP_KEYS_MAX = 10_000  # of such keys; the next pass finds the pages of the others
 SWEEP_ROWS_MAX = 500  # deleted in one request
 
 MESSAGE_ROW_BYTES = 256 * 1024  # of the messages of different commands in one row

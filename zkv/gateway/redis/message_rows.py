@@ -36,9 +36,15 @@ class MessageReader:
         self._parts: dict[str, tuple[float, list[bytes]]] = {}  # by id, with the time of the first one
 
     def read(self, value: bytes, now_s: float) -> Sequence[Message] | None:
-        """The messages that this value publishes. None: it is a last part, and an earlier one is missing."""
+        """The messages that this value publishes. None: it is malformed, or an earlier part is missing."""
         if self._parts:
             self._parts = {name: one for name, one in self._parts.items() if now_s - one[0] < _PARTS_S}
+        try:
+            return self._decode(value, now_s)
+        except ValueError:
+            return None
+
+    def _decode(self, value: bytes, now_s: float) -> Sequence[Message] | None:
         text, messages = _unpack(value)
         if " " not in text:
             return messages

@@ -145,7 +145,10 @@ class Peers:
 
     async def _scan_gateways(self) -> Sequence[bytes]:
         began_s, pages = machine.monotonic_s(), scan_pages(self._client, CHANNELS_TABLE, prefix=_GATEWAYS)
-        rows = [row async for page in pages for key, _, row in page.rows if key != self._row]
+        found = {key: row async for page in pages for key, _, row in page.rows}
+        if found.pop(self._row, None) is None and self._has_joined:  # new gateways do not wait for this one
+            raise Unavailable(f"table {CHANNELS_TABLE} has lost the row of this gateway")
+        rows = [*found.values()]
         if not rows and self._has_joined:  # messages without a row must follow those with one
             await self._read_to_end()
         if began_s >= self._others.began_s:

@@ -129,14 +129,16 @@ class PlainStrings:
             return PlainBatch(self._write(table_name(database), writes, size), count, null, stored)
         if count > 1:
             return PlainBatch(asyncio.ensure_future(self._read(database, reads, null)), count, null)
-        read = KeyRequest[object](READ, table_name(database), LINEARIZABLE, (reads[0],), _READERS[version], size)
+        read: KeyRequest[object] = KeyRequest(
+            READ, table_name(database), LINEARIZABLE, (reads[0],), _READERS[version], size
+        )
         return PlainBatch(self._client.ask(read, timeout_s=limits.REQUEST_S), count, null)
 
     def _write(self, table: str, writes: Mapping[bytes, bytes], size: int) -> asyncio.Future[Any]:
         puts = [(table, Put(key, encode_string(value))) for key, value in writes.items()]
         if len(puts) > 1:
             return self._client.ask(commit_request((), puts), timeout_s=limits.REQUEST_S)
-        write = KeyRequest[object](WRITE, table, MAJORITY, (puts[0][1],), _written, size)
+        write: KeyRequest[object] = KeyRequest(WRITE, table, MAJORITY, (puts[0][1],), _written, size)
         return self._client.ask(write, timeout_s=limits.REQUEST_S)
 
     async def _read(self, database: int, keys: Sequence[bytes], null: bytes) -> list[bytes] | None:

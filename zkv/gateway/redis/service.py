@@ -99,17 +99,17 @@ class RedisService:
     """The Redis protocol as a service of the gateway."""
 
     def __init__(self, client: AsyncClient, listeners: Sequence[Listener], *, access: Access | None = None) -> None:
-        channels = Channels()
+        channels, rows = Channels(), ClusterRows(client)
         self._peers = Peers(client, channels)
         self._server = RedisServer(
-            ClusterRows(client),
+            rows,
             PlainStrings(client).start,
             listeners[0].port,
             channels,
             relay=self._peers,
             access=access,
         )
-        self._sweeper = Sweeper(client)
+        self._sweeper = Sweeper(client, rows)
 
     async def start(self) -> None:
         """Begin to delete abandoned rows. Tables are created with the first write."""

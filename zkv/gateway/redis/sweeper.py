@@ -16,8 +16,9 @@ from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.commands.keys import DATABASES
 from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.data.store import PagesOfKey, RowAddress
 from zkv.gateway.redis.tables import scan_pages, table_name
+from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
@@ -27,17 +28,46 @@ Pages = dict[bytes, dict[bytes, dict[RowAddress, int]]]  # versions by slot and 
 
 
 class Sweeper:
-    """Finds and deletes abandoned pages, expired keys and old markers of watched keys."""
+    """Finds and deletes abandoned pages, expired keys and old markers of watched keys.
 
-    def __init__(self, client: AsyncClient) -> None:
+    `rows`: those through which this gateway writes.
+    """
+
+    def __init__(self, client: AsyncClient, rows: ClusterRows | None = None) -> None:
         self._client = client
-        self._rows = ClusterRows(client)
+        self._rows = rows or ClusterRows(client)
 
     async def run(self) -> None:
         """Sweep until the task is cancelled."""
+        pass_s = machine.monotonic_s()
         while True:
-            await asyncio.sleep(limits.SWEEP_INTERVAL_S)
-            await self.sweep()
+            await asyncio.sleep(min(limits.SWEEP_KEYS_S, limits.SWEEP_INTERVAL_S))
+            await self.sweep_keys()
+            if machine.monotonic_s() - pass_s >= limits.SWEEP_INTERVAL_S:
+                await self.sweep()
+                pass_s = machine.monotonic_s()
+
+    async def sweep_keys(self) -> None:
+        """Delete the pages that this gateway expects to be left by now. That needs no scan of a database."""
+        now_ms, to_sweep = r.now_ms(), self._rows.to_sweep
+        for pages in [one for one, at_ms in to_sweep.items() if at_ms <= now_ms]:
+            del to_sweep[pages]
+            try:
+                await self._sweep_key(pages)
+            except ZkvError:  # the next pass finds them
+                return
+
+    async def _sweep_key(self, pages: PagesOfKey) -> None:
+        (database, key), generation = pages
+        head = (await self._rows.load([pages.head])).rows[pages.head]
+        if head is not None and r.generation_of(head.value) == generation:
+            if not r.has_expired(head.value, r.now_ms()):
+                return
+            await self._rows.delete({pages.head: head.version})
+        slot = key[: r.SLOT_BYTES]
+        scan = scan_pages(self._client, table_name(database), prefix=r.pages_prefix(slot, generation))
+        versions = {RowAddress(database, one): version async for page in scan for one, version, _ in page.rows}
+        await self._delete_abandoned(database, {slot: {generation: versions}})
 
     async def sweep(self) -> int:
         """Make one pass over all databases that are available. Returns how many pages were deleted."""

@@ -67,6 +67,11 @@ def heads_prefix(slot: bytes) -> bytes:
     return slot + b"h"
 
 
+def pages_prefix(slot: bytes, generation: bytes) -> bytes:
+    """Return the prefix of the pages of one value."""
+    return b"%bp%b" % (slot, generation)
+
+
 def is_head(row_key: bytes) -> bool:
     """Whether this is the row key of a head row or a marker."""
     return row_key.startswith(b"h", SLOT_BYTES)

@@ -33,6 +33,13 @@ class Loaded(NamedTuple):
     is_one_moment: bool
 
 
+class PagesOfKey(NamedTuple):
+    """The pages of one value of a key."""
+
+    head: RowAddress
+    generation: bytes
+
+
 class Rows(Protocol):
     """The tables with the rows of all databases. The methods raise ZkvError."""
 
@@ -58,6 +65,9 @@ class Rows(Protocol):
 
     async def delete(self, versions: Versions) -> None:
         """Delete each of these rows that still has its version."""
+
+    def sweep_at(self, pages: Mapping[PagesOfKey, int]) -> None:
+        """These pages probably belong to no key from these times on, in ms since the epoch."""
 
     async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
         """Return True when the row has another version, or False after the timeout."""

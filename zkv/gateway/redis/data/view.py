@@ -14,7 +14,7 @@ from zkv.core.shard.commands import Delete, Put
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.collections import Collection, Value, new
-from zkv.gateway.redis.data.store import Placed, RowAddress, StoredRow, version_of
+from zkv.gateway.redis.data.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.replies import WRONG_TYPE, RedisError
 from zkv.limits import BATCH_OPERATIONS_MAX, TTL_MS_MAX
@@ -74,6 +74,7 @@ class View:
         self.required: dict[RowAddress, int] = {}  # the versions on which the result depends
         self.expired: dict[RowAddress, int] = {}  # head rows that were taken as absent, and that no write replaces
         self.flushed: list[int] = []  # databases whose stored keys the commit deletes before the writes
+        self.left_pages: dict[PagesOfKey, int] = {}  # see Rows.sweep_at
         self._used = used
         self._generation = generation
         self._entries: dict[tuple[int, bytes], Entry] = {}
@@ -135,7 +136,7 @@ class View:
     def writes(self) -> list[Placed]:
         """The writes of the commit. Can raise Missing."""
         writes: list[Placed] = []
-        old_pages: list[Placed] = []
+        old_pages: list[tuple[PagesOfKey, bytes]] = []
         for (database, key), entry in self._entries.items():
             value, stored = entry.value, entry.stored
             if not entry.is_written and not (isinstance(value, Collection) and value.is_changed):
@@ -143,10 +144,12 @@ class View:
             self.expired.pop(entry.address, None)
             writes += [(database, operation) for operation in self._write(key, entry)]
             if stored is not None and (value is not stored or stored.is_empty):
-                old_pages += [(database, Delete(page)) for page in _stored_pages(key, entry.generation, stored)]
+                owner = PagesOfKey(entry.address, entry.generation)
+                old_pages += [(owner, page) for page in _stored_pages(key, entry.generation, stored)]
         if old_pages:  # the sweeper deletes those for which the commit has no room
-            room = min(BATCH_OPERATIONS_MAX - len(self.required) - len(writes), limits.DELETED_PAGES_MAX)
-            writes += old_pages[: max(room, 0)]
+            room = max(min(BATCH_OPERATIONS_MAX - len(self.required) - len(writes), limits.DELETED_PAGES_MAX), 0)
+            writes += [(owner.head.database, Delete(page)) for owner, page in old_pages[:room]]
+            self.left_pages |= {owner: self.now_ms for owner, _ in old_pages[room:]}
         return writes
 
     def _is_known(self, address: RowAddress) -> bool:
@@ -210,6 +213,8 @@ class View:
         generation = entry.generation
         if value is not entry.stored or not generation:
             generation = blake2b(entry.address.key, key=self._generation, digest_size=8).digest()
+        if entry.expires_ms and not all(map(r.is_inline, value.lists)):
+            self.left_pages[PagesOfKey(entry.address, generation)] = entry.expires_ms
         operations: list[AtomicOperation] = []
         for part, one in enumerate(value.lists):
             is_inline = r.is_inline(one)

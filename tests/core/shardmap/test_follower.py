@@ -281,3 +281,14 @@ def test_split_shard_survives_older_snapshot() -> None:
     merged = shard(1, b"", b"p", ranges=3)
     follower.on_snapshot(snapshot(5, tables=(table(1),), shards=(merged, other)))
     assert list(follower.map.shards) == [1, 2]
+
+
+@pytest.mark.parametrize(("ranges", "is_kept"), [(2, True), (4, False)], ids=["same split", "merged and split again"])
+def test_split_shard_survives_snapshot_with_a_gap(ranges: int, *, is_kept: bool) -> None:
+    """A node that has applied a split, but has not started its replica of the new shard, sends a map with a gap."""
+    right = shard(3, b"g", b"", ranges=2, term=1)
+    follower = MapFollower()
+    follower.on_snapshot(snapshot(3, tables=(table(1),), shards=(shard(1, b"", b"g", ranges=2), right)))
+    follower.on_snapshot(snapshot(3, tables=(table(1),), shards=(shard(1, b"", b"g", ranges=ranges),)))
+    assert follower.map is not None
+    assert follower.map.shards.get(right.shard) == (right if is_kept else None)

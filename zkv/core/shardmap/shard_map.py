@@ -138,7 +138,8 @@ class ShardMap:
     def merge_reports(self, reports: Iterable[ShardDescriptor]) -> None:
         """Add descriptors from another map: newer ones of known shards, and shards created by splits since.
 
-        An unknown shard is new only if a shard of an earlier range version owns its range. Otherwise it was dropped.
+        An unknown shard is new only if a shard of an earlier range version owns its range, or if the split that created
+        it has left a gap in this map. Otherwise it was dropped.
         """
         reports = tuple(reports)
         created = [info for info in reports if self._is_created_since(info)]
@@ -151,9 +152,16 @@ class ShardMap:
                 self._reindex({info.table})
 
     def _is_created_since(self, info: ShardDescriptor) -> bool:
-        owner = self.locate(info.table, info.start)
-        is_unknown = info.shard not in self.shards and info.state == ShardState.ACTIVE
-        return is_unknown and owner is not None and owner.range_version < info.range_version
+        index = self._index.get(info.table)
+        if index is None or info.shard in self.shards or info.state != ShardState.ACTIVE:
+            return False
+        position = bisect_right(index.starts, info.start) - 1
+        if position < 0:
+            return False
+        left = index.shards[position]
+        if left.owns(info.start):
+            return left.range_version < info.range_version
+        return left.range_version <= info.range_version  # a split gives both halves the same version
 
     def _absorb(self, info: ShardDescriptor) -> None:
         """Drop the shards that a merge has made part of this one."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from zkv.errors import (
     AccessDeniedError,
+    ClusterReplaced,
     ConditionFailed,
     Conflict,
     HistoryGone,
@@ -47,6 +48,7 @@ __all__ = [
     "AccessDeniedError",
     "AsyncClient",
     "Client",
+    "ClusterReplaced",
     "ConditionFailed",
     "Conflict",
     "DocumentError",

@@ -125,6 +125,12 @@ class ProtocolError(ZkvError):
     advice = "check the address and the versions of both sides"
 
 
+class ClusterReplaced(ProtocolError):
+    """Another cluster answers at the client's addresses, and its own does not. A client never changes its cluster."""
+
+    advice = "if the cluster was rebuilt, connect again, or restart the program or gateway; otherwise start the old one"
+
+
 class InvalidRequest(ZkvError):
     """The call is invalid: a wrong type, name or combination of options."""
 

@@ -74,6 +74,21 @@ FAULTS = (
         why="the simulator's clients do not write tables that are dropped",
     ),
     Mutant(
+        "process without a cluster taken for one of the own",
+        "39",
+        "a gateway adopts the empty policy of a new cluster and asks for no login",
+        (
+            Edit(
+                "zkv/core/client/endpoints.py",
+                "return self.cluster in (0, endpoint.cluster)",
+                "return self.cluster in (0, endpoint.cluster) or not endpoint.cluster",
+            ),
+        ),
+        seeds=0,
+        tests=("tests/core/client/test_cluster_identity.py",),
+        why="the simulator runs one cluster",
+    ),
+    Mutant(
         "shard state from a deposed leader accepted",
         "24",
         "the shard map returns to an older state",

@@ -2,11 +2,12 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 
 from zkv.checkers.history import Recorder
 from zkv.core.client.admin import add_coordinator, create_table
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.raft.ready import Timing
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
@@ -59,7 +60,7 @@ class GroupCluster:
             self.cluster.clock("client"),
             addresses=tuple(self.cluster.coordinator_addresses()),
             direct=True,
-            process_at=lambda name: processes[name],
+            process_at=lambda name: processes.get(name) or SimpleNamespace(alive=False),  # the map may name no process
             recorder=Recorder(),
         )
         for process in processes.values():
@@ -243,8 +244,9 @@ def test_follower_redirects_requests_to_leader() -> None:
         for request in (m.MapRequest(5), m.DropTable(6, "default"), m.NodeHeartbeat(NodeId("node1"), 1, 1)):
             follower.core.receive(b"x", request)
             answers = follower.core.turn().answers
-            number = getattr(request, "id", 0)
-            assert answers == [(b"x", NotLeader(number, leader.address))]
+            number = request.id if isinstance(request, m.DropTable) else 0
+            assert answers[0] == (b"x", NotLeader(number, leader.address))
+            assert [type(reply) for _, reply in answers[1:]] == [NodeAddresses] * isinstance(request, m.MapRequest)
         follower.core.receive(b"x", m.StatsRequest(7))
         assert isinstance(follower.core.turn().answers[0][1], m.StatusAnswer)
 

@@ -16,6 +16,7 @@ from zkv.server.exit_codes import Exit
 
 EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.AccessDeniedError: FAILED,
+    errors.ClusterReplaced: FAILED,
     errors.ConditionFailed: FAILED,
     errors.Conflict: FAILED,
     errors.HistoryGone: FAILED,

@@ -15,7 +15,8 @@ from typing import Any, TypeVar
 
 import zkv
 from zkv.client.aio import AsyncClient
-from zkv.errors import AccessDeniedError, StartError, Timeout, Unavailable
+from zkv.core.access.rules import AccessRules
+from zkv.errors import AccessDeniedError, ClusterReplaced, StartError, Timeout, Unavailable
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.access.tls_connections import Accept, accept_plain
 from zkv.gateway.service import Listener, Service, load_service
@@ -96,10 +97,29 @@ async def _connect(
 ) -> tuple[AsyncClient, Access]:
     """Connect and read the users as soon as the cluster answers. `stack` ends both."""
     client = await stack.enter_async_context(await _answered(partial(zkv.connect_async, cluster, timeout_s=timeout_s)))
-    access = Access(client.access_rules, access_options)
+    access = Access(_rules_reader(client), access_options)
     stack.callback(access.stop)
     await _answered(access.start)
     return client, access
+
+
+def _rules_reader(client: AsyncClient) -> Callable[[], Awaitable[AccessRules]]:
+    """The gateway reads the rules all the time, so that is where it notices first that its cluster was replaced."""
+    is_logged = False
+
+    async def read() -> AccessRules:
+        nonlocal is_logged
+        try:
+            rules = await client.access_rules()
+        except ClusterReplaced as error:
+            if not is_logged:
+                log.error("%s; %s", error.what, error.advice)
+            is_logged = True
+            raise
+        is_logged = False
+        return rules
+
+    return read
 
 
 async def _answered(ask: Callable[[], Awaitable[T]]) -> T:

@@ -12,7 +12,13 @@ import msgspec
 
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import AdminFrame, Login, LoginReply, PolicyAnswer, UserRequest
-from zkv.core.protocol.coordinator_group import BootstrapGroup, CoordinatorHello, NotLeader, RemovedFromGroup
+from zkv.core.protocol.coordinator_group import (
+    BootstrapGroup,
+    CoordinatorHello,
+    NodeAddresses,
+    NotLeader,
+    RemovedFromGroup,
+)
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
@@ -29,7 +35,7 @@ ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | Adm
 NodeReply = m.Registered | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader
 FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand
 AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | PolicyAnswer | NotLeader
-ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer
+ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses
 Broadcast = MapDelta | MapVersion | CoordinatorAddresses
 
 ToProcess = SetKeyStep  # to a coordinator or a node, but not to its core

@@ -13,7 +13,7 @@ from zkv.core.client.request import Request
 from zkv.core.client.router import Router
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import WriteGroup
@@ -53,6 +53,7 @@ class FakeCluster(FakeShards):
         self.now_ms = 1_000_000
         self.broadcasting = True
         self.followers: dict[str, str] = {}  # more coordinators, each with the leader that it reports
+        self.followers_name_nodes = False
         self.sent: list[tuple[str, Message]] = []  # by the client, as the receiver decodes them
         self._arrivals: list[tuple[int, int, Callable[[], None]]] = []
         self._number = 0
@@ -159,6 +160,8 @@ class FakeCluster(FakeShards):
         message = self.reply_to(address, frame) if leader is None else self._redirect(address, frame, leader)
         if message is not None:
             self.reply(address, message)
+        if leader is not None and isinstance(frame, m.MapRequest) and self.followers_name_nodes:
+            self.reply(address, NodeAddresses(tuple(node.address for node in self.nodes.values())))
 
     def _redirect(self, address: str, frame: Message, leader: str) -> Message:
         if isinstance(frame, m.Hello):

@@ -16,7 +16,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, LoginReply, UserRequest
 from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.connection_string import Credentials
-from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.errors import AccessDeniedError
 
@@ -89,6 +89,16 @@ def test_without_a_leading_coordinator_a_node_accepts_the_login() -> None:
     cluster.leader = ""
     assert cluster.run(500) == [MAP]
     assert cluster.logins == [LEADER, NODE, NODE]
+
+
+def test_coordinator_without_leader_names_a_node_for_the_login() -> None:
+    cluster = Cluster(LEADER)
+    cluster.leader = ""
+    assert cluster.run(100) == []
+    cluster.router.receive(LEADER, NodeAddresses((NODE,)), cluster.now_ms)
+    assert NODE in cluster.router.endpoints.by_address
+    cluster.router.connected(NODE, cluster.now_ms)
+    assert cluster.run(500) == [MAP]
 
 
 def test_a_refused_login_ends_all_requests_at_once() -> None:

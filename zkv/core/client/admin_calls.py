@@ -17,7 +17,7 @@ from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
-from zkv.errors import Effect, NoSuchTable, ProtocolError, Timeout, Unavailable, ZkvError
+from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
@@ -51,6 +51,7 @@ class _Call:
         "coordinator",
         "detail",
         "finds_table",
+        "lacks_coordinator",
         "maybe_applied",
         "next_ms",
         "redirects",
@@ -69,6 +70,7 @@ class _Call:
         self.next_ms = now_ms  # when the next step is due
         self.tries = 0
         self.coordinator = ""  # the address that got the last attempt
+        self.lacks_coordinator = False  # at the last attempt
         self.redirects = 0
         self.detail = ""  # the message of the last rejection
         self.maybe_applied = False  # an attempt ended and its effect is unknown
@@ -114,6 +116,17 @@ class AdminCalls:
             if call.next_ms == NEVER and call.version is None:
                 call.next_ms = now_ms
         self.tick(now_ms)
+
+    def greet(self, now_ms: int) -> None:
+        """Ask the processes again that have not stated a cluster. Until they do, they get no request (rule 39)."""
+        for address, hello in self._endpoints.greetings(now_ms):
+            self._outbox.add_message(address, hello)
+
+    def greeted(self, now_ms: int) -> None:
+        """A process has stated its cluster: continue the commands that waited for a coordinator."""
+        for call in self._calls.values():
+            if call.lacks_coordinator and self._endpoints.coordinator() is not None:
+                call.next_ms = now_ms
 
     def end_unsent(self, error: ZkvError) -> None:
         """No address can be used. End the requests that were never sent; the others end at their deadlines."""
@@ -211,7 +224,8 @@ class AdminCalls:
         elif request.all_nodes:
             if call.tries == 0 or (call.unanswered and now_ms < call.next_ms):
                 return False
-            self._results.complete(request.token, call.stats)
+            is_silent = all(stats is None for stats in call.stats.values())
+            self._results.complete(request.token, (self._endpoints.rejection() if is_silent else None) or call.stats)
         else:
             self._results.complete(request.token, shard_map.snapshot())
         return True
@@ -222,6 +236,7 @@ class AdminCalls:
         call.table, call.finds_table, call.version, call.next_ms = table, False, None, now_ms
 
     def _advance(self, call: _Call, now_ms: int) -> None:
+        self.greet(now_ms)
         if self._map_cache.map is None:
             call.next_ms = NEVER  # until `map_changed`
         elif call.request.all_nodes:
@@ -231,6 +246,7 @@ class AdminCalls:
 
     def _send_command(self, call: _Call, command: AdminCommand, now_ms: int) -> None:
         coordinator = self._endpoints.coordinator()
+        call.lacks_coordinator = coordinator is None
         if coordinator is None:
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)
             return
@@ -266,14 +282,15 @@ class AdminCalls:
     def _request_stats(self, call: _Call, now_ms: int) -> None:
         shard_map = self._map_cache.map
         assert shard_map is not None
-        connecting = any(not endpoint.connected for endpoint in self._endpoints.by_address.values())
+        endpoints = self._endpoints.by_address.values()
+        connecting = any(not one.connected or not (one.cluster or one.reject_reason) for one in endpoints)
         if connecting and now_ms - call.submitted_ms < CONNECT_MS:
             call.next_ms = now_ms + _CONNECT_POLL_MS
             return
         call.tries = 1
         call.stats = dict.fromkeys(shard_map.nodes)
-        for endpoint in self._endpoints.by_address.values():
-            if endpoint.usable:
+        for endpoint in endpoints:
+            if endpoint.usable and self._endpoints.is_own(endpoint):
                 number = self._new_id()
                 self._in_flight[number] = call
                 call.unanswered.add(number)
@@ -295,15 +312,18 @@ class AdminCalls:
         waited = f"{(now_ms - call.submitted_ms) / 1000:g} s"
         if call.version is not None and not call.finds_table:
             return Timeout(f"the change is done, but the map did not show it within {waited}", effect="done")
+        rejection = self._endpoints.rejection()
+        if rejection is not None and isinstance(call.request.command, PolicyRequest):
+            return rejection
         if call.maybe_applied or self._awaits_reply(call):
             effect: Effect = "unknown" if call.request.command is not None and not call.finds_table else "none"
             detail = f": {call.detail}" if call.detail else ""
             what = "no success" if detail else "no answer from a coordinator"
             return Timeout(f"{what} within {waited}{detail}", effect=effect)
         unreachable = self._endpoints.unreachable_reason()
-        reason = unreachable or call.detail or "no coordinator can be reached"
-        if self._endpoints.all_rejected:
-            return ProtocolError(reason)
+        reason = unreachable or call.detail or self._endpoints.no_coordinator_reason()
+        if rejection is not None:
+            return rejection
         advice = NO_CLUSTER_ADVICE if unreachable else None
         return Unavailable(f"no success within {waited}: {reason}", advice=advice)
 

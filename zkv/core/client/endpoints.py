@@ -9,13 +9,17 @@ from collections.abc import Iterable, Mapping
 from math import inf
 from typing import Final, NamedTuple
 
+from zkv.core.protocol import versions
 from zkv.core.protocol.coordinator_selector import CoordinatorSelector
+from zkv.core.protocol.messages import Hello
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import NodeInfo, NodeState
+from zkv.errors import ClusterReplaced, ProtocolError
 from zkv.ids import NodeId
 
 FOREIGN: Final = "belongs to another cluster"
 FORWARD_MS: Final = 1_000
+GREET_AGAIN_MS: Final = 100  # a process that has not stated a cluster is asked again after this time
 SILENT_MS: Final = 3_000  # a connection without a reply for this long is replaced
 _WEIGHT_SLOWER: Final = 0.5  # of a new sample in the moving average of round trips
 _WEIGHT_FASTER: Final = 0.1
@@ -33,6 +37,7 @@ class Endpoint:
 
     __slots__ = (
         "address",
+        "cluster",
         "connected",
         "direct_target",
         "fastest_ms",
@@ -49,6 +54,7 @@ class Endpoint:
         self.address = address
         self.direct_target = RequestTarget(address, False)
         self.connected = False
+        self.cluster = 0  # as the process stated it over the present connection; 0: not stated, or it has none yet
         self.silent_since_ms: int | None = now_ms
         self.reject_reason = ""  # why it cannot be used: another cluster or protocol version
         self.node = ""
@@ -81,6 +87,7 @@ class Endpoints:
     def __init__(self, given: tuple[str, ...], *, direct: bool, now_ms: int) -> None:
         self.seed_addresses = given
         self.direct = direct
+        self.cluster = 0  # of the first map, for the life of the client
         self.by_address: dict[str, Endpoint] = {address: Endpoint(address, now_ms) for address in given}
         self.publishers: tuple[str, ...] = ()
         self.coordinators = CoordinatorSelector(given)
@@ -111,6 +118,36 @@ class Endpoints:
                 endpoint.role = "coordinator"
         before, self._down = self._down, {info.address for info in by_address.values() if info.state is NodeState.DOWN}
         return self._down - before
+
+    def add_nodes(self, addresses: Iterable[str], now_ms: int) -> None:
+        """Also connect to these nodes, until the first map names all."""
+        new = {address: Endpoint(address, now_ms) for address in addresses if address not in self.by_address}
+        if new and self.direct and not self.cluster:
+            self.by_address = self.by_address | new
+            self.changes += 1
+
+    def join(self, cluster: int) -> None:
+        """The first map has arrived: avoid all processes of other clusters."""
+        self.cluster = cluster
+        for endpoint in self.by_address.values():
+            if self.is_foreign(endpoint):
+                endpoint.reject_reason = endpoint.reject_reason or FOREIGN
+
+    def is_own(self, endpoint: Endpoint) -> bool:
+        """Whether the process has stated the client's cluster, or the client has none yet."""
+        return self.cluster in (0, endpoint.cluster)
+
+    def is_foreign(self, endpoint: Endpoint) -> bool:
+        """Whether the process has stated another cluster than the client's."""
+        return bool(endpoint.cluster) and not self.is_own(endpoint)
+
+    def greetings(self, now_ms: int) -> list[tuple[str, Hello]]:
+        """A Hello for each process that may have joined a cluster since it was asked, or whose reply was lost."""
+        unknown = [one for one in self.by_address.values() if one.connected and not one.cluster]
+        due = [one for one in unknown if not one.reject_reason and now_ms - one.greeted_ms >= GREET_AGAIN_MS]
+        for endpoint in due:
+            endpoint.greeted_ms = now_ms
+        return [(endpoint.address, Hello(0, versions.PROTOCOL_VERSION, self.cluster)) for endpoint in due]
 
     def replied(self, endpoint: Endpoint) -> None:
         """A message from this address arrived, after a silence."""
@@ -160,11 +197,11 @@ class Endpoints:
             self.changes += 1
 
     def coordinator(self) -> Endpoint | None:
-        """The leading coordinator, as far as it is known; if none is usable, a connected one."""
+        """The leading coordinator of the own cluster, as far as it is known; if none is usable, a connected one."""
         connected = {
-            endpoint.address: endpoint
-            for endpoint in self.by_address.values()
-            if endpoint.connected and not endpoint.reject_reason and endpoint.role == "coordinator"
+            one.address: one
+            for one in self.by_address.values()
+            if one.connected and not one.reject_reason and one.role == "coordinator" and self.is_own(one)
         }
         self.coordinators.set_coordinators(connected)
         usable = self.coordinators.pick([address for address, endpoint in connected.items() if endpoint.usable])
@@ -199,6 +236,23 @@ class Endpoints:
     def all_rejected(self) -> bool:
         """Whether every address belongs to another cluster or protocol version."""
         return all(endpoint.reject_reason for endpoint in self.by_address.values())
+
+    def rejection(self) -> ProtocolError | None:
+        """The error for requests if the addresses belong to another cluster or protocol version, or None."""
+        endpoints = self.by_address.values()
+        foreign = [f"{one.address} {FOREIGN}" for one in endpoints if one.reject_reason == FOREIGN]
+        if foreign and not any(one.usable and self.is_own(one) for one in endpoints):
+            return ClusterReplaced(f"no process of the client's cluster answers, and {', '.join(foreign)}")
+        return ProtocolError(self.unreachable_reason()) if self.all_rejected else None
+
+    def no_coordinator_reason(self) -> str:
+        """Why `coordinator` returns none."""
+        for one in self.by_address.values():
+            if one.role == "coordinator" and one.connected and one.reject_reason:
+                return f"coordinator {one.address} {one.reject_reason}"
+            if one.role == "coordinator" and one.usable and one.protocol and not one.cluster:
+                return f"coordinator {one.address} has no shard map and waits for nodes (see `zkv recover map`)"
+        return "no coordinator can be reached"
 
     def unreachable_reason(self) -> str:
         """Why no address is usable; "" if one is."""

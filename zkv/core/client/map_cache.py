@@ -84,6 +84,10 @@ class MapCache:
         """The last request could not be sent. Retry after GRACE_MS."""
         self._due_ms = now_ms + GRACE_MS
 
+    def prefer(self, address: str) -> None:
+        """Send the next request to this address."""
+        self._preferred = address
+
     def snapshot_received(self, answer: MapAnswer, now_ms: int) -> None:
         """Adopt a whole map."""
         self.answered = max(self.answered, answer.id)

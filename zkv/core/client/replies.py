@@ -12,6 +12,7 @@ from zkv.core.client.retry_policy import (
     RULES,
     RetryAction,
     RetryRule,
+    effect_of,
     record_rejection,
     rejection_error,
 )
@@ -176,6 +177,8 @@ class ReplyHandler:
             case RetryAction.FAIL if shared and rejection.reason is Reason.DISK_FULL and _only_deletes(part):
                 part.alone = True  # a full node accepts deletes, but rejects a group that also has other writes
                 self._routing.place(part, now_ms)
+            case RetryAction.FAIL if rejection.reason is Reason.WRONG_CLUSTER and effect_of(part) == "none":
+                self._results.part_done(part, self._endpoints.rejection())
             case RetryAction.FAIL:
                 self._results.part_done(part, rejection_error(part, rejection.effect, rule))
 

@@ -26,18 +26,18 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import LoginReply, PolicyAnswer
 from zkv.core.protocol.connection_string import Credentials
-from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
 from zkv.core.protocol.key_migration import KeyStepAnswer
 from zkv.core.raft.ready import Rng
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
-from zkv.errors import AccessDeniedError, InvalidRequest, ProtocolError, Unavailable, ZkvError
+from zkv.errors import AccessDeniedError, InvalidRequest, Unavailable, ZkvError
 
 LOGIN_ADVICE: Final = "give a user and its password, as in zkv://USER:PASSWORD@HOST:PORT"
 CLOSED: Final = "the client was closed before an answer arrived"
 
 AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | PolicyAnswer | NotLeader
-ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer
+ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses
 
 
 class Router:
@@ -138,6 +138,18 @@ class Router:
                 self._on_welcome(endpoint, message, now_ms)
             case m.MapAnswer():
                 self._on_map(endpoint, message, now_ms)
+            case _ if not self.endpoints.is_own(endpoint):  # rule 39
+                self._admin.greet(now_ms)
+            case _:
+                self._on_admin_reply(endpoint, message, now_ms)
+
+    def _on_admin_reply(
+        self, endpoint: Endpoint, message: AdminReply | LoginReply | KeyStepAnswer | NodeAddresses, now_ms: int
+    ) -> None:
+        address = endpoint.address
+        match message:
+            case NodeAddresses():
+                self.endpoints.add_nodes(message.addresses, now_ms)
             case m.AdminOk():
                 self._admin.done(message, address, now_ms)
             case LoginReply():
@@ -164,15 +176,13 @@ class Router:
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is None:
             return
-        endpoint.connected = True
+        endpoint.connected, endpoint.cluster = True, 0  # it may be another process than before
         endpoint.silent_since_ms = None
         endpoint.greeted_ms = now_ms
-        shard_map = self.map_cache.map
-        cluster = shard_map.cluster if shard_map else 0
-        self._outbox.add_message(address, m.Hello(0, versions.PROTOCOL_VERSION, cluster))
+        self._outbox.add_message(address, m.Hello(0, versions.PROTOCOL_VERSION, self.endpoints.cluster))
         if self.user is not None:
             self._send(address, self.user.begin(address, now_ms))
-        elif shard_map is None:
+        elif self.map_cache.map is None:
             self._outbox.add_message(address, m.MapRequest(self.map_cache.request_sent(now_ms)[0]))
         self._timeouts.wake(now_ms)
 
@@ -277,15 +287,16 @@ class Router:
 
     def _on_welcome(self, endpoint: Endpoint, message: m.Welcome, now_ms: int) -> None:
         endpoint.node, endpoint.role, endpoint.protocol = message.node, message.role, message.protocol
-        shard_map = self.map_cache.map
+        endpoint.cluster = message.cluster
         if not versions.is_compatible(message.protocol):
             endpoint.reject_reason = versions.version_mismatch("", message.protocol, "this client").lstrip()
-        elif shard_map is not None and message.cluster not in (0, shard_map.cluster):
+        elif self.endpoints.is_foreign(endpoint):
             endpoint.reject_reason = FOREIGN
         else:
             endpoint.reject_reason = ""
             self.map_cache.version_seen(message.map_version, endpoint.address, now_ms)
             self._timeouts.wake(now_ms)  # transactions wait until the protocol is known
+            self._admin.greeted(now_ms)
         self._end_if_all_rejected()
 
     def _on_redirect(self, endpoint: Endpoint, message: NotLeader, now_ms: int) -> None:
@@ -293,17 +304,23 @@ class Router:
         self.endpoints.redirected(endpoint, message.leader, now_ms)
         if self.user is not None:
             self.user.redirected(message.id, message.leader, now_ms)
-        if not self._admin.redirected(message, now_ms) and message.leader:
+        if self._admin.redirected(message, now_ms):
+            return
+        if message.leader:
             self.map_cache.request_failed(now_ms)
+        elif (node := self.endpoints.first_usable("node")) is not None:
+            self.map_cache.prefer(node.address)
 
     def _on_map(self, endpoint: Endpoint, message: m.MapAnswer, now_ms: int) -> None:
-        shard_map = self.map_cache.map
         if not message.map.version or endpoint.reject_reason:
             return  # the node has no map yet, or is not of this cluster
-        if shard_map is not None and message.map.cluster != shard_map.cluster:
+        endpoint.cluster = message.map.cluster
+        if self.endpoints.is_foreign(endpoint):
             endpoint.reject_reason = FOREIGN
             return
         self.map_cache.snapshot_received(message, now_ms)
+        if not self.endpoints.cluster and self.map_cache.map is not None:
+            self.endpoints.join(self.map_cache.map.cluster)
         self._routing.place_without_table(now_ms)
 
     def _request_map(self, now_ms: int) -> None:
@@ -311,9 +328,12 @@ class Router:
         if due_ms is None or now_ms < due_ms:
             return
         number, preferred = self.map_cache.request_sent(now_ms)
+        self._admin.greet(now_ms)  # a coordinator that had no map may have one by now
         endpoint = self.endpoints.by_address.get(preferred)
         if endpoint is None or not endpoint.usable:
-            endpoint = self.endpoints.coordinator() or self.endpoints.first_usable()
+            endpoint = (
+                self.endpoints.coordinator() or self.endpoints.first_usable("node") or self.endpoints.first_usable()
+            )
         if endpoint is not None:
             self._outbox.add_message(endpoint.address, m.MapRequest(number))
 
@@ -332,8 +352,8 @@ class Router:
         self._admin.map_changed(now_ms)
 
     def _end_if_all_rejected(self) -> None:
-        if self.endpoints.all_rejected:
-            self._end_unsent(ProtocolError(self.endpoints.unreachable_reason()))
+        if self.endpoints.all_rejected and (error := self.endpoints.rejection()) is not None:
+            self._end_unsent(error)
 
     def _end_unsent(self, error: ZkvError) -> None:
         waiting, self._routing.without_table = self._routing.without_table, []

@@ -130,8 +130,8 @@ class TimeoutHandler:
             return True
         unreachable = self._endpoints.unreachable_reason()
         error = deadline_error(part, now_ms - part.request.submitted_ms, unreachable)
-        if isinstance(error, Unavailable) and self._endpoints.all_rejected:
-            error = ProtocolError(unreachable)
+        if isinstance(error, Unavailable | ProtocolError) and error.effect == "none":
+            error = self._endpoints.rejection() or error
         self._results.part_done(part, error)
         return True
 

@@ -272,6 +272,8 @@ class PlacementDriver:
                 self._outbox.append((source, self._welcome(message)))
             case m.StatsRequest():
                 self._outbox.append((source, self._status(message)))
+            case m.MapRequest() if not self._answers_clients:
+                self._outbox += [(source, reply) for reply in self.access.redirect(message, self.leader)]
             case _ if not self._answers_clients:
                 number = 0 if isinstance(message, NodeMessage) else message.id
                 self._outbox.append((source, NotLeader(number, self.leader)))

@@ -81,3 +81,9 @@ class ChangeCoordinators(Message, tag=84, frozen=True, gc=False):
 
 
 GroupMessage = CoordinatorHello | BootstrapGroup | RemovedFromGroup
+
+
+class NodeAddresses(Message, tag=109, frozen=True, gc=False):
+    """Coordinator to client, after NotLeader: nodes that can give it the map or a login. Protocol version 4."""
+
+    addresses: tuple[Address, ...]

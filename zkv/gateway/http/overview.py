@@ -28,7 +28,10 @@ class Overview:
         self._statuses = statuses
 
     async def health(self, request: Request) -> Response:
-        """200 if the cluster answers, so that a load balancer can use this gateway. Raises Unavailable or Timeout."""
+        """200 if a node of the cluster answers, so that a load balancer can use this gateway.
+
+        Raises Unavailable, Timeout or ClusterReplaced.
+        """
         a.parameters(request)
         statuses = await self._statuses.get()
         leading = next((one for one in statuses.values() if one is not None and one.get("leading") is True), {})
@@ -37,7 +40,7 @@ class Overview:
             "shards_without_leader": prometheus.shards_without_leader(leading),
             "shards_below_replicas": leading.get("below_replicas", []),
         }
-        answers = any(status is not None for status in statuses.values())
+        answers = any(status is not None and status.get("role") == "node" for status in statuses.values())
         return Response(200 if answers else 503, to_json({"serves": answers, **body}))
 
     async def metrics(self, request: Request) -> Response:

@@ -39,6 +39,7 @@ _STATUSES: Final[dict[type[ZkvError], HTTPStatus]] = {
     errors.Unavailable: HTTPStatus.SERVICE_UNAVAILABLE,
     errors.Timeout: HTTPStatus.GATEWAY_TIMEOUT,
     errors.ProtocolError: HTTPStatus.BAD_GATEWAY,
+    errors.ClusterReplaced: HTTPStatus.SERVICE_UNAVAILABLE,
 }
 _RETRY_MS: Final = 1_000
 

@@ -1,7 +1,7 @@
 """Logins, requests of users, and the access policy, at one coordinator."""
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zkv.core.access.changes import without_secrets
 from zkv.core.access.rules import Right
@@ -14,10 +14,12 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyRequest, UserRequest, request_id
 from zkv.core.protocol.client_access import ClientAccess, command_event
-from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.required_rights import MESSAGES
 from zkv.core.raft.ready import Rng
+
+NAMED_NODES_MAX: Final = 16
 
 
 class Admission(NamedTuple):
@@ -47,7 +49,7 @@ class CoordinatorAccess:
         self.clients.adopt(policy)
         request = message.request if isinstance(message, UserRequest) else message
         if leader is not None and not isinstance(request, m.Hello | m.StatsRequest):
-            return Admission([NotLeader(request_id(request), leader)])
+            return Admission(self.redirect(request, leader))
         if isinstance(message, Login):
             return Admission([self.clients.login(source, message)])
         if isinstance(message, PolicyRequest):
@@ -59,6 +61,14 @@ class CoordinatorAccess:
         if isinstance(request, RequestFrame | Login):
             return Admission()  # only nodes serve shards
         return Admission((), request, self.clients.rules.user_of(message.token))
+
+    def redirect(self, request: ClientMessage | PolicyRequest | RequestFrame | Login, leader: str) -> list[Message]:
+        """The replies of a coordinator that does not lead. A client that starts can also use any node."""
+        replies: list[Message] = [NotLeader(request_id(request), leader)]
+        if isinstance(request, m.MapRequest | Login) and request.id:  # 0: from a node
+            nodes = sorted(self._state.map.nodes.values(), key=lambda node: (node.state, node.node))
+            replies.append(NodeAddresses(tuple([node.address for node in nodes[:NAMED_NODES_MAX]])))
+        return replies
 
     def handled(self, source: bytes, message: AdmittedMessage, user: str) -> None:
         """Note an administrative command for the audit log. `user` "": an administrator's key."""

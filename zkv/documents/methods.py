@@ -13,7 +13,8 @@ from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
-from zkv.errors import ZkvError
+from zkv.documents.store.writing.commits import after_writes
+from zkv.errors import Effect, ZkvError
 
 _INSERT_MAX = 1_000  # documents in one command
 Spec = Mapping[str, Any]
@@ -66,8 +67,12 @@ class CollectionMethods:
             if "_id" not in document and isinstance(document, MutableMapping):
                 document["_id"] = self._store.new_id()  # as pymongo does
         for start in range(0, len(given), _INSERT_MAX):
-            answer = yield from self._store.insert(self._namespace, given[start : start + _INSERT_MAX], ordered=ordered)
-            _raise_write_error(answer)
+            some = given[start : start + _INSERT_MAX]
+            try:
+                _raise_write_error((yield from self._store.insert(self._namespace, some, ordered=ordered)))
+            except ZkvError as error:
+                after_writes(error, start > 0)
+                raise
         return InsertManyResult([document["_id"] for document in given])
 
     def update(
@@ -240,4 +245,5 @@ def _require_count(what: str, given: object) -> None:
 def _raise_write_error(answer: Document) -> None:
     for error in answer.get("writeErrors", ()):
         details = {name: value for name, value in error.items() if name not in ("code", "errmsg")}
-        raise DocumentError(error["errmsg"], error["code"], details={**details, "n": answer["n"]})
+        effect: Effect = "unknown" if answer["n"] else error.effect
+        raise DocumentError(error["errmsg"], error["code"], details={**details, "n": answer["n"]}, effect=effect)

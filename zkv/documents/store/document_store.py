@@ -270,13 +270,13 @@ class DocumentStore:
         return define_variables(let, variables) if let else variables
 
 
+class WriteError(dict[str, Any]):
+    """The error of a statement, as MongoDB returns it. `effect`: whether the statement has written something before."""
+
+    def __init__(self, place: int, error: DocumentError) -> None:
+        super().__init__({"index": place, "code": error.code, "errmsg": error.what, **error.details})
+        self.effect = error.effect
+
+
 def _write_errors(errors: Mapping[int, DocumentError]) -> Document:
-    """The errors of the statements, as MongoDB returns them."""
-    if not errors:
-        return {}
-    return {
-        "writeErrors": [
-            {"index": place, "code": error.code, "errmsg": error.what, **error.details}
-            for place, error in sorted(errors.items())
-        ]
-    }
+    return {"writeErrors": [WriteError(place, error) for place, error in sorted(errors.items())]} if errors else {}

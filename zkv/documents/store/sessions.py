@@ -1,116 +1,208 @@
-"""Retryable writes: the answers of a session to its last write lie in the same log entry as the write.
+"""Retryable writes: the outcomes of a session's last write lie in the same log entry as the write.
 
-A driver repeats a write with the same number if it got no answer, perhaps through another gateway. The repetition then
-finds the answers. Both attempts write the session's row on condition of its version, so only one can take effect.
+A driver repeats a write with the same number if it got no answer, perhaps through another gateway, and perhaps while
+the first attempt still runs. Each attempt looks for a statement's outcome in the session's row. If there is none, it
+writes its own on condition that the row still has that version. So one attempt decides, also on an error or no match.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
+from zkv.core.client import operations as ops
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits, requests
-from zkv.documents.store.bson_codec import decode, encode
-from zkv.documents.store.keys import SESSION
+from zkv.documents.store.bson_codec import Document, decode, encode
+from zkv.documents.store.keys import SESSION, SLASH, TABLE, group_of
 from zkv.documents.store.large_values import is_header, read_pieces
 from zkv.documents.store.requests import Steps
+from zkv.errors import ZkvError
 
 Answer = Mapping[str, Any]
+Outcome = Answer | DocumentError  # of a statement
 
 TTL_S: Final = 1_800  # drivers end a session that was not used for this time
+_ERROR_BYTES_MAX: Final = 8 * 1024  # of a stored error; a larger one loses its details
 
 # Frequent answers have one byte, so that the answers to 1,000 statements stay small.
-_OPEN: Final = 0
+_NO_ANSWER: Final = 0
 _FREQUENT: Final[tuple[Answer, ...]] = ({"n": 0}, {"n": 1}, {"n": 0, "nModified": 0}, {"n": 1, "nModified": 0})
 _CODES: Final[tuple[Answer, ...]] = ({}, *_FREQUENT, {"n": 1, "nModified": 1})
 _OTHER: Final = 255
 
 
 class RetryId(NamedTuple):
-    """The session and the number of a retryable write (`lsid`, `txnNumber`)."""
+    """The session and the number of a retryable write or a transaction (`lsid`, `txnNumber`)."""
 
     session: bytes
     number: int
 
 
+class OutdatedNumber(DocumentError):
+    """The session has gone on to a higher number. That ends the whole command, with an unknown outcome."""
+
+    def __init__(self, number: int, newest: int) -> None:
+        what = f"txnNumber {number} is prohibited: txnNumber {newest} has already started on this session"
+        super().__init__(what, Code.TransactionTooOld, effect="unknown")
+
+
 class SessionRow(NamedTuple):
     """What the session's row has in one bucket. `version` 0: there is no row.
 
-    `codes`: one byte for each statement of the write; `answers`: those that have no code.
+    `codes`: one byte for each statement of the write; `answers`: those that have no code; `errors`: by statement.
     """
 
     number: int = -1
     codes: bytes = b""
     answers: Mapping[str, Answer] = {}
+    errors: Mapping[str, Document] = {}
     version: int = 0
 
-    def answer(self, retry: RetryId, statement: int) -> Answer | None:
-        """The answer to a statement that has taken effect. Raises DocumentError if the write is an old one."""
-        if self.number > retry.number:
-            what = f"Retryable write with txnNumber {retry.number} is prohibited: the session has {self.number}"
-            raise DocumentError(what, Code.TransactionTooOld)
-        if self.number < retry.number or statement >= len(self.codes):
+    def outcome(self, number: int, statement: int) -> Outcome | None:
+        """The outcome of a statement, if an attempt has stored one. Raises OutdatedNumber."""
+        if self.number > number:
+            raise OutdatedNumber(number, self.number)
+        if self.number < number:
             return None
-        code = self.codes[statement]
-        return self.answers[str(statement)] if code == _OTHER else _CODES[code] if code != _OPEN else None
+        code = self.codes[statement] if statement < len(self.codes) else _NO_ANSWER
+        if code != _NO_ANSWER:
+            return self.answers[str(statement)] if code == _OTHER else _CODES[code]
+        error = self.errors.get(str(statement))
+        return DocumentError(error["what"], error["code"], details=error["details"]) if error is not None else None
 
-    def with_answers(self, retry: RetryId, new: Mapping[int, Answer]) -> "SessionRow":
-        """The row with further answers. Those to an older write are dropped."""
-        is_same = self.number == retry.number
-        codes = bytearray(self.codes if is_same else b"")
-        answers = dict(self.answers) if is_same else {}
-        for statement, answer in new.items():
+    def with_outcomes(self, number: int, new: Mapping[int, Outcome]) -> "SessionRow":
+        """The row with further outcomes. Those of an older write are dropped."""
+        if self.number == number:
+            codes, answers, errors = bytearray(self.codes), dict(self.answers), dict(self.errors)
+        else:
+            codes, answers, errors = bytearray(), {}, {}
+        for statement, outcome in new.items():
+            if isinstance(outcome, DocumentError):
+                errors[str(statement)] = _stored_error(outcome)
+                continue
             codes.extend(bytes(max(0, statement + 1 - len(codes))))
-            codes[statement] = _CODES.index(answer) if answer in _CODES else _OTHER
+            codes[statement] = _CODES.index(outcome) if outcome in _CODES else _OTHER
             if codes[statement] == _OTHER:
-                answers[str(statement)] = answer
-        return SessionRow(retry.number, bytes(codes), answers, self.version)
+                answers[str(statement)] = outcome
+        return SessionRow(number, bytes(codes), answers, errors, self.version)
+
+    def put(self, key: bytes) -> PutWithTtl:
+        """Store the row if the table still has the version that it is based on."""
+        content: Document = {"n": self.number, "c": self.codes}
+        if self.answers:
+            content["a"] = self.answers
+        if self.errors:
+            content["e"] = self.errors
+        return PutWithTtl(key, encode(content), TTL_S * 1_000, self.version)
+
+
+_NO_ROW: Final = SessionRow()
 
 
 class Sessions:
-    """The rows of sessions as one client knows them. An old row only costs a further attempt."""
+    """What one client knows of sessions. An outcome or a number never changes, so an old row only costs an attempt."""
 
     def __init__(self) -> None:
         self._rows: dict[bytes, SessionRow] = {}
+        self._numbers: dict[bytes, int] = {}
+
+    def begin(self, retry: RetryId) -> None:
+        """Note that the session has come to this number. Raises OutdatedNumber."""
+        self.require_newest(retry)
+        _keep(self._numbers, retry.session, retry.number)
+
+    def newest(self, retry: RetryId) -> int:
+        """The highest number of the session that this client has seen, in any collection."""
+        return max(self._numbers.get(retry.session, 0), retry.number)
+
+    def require_newest(self, retry: RetryId) -> None:
+        """Raise OutdatedNumber if this client has seen a higher number of the session."""
+        newest = self.newest(retry)
+        if newest > retry.number:
+            raise OutdatedNumber(retry.number, newest)
 
     def known(self, key: bytes) -> SessionRow:
         """The row that was written or read last."""
-        return self._rows.get(key, SessionRow())
+        return self._rows.get(key, _NO_ROW)
 
-    def read(self, key: bytes) -> Steps[SessionRow]:
-        """Read the row again, after a write has found another one."""
-        row: Row | None = (yield requests.read_rows([key]))[key]
-        found = SessionRow()
-        value = row.value if row is not None else b""
-        if is_header(value):
-            value = (yield from read_pieces(key[: key.index(b"/") + 1], value)) or b""
-        if row is not None and value:
-            content = decode(value)
-            found = SessionRow(content["n"], bytes(content["c"]), content.get("a", {}), row.version)
-        self.learn(key, found)
-        return found
+    def learn(self, key: bytes, row: SessionRow | None) -> None:
+        """Keep the row for the next write of the session; None: forget it."""
+        if row is None:
+            self._rows.pop(key, None)
+        else:
+            _keep(self._rows, key, row)
 
-    def forget(self, key: bytes) -> None:
-        """The row was written, and its version is unknown."""
-        self._rows.pop(key, None)
 
-    def learn(self, key: bytes, row: SessionRow) -> None:
-        """Keep the row for the next write of the session."""
-        self._rows.pop(key, None)
+class RetryableWrite:
+    """One attempt of a retryable write. Raises OutdatedNumber.
+
+    It has its own view of the session's rows: the row in which it found no outcome is the condition of its commit.
+    """
+
+    __slots__ = ("_rows", "_sessions", "id")
+
+    def __init__(self, sessions: Sessions, retry: RetryId) -> None:
+        sessions.begin(retry)
+        self.id = retry
+        self._sessions = sessions
+        self._rows: dict[bytes, SessionRow] = {}
+
+    @property
+    def is_newest(self) -> bool:
+        """Whether this client has seen no higher number of the session."""
+        return self._sessions.newest(self.id) == self.id.number
+
+    def key(self, prefix: bytes) -> bytes:
+        """The key of the session's row in a bucket."""
+        return prefix + SESSION + self.id.session
+
+    def outcome(self, key: bytes, statement: int) -> Outcome | None:
+        """The outcome of a statement, as far as it is known. A commit finds out the rest. Raises OutdatedNumber."""
+        self._sessions.require_newest(self.id)
+        row = self._rows.get(key)
+        if row is None:
+            row = self._rows[key] = self._sessions.known(key)
+        return row.outcome(self.id.number, statement)
+
+    def row_with(self, key: bytes, outcomes: Mapping[int, Outcome]) -> SessionRow:
+        """The row in which `outcome` found nothing, with these outcomes."""
+        return self._rows[key].with_outcomes(self.id.number, outcomes)
+
+    def learn(self, key: bytes, row: SessionRow, size: int) -> None:
+        """The table has this row, of `size` bytes."""
         self._rows[key] = row
-        if len(self._rows) > limits.CACHED_SESSIONS:
-            del self._rows[next(iter(self._rows))]
+        self._sessions.learn(key, row if size <= limits.CACHED_SESSION_BYTES else None)
 
 
-def session_key(prefix: bytes, retry: RetryId) -> bytes:
-    """The key of the session's row in a bucket."""
-    return prefix + SESSION + retry.session
+def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]:
+    """Read the rows with these keys, after a commit has found another version of one."""
+    rows: dict[bytes, Row | None] = yield requests.read_rows([key for _, key in writes])
+    for write, key in writes:
+        version, value = rows[key] or (0, b"")
+        if is_header(value):  # the pieces expire shortly before their header
+            value = (yield from read_pieces(group_of(key) + SLASH, value)) or b""
+        content: Document = decode(value) if value else {"n": -1, "c": b""}
+        row = SessionRow(content["n"], bytes(content["c"]), content.get("a", {}), content.get("e", {}), version)
+        write.learn(key, row, len(value))
 
 
-def put_session(key: bytes, row: SessionRow) -> PutWithTtl:
-    """Store the row if it still has the version that `row` is based on."""
-    content: dict[str, Any] = {"n": row.number, "c": row.codes}
-    if row.answers:
-        content["a"] = row.answers
-    return PutWithTtl(key, encode(content), TTL_S * 1_000, row.version)
+def set_ttl(key: bytes) -> Steps[None]:
+    """Let the row of a session expire. The write before has taken effect, so an error here is not its error."""
+    with suppress(ZkvError):
+        yield ops.expire(key, TTL_S, table=TABLE)
+
+
+def _keep(cache: dict[bytes, Any], key: bytes, value: object) -> None:
+    cache.pop(key, None)
+    cache[key] = value
+    while len(cache) > limits.CACHED_SESSIONS:
+        del cache[next(iter(cache))]
+
+
+def _stored_error(error: DocumentError) -> Document:
+    stored = {"code": error.code, "what": error.what, "details": dict(error.details)}
+    if len(encode(stored)) <= _ERROR_BYTES_MAX:
+        return stored
+    return {"code": error.code, "what": error.what[: _ERROR_BYTES_MAX // 4], "details": {}}

@@ -40,17 +40,22 @@ def error_reply(
     error: ZkvError, repetition: Repetition = Repetition.NONE, *, has_time_limit: bool = False
 ) -> dict[str, Any]:
     """The reply to a command that raised `error`. `has_time_limit`: the client set the deadline itself."""
-    refusal = error if isinstance(error, DocumentError) else _refusal_for(error, has_time_limit=has_time_limit)
-    reply: dict[str, Any] = {"ok": 0.0, "errmsg": refusal.what, "code": refusal.code, "codeName": refusal.code_name}
-    labels = _labels(refusal.code, repetition)
-    return reply | dict(refusal.details) | ({"errorLabels": labels} if labels else {})
+    if not isinstance(error, DocumentError):
+        error = _refusal_for(error, repetition, has_time_limit=has_time_limit)
+    reply: dict[str, Any] = {"ok": 0.0, "errmsg": error.what, "code": error.code, "codeName": error.code_name}
+    labels = _labels(error.code, repetition)
+    return reply | dict(error.details) | ({"errorLabels": labels} if labels else {})
 
 
-def _refusal_for(error: ZkvError, *, has_time_limit: bool) -> DocumentError:
+def _refusal_for(error: ZkvError, repetition: Repetition, *, has_time_limit: bool) -> DocumentError:
+    code = next((code for kind, code in _CODES.items() if isinstance(error, kind)), Code.InternalError)
     if isinstance(error, Timeout) and has_time_limit:
-        return DocumentError(str(error), Code.MaxTimeMSExpired, effect=error.effect)
-    kind = next((kind for kind in _CODES if isinstance(error, kind)), None)
-    return DocumentError(str(error), Code.InternalError if kind is None else _CODES[kind], effect=error.effect)
+        code = Code.MaxTimeMSExpired
+    elif isinstance(error, Overloaded) and error.effect != "none" and repetition == Repetition.NONE:
+        code = Code.HostUnreachable  # the code of an overload tells drivers to send the command again
+    if isinstance(error, Unavailable | Timeout | Overloaded) and repetition in (Repetition.WRITE, Repetition.COMMIT):
+        error = ZkvError(error.what, effect="unknown", advice=error.advice)  # this can be a repetition
+    return DocumentError(str(error), code, effect=error.effect)
 
 
 def _labels(code: int, repetition: Repetition) -> list[str]:

@@ -4,22 +4,20 @@ Documents of one page are written together. If another client has changed one of
 """
 
 from collections.abc import Sequence
-from itertools import takewhile
+from itertools import islice, takewhile
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.keys import DOCUMENT, kind_of
 from zkv.documents.store.reading.large_documents import read_documents
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.reading.sources import ChangedCollection
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
-from zkv.documents.store.writing.changes import duplicate
-from zkv.documents.store.writing.commits import AGAIN, commit, operations_of, until_done
-from zkv.documents.store.writing.effects import Effect, Updating, updated, validation_error
-from zkv.errors import NoSuchTable, TooLarge
+from zkv.documents.store.writing.changes import Change, change_of
+from zkv.documents.store.writing.commits import Interfered, Refused, after_writes, commit_changes, confirm, until_done
+from zkv.documents.store.writing.effects import Effect, Updating, updated
+from zkv.errors import TooLarge, ZkvError
 
 
 def modify_all(
@@ -27,93 +25,100 @@ def modify_all(
 ) -> Steps[tuple[int, int]]:
     """Change all documents that match; without an `update`, delete them. Returns how many matched and changed.
 
-    A document is changed once, even if the change moves it to a later place of the index that is read.
+    A document is changed once, even if the change moves it to a later place of the index that is read. An error leaves
+    the documents before it changed, as in MongoDB.
     """
-    matches = Matches(state, namespace, query)
-    seen: set[bytes] = set()
-    matched = changed = 0
-    while not matches.is_finished:
-        page = yield from matches.next_page(limits.MODIFY_PAGE_ROWS)
-        pending = [stored for stored in page if stored.encoded_id not in seen]
-        seen.update(stored.encoded_id for stored in pending)
-        while pending:
-            done, found, modified = yield from _modify_some(state, namespace, matches, update, pending)
-            pending = pending[done:]
-            matched += found
-            changed += modified
-    return matched, changed
+    writer = _Writer(state, Matches(state, namespace, query), update)
+    try:
+        yield from writer.run(namespace)
+    except ZkvError as error:
+        after_writes(error, writer.changed > 0)
+        raise
+    return writer.matched, writer.changed
 
 
-def _modify_some(
-    state: StoreState, namespace: Namespace, matches: Matches, update: Updating | None, pending: Sequence[Stored]
-) -> Steps[tuple[int, int, int]]:
-    """Change as many documents as fit into one log entry. Returns how many were handled, matched and changed."""
-    bucket = pending[0].bucket
-    some = list(takewhile(lambda stored: stored.bucket == bucket, pending))
-    is_first = True
+class _Writer:
+    """Changes the documents of a query, page by page."""
 
-    def attempt(collection: Collection) -> Steps[tuple[int, int, int] | None]:
-        nonlocal some, is_first
-        current = some if is_first else (yield from _read_again(state, collection, matches, some))
-        is_first = False
-        effects, error = _effects(state, collection, matches, update, current)
-        if error is not None:
-            if not effects:
-                raise error
-            some = current[: len(effects)]  # the documents before the error are changed, as in MongoDB
-            return None
+    def __init__(self, state: StoreState, matches: Matches, update: Updating | None) -> None:
+        self.matched = self.changed = 0
+        self._state = state
+        self._matches = matches
+        self._update = update
+        self._pending: list[Stored] = []  # of the page
+        self._read_from: bytes | None = None  # the id of the collection whose documents the pages have
+        self._most = 1  # documents for the next log entry
+        self._is_repeated = False  # the attempt before has failed, so the documents of the page can be old
+
+    def run(self, namespace: Namespace) -> Steps[None]:
+        """Change all documents."""
+        state, matches = self._state, self._matches
+        seen: set[bytes] = set()
+        before = yield from state.catalogue.find(namespace)
+        while before is not None and not matches.is_finished:
+            page = yield from matches.next_page(limits.MODIFY_PAGE_ROWS)
+            if not seen:  # the query can have found another collection than the cached one
+                after = yield from state.catalogue.find(namespace)
+                self._read_from = before.id if after is not None and after.id == before.id else None
+            self._pending = list({one.encoded_id: one for one in page if one.encoded_id not in seen}.values())
+            seen.update(stored.encoded_id for stored in self._pending)
+            self._most = limits.MODIFY_PAGE_ROWS
+            while self._pending:
+                self._is_repeated = False
+                if not (yield from until_done(state, namespace, self._attempt, creates=False)):
+                    return
+
+    def _attempt(self, collection: Collection) -> Steps[int]:
+        """Change as many pending documents as fit into one log entry. Returns how many are done. Raises Interfered."""
+        bucket = self._pending[0].bucket
+        some = list(takewhile(lambda stored: stored.bucket == bucket, islice(self._pending, self._most)))
+        is_old, self._is_repeated = self._is_repeated or collection.id != self._read_from, True
         try:
-            operations = operations_of(collection, bucket, effects)
-            failed = (yield from commit(state, collection, [bucket], operations)) if operations else None
+            current = (yield from self._read_again(collection, some)) if is_old else some
         except TooLarge:
-            if len(some) == 1:
-                raise
-            some = some[: len(some) // 2]
-            return None
-        if failed is None:
-            return len(some), len(effects), sum(effect.is_changed for effect in effects)
-        if failed == AGAIN or kind_of(failed) == DOCUMENT:
-            return None
-        if len(some) == 1:
-            assert effects[0].after is not None
-            raise duplicate(collection, failed, effects[0].after.document)
-        some = some[: len(some) // 2]  # the documents before the duplicate are changed, as in MongoDB
-        return None
-
-    return (yield from until_done(state, namespace, attempt, creates=False)) or (len(pending), 0, 0)
-
-
-def _effects(
-    state: StoreState, collection: Collection, matches: Matches, update: Updating | None, some: Sequence[Stored]
-) -> tuple[list[Effect], DocumentError | None]:
-    """What becomes of the documents, up to the first that cannot be changed."""
-    if update is None:
-        return [Effect(stored, None, True) for stored in some], None
-    effects: list[Effect] = []
-    for stored in some:
+            self._most = max(1, len(some) // 2)
+            raise Interfered from None
+        matched, changes, error = self._changes(collection, current)
+        if error is not None and not matched:
+            yield from confirm(collection)
+            raise error
         try:
-            position = matches.filter.position(stored.document)
-            effect = updated(update, stored, position, state.environment())
-            if state.validates and (error := validation_error(collection, effect)) is not None:
-                raise error
-            effects.append(effect)
-        except DocumentError as error:
-            return effects, error
-    return effects, None
+            yield from commit_changes(self._state, collection, changes)
+        except Refused as refused:
+            if len(changes) == 1:
+                yield from confirm(collection)
+                raise refused.error from None
+            self._most = len(some) // 2
+            raise Interfered from None
+        # The document with the error comes first in the next attempt.
+        done = len(some) if error is None else [one.encoded_id for one in some].index(current[matched].encoded_id)
+        del self._pending[:done]
+        self.matched += matched
+        self.changed += len(changes)
+        return done
 
+    def _changes(
+        self, collection: Collection, some: Sequence[Stored]
+    ) -> tuple[int, list[Change], DocumentError | None]:
+        """The number of documents before the first that is refused, their changes, and its error."""
+        state, update = self._state, self._update
+        changes: list[Change] = []
+        for place, stored in enumerate(some):
+            try:
+                if update is None:
+                    effect = Effect(stored, None, True)
+                else:
+                    effect = updated(
+                        update, stored, self._matches.filter.position(stored.document), state.environment()
+                    )
+                change = change_of(collection, effect, validates=state.validates)
+            except DocumentError as error:
+                return place, changes, error
+            changes += [change] if change is not None else []
+        return len(some), changes, None
 
-def _read_again(
-    state: StoreState, collection: Collection, matches: Matches, some: Sequence[Stored]
-) -> Steps[list[Stored]]:
-    """Those of the documents that still match, as they are at present."""
-    while True:
-        try:
-            found = yield from read_documents(collection, [(stored.bucket, stored.encoded_id) for stored in some])
-        except (ChangedCollection, NoSuchTable):
-            state.catalogue.forget(collection.namespace)
-            changed = yield from state.catalogue.find(collection.namespace)
-            if changed is None or changed.id != collection.id:
-                return []
-            collection = changed
-            continue
-        return [stored for stored in found if matches.filter.matches(stored.document)]
+    def _read_again(self, collection: Collection, some: Sequence[Stored]) -> Steps[list[Stored]]:
+        """Those of the documents that still match, as they are at present."""
+        wanted = [(collection.bucket(stored.encoded_id), stored.encoded_id) for stored in some]
+        found = yield from read_documents(collection, wanted)
+        return [stored for stored in found if self._matches.filter.matches(stored.document)]

@@ -5,63 +5,80 @@ several callers. The first job in the queue of a document also does those after 
 trip.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from itertools import takewhile
 
-from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import DocumentError
 from zkv.documents.query import EVERYTHING, compile_filter, is_plain
 from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.keys import DOCUMENT, INDEXES, UNIQUE_ENTRY, kind_of
+from zkv.documents.store.keys import DOCUMENT, INDEXES, kind_of
 from zkv.documents.store.reading.large_documents import read_documents
-from zkv.documents.store.reading.sources import ChangedCollection
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import Answer, RetryId
+from zkv.documents.store.sessions import Answer, Outcome, OutdatedNumber, RetryableWrite
 from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
-from zkv.documents.store.writing.changes import NewMultikey, change, count_change, description, duplicate
-from zkv.documents.store.writing.commits import Recorded, commit, known_answer, until_done
-from zkv.documents.store.writing.effects import Effect, Modification, effect_of, validation_error
-from zkv.errors import TooLarge, Unavailable, ZkvError
+from zkv.documents.store.stored_documents import Stored, document_key
+from zkv.documents.store.writing.changes import Change, NewMultikey, change_of, duplicate
+from zkv.documents.store.writing.commits import (
+    Interfered,
+    Recorded,
+    Refused,
+    after_writes,
+    commit_changes,
+    refuse,
+    until_done,
+)
+from zkv.documents.store.writing.effects import Effect, Modification, effect_of
+from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
 
 Documents = dict[bytes, Stored | None]  # by encoded `_id`; None: there is none
 
 
 class Job:
-    """A modification whose filter has a single `_id`, given as `encoded_id`. It ends with an answer or an error."""
+    """A modification whose filter has a single `_id`, given as `encoded_id`.
+
+    `outcome`: its answer or error, once it has ended. `is_taken`: an attempt is in progress that can write it.
+    """
+
+    __slots__ = ("_validates", "encoded_id", "is_taken", "modification", "outcome", "retry", "statement")
 
     def __init__(
         self,
         encoded_id: bytes,
         modification: Modification,
-        retry: RetryId | None,
+        retry: RetryableWrite | None,
         statement: int,
         *,
-        validates: bool = True,
+        validates: bool,
     ) -> None:
         self.encoded_id = encoded_id
         self.modification = modification
         self.retry = retry
         self.statement = statement
         self._validates = validates
-        self.answer: Answer | None = None
-        self.error: ZkvError | None = None
+        self.outcome: Answer | ZkvError | None = None
+        self.is_taken = False
 
-    @property
-    def is_done(self) -> bool:
-        """Whether the job has ended."""
-        return self.answer is not None or self.error is not None
+    def answer(self) -> Answer:
+        """The answer to the job, which has ended. Raises its error."""
+        if isinstance(self.outcome, ZkvError):
+            raise self.outcome
+        assert self.outcome is not None
+        return self.outcome
 
-    def use_known_answer(self, state: StoreState, collection: Collection, bucket: int) -> None:
-        """End the job if it took effect before, as far as this client knows."""
+    def stored_outcome(self, prefix: bytes) -> Outcome | None:
+        """The outcome that an earlier attempt has stored in this bucket, as far as it is known."""
         try:
-            self.answer = known_answer(state, collection, self.retry, bucket, self.statement)
-        except DocumentError as error:
-            self.error = error
+            return self.retry.outcome(self.retry.key(prefix), self.statement) if self.retry is not None else None
+        except OutdatedNumber as error:
+            return error
 
-    def run(self, state: StoreState, collection: Collection, bucket: int, stored: Stored | None) -> Effect:
-        """The effect on the document. Raises DocumentError."""
+    def run(
+        self, state: StoreState, collection: Collection, bucket: int, stored: Stored | None
+    ) -> tuple[Answer, Change | None]:
+        """The answer, and the change of the document. Raises DocumentError or NewMultikey."""
         spec, variables = self.modification.query.filter, self.modification.query.variables
         matches = EVERYTHING if len(spec) == 1 and is_plain(spec) else compile_filter(spec, variables)
         found = stored if stored is not None and matches.matches(stored.document) else None
@@ -70,77 +87,161 @@ class Job:
         effect = effect_of(self.modification, found, matches, environment, new_id)
         if found is None and stored is not None and effect.after is not None:
             raise duplicate(collection, document_key(collection, bucket, self.encoded_id), effect.after.document)
-        error = validation_error(collection, effect) if self._validates else None
-        if error is not None:
-            raise error
-        return effect
+        change = change_of(collection, effect, validates=self._validates)
+        return self.modification.answer(effect), change
 
 
-class Results:
-    """What jobs do to documents, one after the other. `documents`: what becomes of them."""
+def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Answer]:
+    """Do a job, together with those of other callers for the same document. The result is its answer."""
+    queue = state.queues.setdefault((namespace, job.encoded_id), [])
+    queue.append(job)
+    try:
+        while job.outcome is None:
+            if next(one for one in queue if one.outcome is None) is job:
+                yield from _Runner(state, lambda: _next_jobs(queue), limits.QUEUE_JOBS).run(namespace, job)
+            else:
+                yield from _wait(state, namespace, job)
+    finally:
+        queue.remove(job)
+        if not queue:
+            state.queues.pop((namespace, job.encoded_id), None)
+    return job.answer()
+
+
+class JobGroup:
+    """Consecutive jobs of one command. If they are ordered, none is done after an error."""
+
+    def __init__(self, state: StoreState, namespace: Namespace, jobs: list[Job], *, ordered: bool) -> None:
+        self.left = jobs
+        self._namespace = namespace
+        self._runner = _Runner(state, lambda: jobs, len(jobs), stops_at_error=ordered)
+
+    def next_answer(self) -> Steps[Answer]:
+        """The answer to the next job, which may have been done with one before it. Raises its error."""
+        job = self.left[0]
+        try:
+            if job.outcome is None:
+                yield from self._runner.run(self._namespace, job)
+        finally:
+            del self.left[0]
+        return job.answer()
+
+
+class _Runner:
+    """Does the first of the `waiting` jobs, and those after it that fit into the same log entry, at most `most`."""
+
+    __slots__ = ("_most", "_state", "_stops_at_error", "_waiting")
 
     def __init__(
-        self, state: StoreState, collection: Collection, bucket: int, jobs: Sequence[Job], found: Documents
+        self, state: StoreState, waiting: Callable[[], Sequence[Job]], most: int, *, stops_at_error: bool = False
     ) -> None:
-        self.documents = dict(found)
-        self.answers: list[Answer | DocumentError] = []
-        self.effects: list[Effect] = []  # those that change a document
-        self.all_change = True
+        self._state = state
+        self._waiting = waiting
+        self._most = most
+        self._stops_at_error = stops_at_error
+
+    def run(self, namespace: Namespace, first: Job) -> Steps[None]:
+        """End the first job, at least."""
+        creates = first.modification.is_upsert
+        yield from until_done(self._state, namespace, self._attempt, creates=creates, retry=first.retry)
+        if first.outcome is None:  # there is no collection
+            first.outcome = first.modification.answer(Effect())
+
+    def _attempt(self, collection: Collection) -> Steps[None]:
+        first, *others = self._waiting()[: self._most]
+        bucket = collection.bucket(first.encoded_id)
+        prefix = collection.prefixes[bucket]
+        first.outcome = first.stored_outcome(prefix)
+        if first.outcome is not None:
+            return
+
+        def fits(job: Job) -> bool:
+            return collection.bucket(job.encoded_id) == bucket and job.stored_outcome(prefix) is None
+
+        jobs = [first, *takewhile(fits, others)] if others else [first]
         for job in jobs:
+            job.is_taken = True
+        try:
+            outcomes = yield from self._write(collection, bucket, jobs)
+        except (ZkvError, GeneratorExit) as error:
+            if not isinstance(error, ZkvError) or error.effect != "none":
+                _interrupt(jobs[1:])
+            raise
+        finally:
+            for job in jobs:
+                job.is_taken = False
+        for job, outcome in zip(jobs, outcomes, strict=False):
+            job.outcome = outcome
+        self._most = 2 * len(outcomes)
+
+    def _write(self, collection: Collection, bucket: int, jobs: Sequence[Job]) -> Steps[list[Outcome]]:
+        """Do the first jobs. The result has their outcomes. Raises Interfered."""
+        state, prefix = self._state, collection.prefixes[bucket]
+        cached = self._from_cache(collection, bucket, jobs)
+        try:
+            outcomes, changes = cached or self._compute(
+                collection, bucket, jobs, (yield from _read(collection, bucket, jobs))
+            )
+        except TooLarge:
+            self._most = max(1, len(jobs) // 2)
+            raise Interfered from None
+        try:
+            yield from commit_changes(state, collection, changes, _recorded(prefix, jobs, outcomes))
+        except Refused as refused:
+            if refused.key and kind_of(refused.key) == DOCUMENT:  # another client has inserted it
+                raise Interfered from None
+            if len(outcomes) > 1 or (cached and not refused.key):
+                self._most = max(1, len(outcomes) // 2)
+                raise Interfered from None
+            retry = jobs[0].retry
+            key = retry.key(prefix) if retry is not None else b""
+            return [(yield from refuse(state, collection, refused.error, retry, key, jobs[0].statement))]
+        return outcomes
+
+    def _from_cache(
+        self, collection: Collection, bucket: int, jobs: Sequence[Job]
+    ) -> tuple[list[Outcome], list[Change]] | None:
+        """What the jobs do to the cached documents. It counts only if each is a change, which requires the version."""
+        found: Documents = {}
+        for job in jobs:
+            if job.encoded_id not in found:
+                row = self._state.recent.take(document_key(collection, bucket, job.encoded_id))
+                if row is None:
+                    return None
+                found[job.encoded_id] = Stored(bucket, job.encoded_id, row)
+        try:
+            outcomes, changes = self._compute(collection, bucket, jobs, found)
+        except NewMultikey:
+            return None
+        return (outcomes, changes) if len(changes) == len(outcomes) else None
+
+    def _compute(
+        self, collection: Collection, bucket: int, jobs: Sequence[Job], documents: Documents
+    ) -> tuple[list[Outcome], list[Change]]:
+        """What the first jobs do to these documents, one after the other. Raises NewMultikey."""
+        outcomes: list[Outcome] = []
+        changes: list[Change] = []
+        # The event of an insert or a replacement has the document of the log entry, so no change may follow in it.
+        final: set[bytes] = set()
+        for job in jobs:
+            encoded = job.encoded_id
+            if encoded in final:
+                break
             try:
-                effect = job.run(state, collection, bucket, self.documents[job.encoded_id])
+                answer, change = job.run(self._state, collection, bucket, documents[encoded])
             except DocumentError as error:
-                self.answers.append(error)
-                self.all_change = False
+                outcomes.append(error)
+                if self._stops_at_error:
+                    break
                 continue
-            self.answers.append(job.modification.answer(effect))
-            self.all_change = self.all_change and effect.is_changed
-            if effect.is_changed:
-                self.effects.append(effect)
-                after = effect.after
-                changed = Stored(bucket, job.encoded_id, Row(0, after.content)) if after is not None else None
-                self.documents[job.encoded_id] = changed
-
-
-def run_jobs(
-    state: StoreState, collection: Collection, bucket: int, jobs: Sequence[Job], *, needs_all: bool = False
-) -> Steps[bytes | None]:
-    """Do the jobs in one log entry. See `commit` for the result; None: all jobs have ended.
-
-    `needs_all`: raise the first DocumentError and write nothing.
-    """
-    found = _recent(state, collection, bucket, jobs)
-    results = Results(state, collection, bucket, jobs, found) if found is not None else None
-    if found is None or results is None or not results.all_change:
-        # What this client has written last can be old. Only a change of it counts, because it requires the version.
-        found = yield from _read(collection, bucket, jobs)
-        results = Results(state, collection, bucket, jobs, found)
-    errors = [answer for answer in results.answers if isinstance(answer, DocumentError)]
-    if errors and needs_all:
-        raise errors[0]
-    operations = _operations(collection, bucket, found, results)
-    recorded = _recorded(bucket, jobs, results.answers)
-    failed = (yield from commit(state, collection, [bucket], operations, recorded)) if operations or recorded else None
-    if failed and kind_of(failed) == UNIQUE_ENTRY and len(jobs) == 1:
-        changed = results.documents[jobs[0].encoded_id]
-        jobs[0].error = duplicate(collection, failed, changed.document if changed is not None else {})
-        return None
-    if failed is None:
-        for job, answer in zip(jobs, results.answers, strict=True):
-            job.error, job.answer = (answer, None) if isinstance(answer, DocumentError) else (None, answer)
-    return failed
-
-
-def _recent(state: StoreState, collection: Collection, bucket: int, jobs: Sequence[Job]) -> Documents | None:
-    """The documents as this client has written them last; None: it does not know all of them."""
-    found: Documents = {}
-    for job in jobs:
-        if job.encoded_id not in found:
-            row = state.recent.take(document_key(collection, bucket, job.encoded_id))
-            if row is None:
-                return None
-            found[job.encoded_id] = Stored(bucket, job.encoded_id, row)
-    return found
+            outcomes.append(answer)
+            if change is not None:
+                changes.append(change)
+                after = change.after
+                documents[encoded] = Stored(bucket, encoded, Row(0, after.content)) if after is not None else None
+                if change.before is None or change.is_replacement:
+                    final.add(encoded)
+        return outcomes, changes
 
 
 def _read(collection: Collection, bucket: int, jobs: Sequence[Job]) -> Steps[Documents]:
@@ -149,150 +250,43 @@ def _read(collection: Collection, bucket: int, jobs: Sequence[Job]) -> Steps[Doc
     return {**wanted, **{one.encoded_id: one for one in stored}}
 
 
-def _operations(collection: Collection, bucket: int, found: Documents, results: Results) -> list[AtomicOperation]:
-    """The operations for the documents that have changed."""
-    operations: list[AtomicOperation] = []
-    described: set[bytes] = set()
-    added = 0
-    for encoded, before in found.items():
-        after = results.documents[encoded]
-        if after is before or (after is not None and before is not None and after.row.value == before.row.value):
-            continue
-        new = NewDocument(0, after.document, after.row.value, encoded) if after is not None else None
-        operations += change(collection, bucket, encoded, before, new)
-        added += (after is not None) - (before is not None)
-        described |= {encoded} if before is not None else set()
-    effects = [one for one in results.effects if one.before is not None and one.before.encoded_id in described]
-    counts = [count_change(collection, bucket, added)] if added else []
-    return [*description(collection, bucket, effects), *operations, *counts]
+def _recorded(prefix: bytes, jobs: Sequence[Job], outcomes: Sequence[Outcome]) -> list[Recorded]:
+    """The outcomes by retryable write."""
+    by_write: dict[RetryableWrite, dict[int, Outcome]] = {}
+    for job, outcome in zip(jobs, outcomes, strict=False):
+        if job.retry is not None:
+            by_write.setdefault(job.retry, {})[job.statement] = outcome
+    return [Recorded(write, write.key(prefix), found) for write, found in by_write.items()]
 
 
-def _recorded(bucket: int, jobs: Sequence[Job], answers: Sequence[Answer | DocumentError]) -> list[Recorded]:
-    """The answers by session. An error is not recorded: the repetition fails again."""
-    by_session: dict[RetryId, dict[int, Answer]] = {}
-    for job, answer in zip(jobs, answers, strict=True):
-        if job.retry is not None and not isinstance(answer, DocumentError):
-            by_session.setdefault(job.retry, {})[job.statement] = answer
-    return [Recorded(retry, bucket, found) for retry, found in by_session.items()]
-
-
-def modify_by_id(
-    state: StoreState,
-    namespace: Namespace,
-    encoded_id: bytes,
-    modification: Modification,
-    retry: RetryId | None,
-    statement: int,
-) -> Steps[Answer]:
-    """Do a modification of the document with this `_id`. The result is its answer."""
-    job = Job(encoded_id, modification, retry, statement, validates=state.validates)
-    queue = state.queues.setdefault((namespace, job.encoded_id), [])
-    queue.append(job)
-    try:
-        while not job.is_done:
-            if next(one for one in queue if not one.is_done) is job:
-                yield from _run_queue(state, namespace, queue)
-            else:
-                yield from _wait(state, namespace, job)
-    finally:
-        queue.remove(job)
-        if not queue:
-            state.queues.pop((namespace, job.encoded_id), None)
-    if job.error is not None:
-        raise job.error
-    assert job.answer is not None
-    return job.answer
+def _interrupt(jobs: Sequence[Job]) -> None:
+    """The outcome of the commit is unknown. So only retryable jobs can be done again."""
+    for job in jobs:
+        if job.retry is None:
+            job.outcome = Unavailable("the write of another caller with this one was interrupted", effect="unknown")
 
 
 def _wait(state: StoreState, namespace: Namespace, job: Job) -> Steps[None]:
     """Wait for one round trip to the shard that has the document."""
-    collection = yield from state.catalogue.find(namespace)
-    if collection is not None:
-        yield requests.read_rows([collection.prefixes[collection.bucket(job.encoded_id)] + INDEXES])
-
-
-def _run_queue(state: StoreState, namespace: Namespace, queue: Sequence[Job]) -> Steps[None]:
-    """Do the first job of the queue, and those behind it that fit into the same log entry."""
-    most = limits.QUEUE_JOBS
-    jobs = _next_jobs(queue, most)
-
-    def attempt(collection: Collection) -> Steps[bool | None]:
-        nonlocal most
-        jobs = _next_jobs(queue, most)
-        bucket = collection.bucket(jobs[0].encoded_id)
-        for job in jobs:
-            job.use_known_answer(state, collection, bucket)
-        if jobs[0].is_done:
-            return True
-        jobs = [job for job in jobs if not job.is_done]
-        try:
-            failed = yield from _run(state, collection, bucket, jobs)
-        except TooLarge:
-            if len(jobs) == 1:
-                raise
-            most = 1
-            return None
-        if failed and kind_of(failed) != DOCUMENT:
-            most = 1  # one of them has a duplicate value
-        return True if failed is None else None
-
-    if not (yield from until_done(state, namespace, attempt, creates=jobs[0].modification.is_upsert)):
-        jobs[0].answer = jobs[0].modification.answer(Effect())
-
-
-def _run(state: StoreState, collection: Collection, bucket: int, jobs: Sequence[Job]) -> Steps[bytes | None]:
-    """Do the jobs. If the outcome is unknown, only those with a retry id can be done again."""
-    effect_is_unknown = True
     try:
-        failed = yield from run_jobs(state, collection, bucket, jobs)
-        effect_is_unknown = False
-        return failed
-    except (NewMultikey, ChangedCollection):
-        effect_is_unknown = False
-        raise
+        collection = yield from state.catalogue.find(namespace)
+        if collection is not None:
+            with suppress(NoSuchTable):
+                yield requests.read_rows([collection.prefixes[collection.bucket(job.encoded_id)] + INDEXES])
     except ZkvError as error:
-        effect_is_unknown = error.effect != "none"
-        raise
-    finally:
-        for job in jobs[1:] if effect_is_unknown else ():
-            if job.retry is None:
-                job.error = Unavailable("the write of another caller with this one was interrupted", effect="unknown")
+        after_writes(error, job.is_taken)
+        if job.outcome is None:
+            raise
 
 
-def _next_jobs(queue: Sequence[Job], most: int) -> list[Job]:
-    """The first jobs that are not done, at most one of each session: its row changes once in a log entry."""
+def _next_jobs(queue: Sequence[Job]) -> list[Job]:
+    """The jobs that have not ended, at most one of each session: its row changes once in a log entry."""
     jobs: list[Job] = []
     sessions: set[bytes] = set()
     for job in queue:
-        if job.is_done or (job.retry is not None and job.retry.session in sessions):
+        if job.outcome is not None or (job.retry is not None and job.retry.id.session in sessions):
             continue
         if job.retry is not None:
-            sessions.add(job.retry.session)
+            sessions.add(job.retry.id.session)
         jobs.append(job)
-    return jobs[:most]
-
-
-def modify_together(
-    state: StoreState, namespace: Namespace, group: Sequence[tuple[int, bytes, Modification]], retry: RetryId | None
-) -> Steps[list[tuple[int, Answer]]]:
-    """Do these modifications, each with the number of its statement and the encoded `_id` of its document.
-
-    The result has their answers, or nothing if something prevents that. Then nothing was written, and each of them must
-    be done on its own.
-    """
-    collection = yield from state.catalogue.find(namespace)
-    jobs = [Job(encoded, one, retry, place, validates=state.validates) for place, encoded, one in group]
-    if collection is None or len(jobs) < 2:
-        return []
-    bucket = collection.bucket(jobs[0].encoded_id)
-    if any(collection.bucket(job.encoded_id) != bucket for job in jobs):
-        return []
-    for job in jobs:
-        job.use_known_answer(state, collection, bucket)
-    if any(job.is_done for job in jobs):
-        return []
-    try:
-        yield from run_jobs(state, collection, bucket, jobs, needs_all=True)
-    except (ChangedCollection, DocumentError, NewMultikey, TooLarge):
-        return []
-    return [(job.statement, job.answer) for job in jobs if job.answer is not None]
+    return jobs

@@ -1,21 +1,28 @@
-"""The operations with which a document and its index entries change together, and what a failed one means."""
+"""The operations with which documents and their index entries change together, and what a failed one means."""
 
-from collections.abc import Iterable
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
 
-from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
+from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.change_streams.records import DocumentChange, describe
+from zkv.documents.store.change_streams.records import DocumentChange, describe, describe_inserts
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.indexes.entries import ENTRIES_MAX, NO_ENTRIES, entries_of, has_same_entries, key_value
-from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, index_number_of, kind_of
+from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.large_values import piece_keys
 from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
-from zkv.documents.store.validation import keeps_before
+from zkv.documents.store.validation import keeps_before, require_valid
 from zkv.documents.store.writing.effects import Effect
 from zkv.errors import TooLarge
+from zkv.limits import VALUE_BYTES_MAX
+
+DESCRIPTION_BYTES_MAX: Final = VALUE_BYTES_MAX - 64 * 1024
+
+EntryOperation = Put | PutIf | Delete
 
 
 class NewMultikey(Exception):
@@ -26,32 +33,91 @@ class NewMultikey(Exception):
         self.index = index
 
 
-def change(
-    collection: Collection, bucket: int, encoded: bytes, old: Stored | None, new: NewDocument | None
-) -> list[AtomicOperation]:
-    """The operations that store `new` in place of `old`. The document comes first, so that its condition counts first.
+class Change(NamedTuple):
+    """A change of the document with this key. `before` None: it is new. `after` None: it is deleted.
 
-    The number of documents is not part of it: see `count_change`. Raises NewMultikey.
+    `entries`: the operations on its index entries.
     """
-    key = document_key(collection, bucket, encoded)
-    version = old.row.version if old is not None else 0
-    operations: list[AtomicOperation] = [PutIf(key, new.content, version) if new is not None else Delete(key, version)]
-    if old is not None and old.header:
-        operations += [Delete(piece) for piece in piece_keys(collection.prefixes[bucket], old.header)]
+
+    bucket: int
+    encoded_id: bytes
+    key: bytes
+    before: Stored | None
+    after: NewDocument | None
+    is_replacement: bool
+    entries: Sequence[EntryOperation]
+
+    @property
+    def new_keys(self) -> list[bytes]:
+        """The keys that no other document may have."""
+        keys = [entry.key for entry in self.entries if isinstance(entry, PutIf)]
+        return [self.key, *keys] if self.before is None else keys
+
+
+def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Change | None:
+    """What the effect writes; None: nothing. Raises NewMultikey, or DocumentError if the collection refuses it."""
+    old, new, is_changed, is_replacement = effect
+    document = old or new
+    if not is_changed or document is None:
+        return None
+    if validates and collection.validation and new is not None:
+        require_valid(collection.validation, old.document if old is not None else None, new.document)
+    encoded = document.encoded_id
+    bucket = collection.bucket(encoded)
+    entries: list[EntryOperation] = []
     for index in collection.indexes:
         if old is not None and new is not None and has_same_entries(index, old.document, new.document):
             continue
-        before = entries_of(index, old.document).values if old is not None else frozenset()
+        before = _stored_entries(index, old.document) if old is not None else frozenset()
         after = entries_of(index, new.document) if new is not None else NO_ENTRIES
         if after.is_multikey and not index.is_multikey:
             raise NewMultikey(index)
         removed, added = sorted(before - after.values), sorted(after.values - before)
-        operations += [Delete(entry_key(collection, bucket, index, one, encoded)) for one in removed]
-        operations += [put_entry(collection, bucket, index, one, encoded) for one in added]
-    if len(operations) > ENTRIES_MAX:
-        what = f"the write changes {len(operations) - 1} index entries; the maximum is {ENTRIES_MAX}"
+        entries += [Delete(entry_key(collection, bucket, index, one, encoded)) for one in removed]
+        entries += [put_entry(collection, bucket, index, one, encoded) for one in added]
+    if len(entries) >= ENTRIES_MAX:
+        what = f"the write changes {len(entries)} index entries; the maximum is {ENTRIES_MAX}"
         raise DocumentError(what, Code.CannotCreateIndex)
-    return operations
+    return Change(bucket, encoded, document_key(collection, bucket, encoded), old, new, is_replacement, entries)
+
+
+def shared_entries(collection: Collection, changes: Sequence[Change]) -> list[bytes]:
+    """The keys of entries to delete that can belong to another document: their unique index is still being built."""
+    numbers = [index.number for index in collection.indexes if index.is_unique and not index.is_ready]
+    if not numbers:
+        return []
+    deleted = [entry.key for change in changes for entry in change.entries if isinstance(entry, Delete)]
+    return [key for key in deleted if index_number_of(key) in numbers]
+
+
+def operations_of(
+    collection: Collection, changes: Sequence[Change], owners: Mapping[bytes, Row | None]
+) -> list[AtomicOperation]:
+    """The operations for changes in their order. A document can have several. `owners`: the rows of `shared_entries`.
+
+    The documents come before the entries, so that a duplicate is only reported for documents that are current.
+    Raises TooLarge.
+    """
+    first: dict[bytes, Stored | None] = {}
+    last: dict[bytes, Change] = {}
+    for change in changes:
+        first.setdefault(change.key, change.before)
+        last[change.key] = change
+    operations = _descriptions(collection, changes)
+    counts: dict[int, int] = {}
+    for key, before in first.items():
+        bucket, after = last[key].bucket, last[key].after
+        version = before.row.version if before is not None else 0
+        operations.append(PutIf(key, after.content, version) if after is not None else Delete(key, version))
+        if before is not None and before.header:
+            operations += [Delete(piece) for piece in piece_keys(collection.prefixes[bucket], before.header)]
+        if before is None or after is None:
+            counts[bucket] = counts.get(bucket, 0) + (after is not None) - (before is not None)
+    if owners or len(first) < len(changes):
+        operations += _merged_entries(changes, owners)
+    else:
+        operations += [entry for change in changes for entry in change.entries]
+    return operations + [Increment(collection.prefixes[bucket] + COUNT, by) for bucket, by in counts.items()]
 
 
 def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> bytes:
@@ -65,29 +131,6 @@ def put_entry(collection: Collection, bucket: int, index: Index, values: bytes, 
     return PutIf(key, encoded, 0) if index.is_unique else Put(key, len(values).to_bytes(2, "big"))
 
 
-def description(collection: Collection, bucket: int, effects: Iterable[Effect]) -> list[AtomicOperation]:
-    """Tell change streams what has become of existing documents. It comes before the operations on them.
-
-    Raises TooLarge if these are too many documents for one log entry.
-    """
-    changes = [
-        DocumentChange(before.document, after.document if after is not None else None, is_replacement)
-        for before, after, is_changed, is_replacement in effects
-        if before is not None and is_changed
-    ]
-    if not changes:
-        return []
-    value = describe(changes, keeps_before=keeps_before(collection.validation))
-    if len(value) > limits.ROW_BYTES:
-        raise TooLarge(f"the description of {len(changes)} changes has {len(value)} bytes")
-    return [Put(collection.prefixes[bucket] + DESCRIPTION, value)]
-
-
-def count_change(collection: Collection, bucket: int, by: int) -> Increment:
-    """Change the number of documents of the bucket."""
-    return Increment(collection.prefixes[bucket] + COUNT, by)
-
-
 def duplicate(collection: Collection, key: bytes, document: Document) -> DocumentError:
     """The error after the condition on this key has failed: another document has a value that must be unique."""
     if kind_of(key) == DOCUMENT:
@@ -95,6 +138,60 @@ def duplicate(collection: Collection, key: bytes, document: Document) -> Documen
     number = index_number_of(key)
     index = next(index for index in collection.indexes if index.number == number)
     return _duplicate_key(collection, index.name, index.key_pattern, key_value(index, document))
+
+
+def _stored_entries(index: Index, document: Document) -> frozenset[bytes]:
+    """The entries that a stored document can have. An index that is being built may be unable to have it."""
+    try:
+        return entries_of(index, document).values
+    except DocumentError:
+        if index.is_ready:
+            raise
+        return frozenset()
+
+
+def _descriptions(collection: Collection, changes: Sequence[Change]) -> list[AtomicOperation]:
+    """Tell change streams what the rows of the documents do not show. Raises TooLarge."""
+    parts: dict[int, list[bytes]] = {}
+    for bucket, _, _, before, after, is_replacement, _ in changes:
+        if before is not None:
+            one = DocumentChange(before.document, after.document if after is not None else None, is_replacement)
+            parts.setdefault(bucket, []).append(describe([one], keeps_before=keeps_before(collection.validation)))
+        elif after is not None and len(after.content) > limits.ROW_BYTES:
+            parts.setdefault(bucket, []).append(describe_inserts([after.document["_id"]]))
+    operations: list[AtomicOperation] = []
+    for bucket, described in parts.items():
+        value = b"".join(described)
+        if len(value) > DESCRIPTION_BYTES_MAX:
+            raise TooLarge(f"the description of {len(described)} changes has {len(value)} bytes")
+        operations.append(Put(collection.prefixes[bucket] + DESCRIPTION, value))
+    return operations
+
+
+def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None]) -> list[AtomicOperation]:
+    """The operations on entries, without those that undo each other, and without deletions of another's entry.
+
+    Those of unique indexes all stay, in order: each state of a document must be free of duplicates.
+    """
+    unique: list[AtomicOperation] = []
+    others: dict[bytes, EntryOperation] = {}
+    written: dict[bytes, bytes | None] = {}  # the owners after the operations so far
+    for encoded, entry in [(change.encoded_id, entry) for change in changes for entry in change.entries]:
+        key = entry.key
+        if kind_of(key) != UNIQUE_ENTRY:
+            if others.pop(key, None) is None:
+                others[key] = entry
+        elif not isinstance(entry, Delete):
+            unique.append(entry)
+            written[key] = encoded
+        elif key in owners and key not in written:
+            version, owner = owners[key] or (0, None)
+            unique.append(Delete(key, version) if owner == encoded else CheckVersion(key, version))
+            written[key] = None if owner == encoded else owner
+        elif written.get(key, encoded) == encoded:
+            unique.append(entry)
+            written[key] = None
+    return [*unique, *others.values()]
 
 
 def _duplicate_key(collection: Collection, name: str, pattern: Document, value: Document) -> DocumentError:

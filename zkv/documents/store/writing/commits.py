@@ -1,24 +1,27 @@
-"""Commits a change of documents: on condition that the indexes and the session's row are as the client knows them."""
+"""The loop of all writes of documents, and their commit.
+
+A commit requires the index rows, the documents and the sessions' rows as the attempt has seen them. So a write can
+start from caches. A reply without a commit needs rows that were read for it.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar, cast
 
-from zkv.core.client import operations as ops
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import PutIf
 from zkv.core.shard.key_layout import Row
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits, requests
-from zkv.documents.store.catalogue import check
+from zkv.documents.store.catalogue import check, is_current
 from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.keys import DOCUMENT, INDEXES, PIECE, SESSION, TABLE, group_of, kind_of
+from zkv.documents.store.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, group_of, kind_of
 from zkv.documents.store.large_values import WRITE_MS, piece_keys, write_pieces
 from zkv.documents.store.reading.sources import ChangedCollection
 from zkv.documents.store.requests import LOCKED, Steps
-from zkv.documents.store.sessions import TTL_S, Answer, RetryId, SessionRow, put_session, session_key
+from zkv.documents.store.sessions import Outcome, RetryableWrite, SessionRow, read_sessions, set_ttl
 from zkv.documents.store.state import StoreState, attempts
-from zkv.documents.store.writing.changes import NewMultikey, change, count_change, description
-from zkv.documents.store.writing.effects import Effect
-from zkv.errors import NoSuchTable, ZkvError
+from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, shared_entries
+from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
 
 T = TypeVar("T")
 _WITH_VALUE: Final = (PutIf, PutWithTtl)
@@ -26,56 +29,117 @@ _LOCKED_READ: Final = 20  # rows
 AGAIN: Final = b""  # instead of a key: something else has changed, so read and compute again
 
 
-class Recorded(NamedTuple):
-    """The answers that a commit stores for a repetition of the write. `bucket`: that of the session's row."""
+class Interfered(Exception):
+    """Something that the attempt has relied on has changed. Nothing was written."""
 
-    retry: RetryId
-    bucket: int
-    answers: Mapping[int, Answer]
+
+class Refused(Exception):
+    """The changes cannot be written together, and nothing was written. `error` is the answer to a single change.
+
+    `key`: the one that must be unique, and is taken; b"": the changes are too large.
+    """
+
+    def __init__(self, error: DocumentError, key: bytes = b"") -> None:
+        super().__init__(error.what)
+        self.error = error
+        self.key = key
+
+
+class Recorded(NamedTuple):
+    """The outcomes that a commit stores for a repetition of the write. `key`: that of the session's row."""
+
+    write: RetryableWrite
+    key: bytes
+    outcomes: Mapping[int, Outcome]
 
 
 def until_done(
-    state: StoreState, namespace: Namespace, attempt: Callable[[Collection], Steps[T | None]], *, creates: bool
+    state: StoreState,
+    namespace: Namespace,
+    attempt: Callable[[Collection], Steps[T]],
+    *,
+    creates: bool,
+    retry: RetryableWrite | None = None,
 ) -> Steps[T | None]:
-    """Repeat an attempt with the present collection until it returns a result. None: there is no collection."""
-    for _ in attempts():
-        if creates:
-            collection: Collection | None = yield from state.catalogue.find_or_create(namespace)
-        else:
-            collection = yield from state.catalogue.find(namespace)
-        if collection is None:
-            break
-        try:
-            result = yield from attempt(collection)
-        except NewMultikey as found:
-            yield from mark_multikey(state, collection, found)
-        except (ChangedCollection, NoSuchTable):
-            state.catalogue.forget(namespace)
-        else:
-            if result is not None:
-                return result
+    """Repeat an attempt until nothing interferes, and return its result. None: there is no collection."""
+    try:
+        for _ in attempts():
+            if creates:
+                collection: Collection | None = yield from state.catalogue.find_or_create(namespace)
+            else:
+                collection = yield from state.catalogue.find(namespace)
+            if collection is None:
+                break
+            try:
+                return (yield from attempt(collection))
+            except Interfered:
+                pass
+            except NewMultikey as found:
+                yield from mark_multikey(state, collection, found)
+            except (ChangedCollection, NoSuchTable):
+                state.catalogue.forget(namespace)
+    except DocumentError as error:
+        if retry is not None and error.code == Code.WriteConflict:  # not stored, so another attempt can take effect
+            raise Unavailable(error.what, effect="unknown") from error
+        raise
     return None
 
 
-def operations_of(collection: Collection, bucket: int, effects: Sequence[Effect]) -> list[AtomicOperation]:
-    """The description, the documents with their index entries, and the count. Each effect is on another document."""
-    operations = description(collection, bucket, effects)
-    added = 0
-    for before, after, is_changed, _ in effects:
-        document = before or after
-        if is_changed and document is not None:
-            operations += change(collection, bucket, document.encoded_id, before, after)
-            added += (after is not None) - (before is not None)
-    return [*operations, count_change(collection, bucket, added)] if added else operations
+def commit_changes(
+    state: StoreState,
+    collection: Collection,
+    changes: Sequence[Change],
+    recorded: Sequence[Recorded] = (),
+    conditions: Sequence[AtomicOperation] = (),
+) -> Steps[None]:
+    """Write the changes and the outcomes in one batch, if there are any. Raises Interfered or Refused."""
+    if not changes and not recorded:
+        return
+    buckets = sorted({change.bucket for change in changes}) or [collection.prefixes.index(_prefix(recorded[0].key))]
+    shared = shared_entries(collection, changes)
+    owners: dict[bytes, Row | None] = {}
+    for start in range(0, len(shared), limits.READ_ROWS):
+        owners |= yield requests.read_rows(shared[start : start + limits.READ_ROWS])
+    try:
+        operations = [*conditions, *operations_of(collection, changes, owners)]
+        failed = yield from commit(state, collection, buckets, operations, recorded)
+    except TooLarge as error:
+        raise Refused(DocumentError(error.what, Code.BSONObjectTooLarge)) from error
+    if failed is None:
+        return
+    for change in changes:
+        if change.after is not None and failed in change.new_keys:
+            raise Refused(duplicate(collection, failed, change.after.document), failed)
+    raise Interfered
 
 
-def known_answer(
-    state: StoreState, collection: Collection, retry: RetryId | None, bucket: int, statement: int
-) -> Answer | None:
-    """The answer to a statement that took effect before, as far as this client knows. A commit finds out the rest."""
+def refuse(
+    state: StoreState,
+    collection: Collection,
+    error: DocumentError,
+    retry: RetryableWrite | None,
+    key: bytes,
+    statement: int,
+) -> Steps[DocumentError]:
+    """Make the error the outcome of a statement. `key`: that of the session's row. Raises Interfered."""
     if retry is None:
-        return None
-    return state.sessions.known(session_key(collection.prefixes[bucket], retry)).answer(retry, statement)
+        yield from confirm(collection)
+    else:
+        yield from commit_changes(state, collection, (), [Recorded(retry, key, {statement: error})])
+    return error
+
+
+def confirm(collection: Collection) -> Steps[None]:
+    """Raise ChangedCollection unless the collection still has the indexes and the validator that refuse a write."""
+    key = collection.prefixes[0] + INDEXES
+    if not is_current(collection, 0, (yield requests.read_rows([key]))[key]):
+        raise ChangedCollection
+
+
+def after_writes(error: ZkvError, has_written: bool) -> None:
+    """If the command may have written something before this error, the error must not say that it has not."""
+    if has_written:
+        error.effect = "unknown"
 
 
 def commit(
@@ -85,45 +149,43 @@ def commit(
     operations: Sequence[AtomicOperation],
     recorded: Sequence[Recorded] = (),
 ) -> Steps[bytes | None]:
-    """Write to these buckets. The result: None, or the key of the operation whose condition did not hold, or AGAIN."""
-    rows: dict[bytes, SessionRow] = {}
-    for retry, bucket, answers in recorded:
-        key = session_key(collection.prefixes[bucket], retry)
-        rows[key] = state.sessions.known(key).with_answers(retry, answers)
+    """Write to these buckets. The result: None, or a key that had to be new and is not, or AGAIN."""
     conditions = [check(collection, bucket) for bucket in buckets]
-    puts = [put_session(key, row) for key, row in rows.items()]
+    rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
+    puts = [row.put(one.key) for one, row in zip(recorded, rows, strict=True)]
     batch = [*conditions, *puts, *operations]
-    if any(isinstance(one, _WITH_VALUE) and len(one.value) > limits.ROW_BYTES for one in batch):
-        batch = yield from _in_pieces(state, batch)
     try:
-        outcome: requests.Outcome = yield requests.write(batch)
-    except ZkvError as error:
-        for key in rows:
-            state.sessions.forget(key)
-        if isinstance(error, NoSuchTable):  # it was dropped with all documents: begin again in a new one
-            state.catalogue.forget(collection.namespace)
+        if any(isinstance(one, _WITH_VALUE) and len(one.value) > limits.ROW_BYTES for one in batch):
+            batch = yield from _in_pieces(state, batch)
+        if not all(one.write.is_newest for one in recorded):
             return AGAIN
-        raise
+        outcome: requests.Outcome = yield requests.write(batch)
+    except NoSuchTable:  # it was dropped with all documents: begin again in a new one
+        state.catalogue.forget(collection.namespace)
+        return AGAIN
     if outcome.failed is None:
         versions = outcome.results[len(conditions) :]
-        yield from _sessions_written(state, rows, puts, versions)
         if len(operations) <= limits.CACHED_WRITE_OPERATIONS:
             _remember(state, operations, versions[len(rows) :])
+        for one, row, put, version in zip(recorded, rows, puts, versions, strict=False):
+            if isinstance(version, int) and version:
+                one.write.learn(one.key, SessionRow(*row[:-1], version), len(put.value))
+            else:  # a transaction over several shards returns no version, and sets no TTL
+                yield from set_ttl(one.key)
         return None
     if outcome.failed == LOCKED:
         # A read waits until the outcome of the other transaction is known.
         yield requests.read_rows([cast(PutIf, operation).key for operation in batch[:_LOCKED_READ]])
         return AGAIN
-    failed = cast(PutIf, batch[outcome.failed]).key
-    if kind_of(failed) == PIECE:
-        return AGAIN
-    if kind_of(failed) == INDEXES:
+    failed = cast(PutIf, batch[outcome.failed])
+    kind = kind_of(failed.key)
+    if kind == INDEXES:
         state.catalogue.forget(collection.namespace)
-        return AGAIN
-    if kind_of(failed) == SESSION:
-        yield from state.sessions.read(failed)
-        return AGAIN
-    return failed
+    elif kind == SESSION:
+        yield from read_sessions([(one.write, one.key) for one in recorded])
+    elif isinstance(failed, PutIf) and not failed.version and kind != PIECE:
+        return failed.key
+    return AGAIN
 
 
 def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey) -> Steps[None]:
@@ -135,6 +197,10 @@ def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey)
     yield from state.catalogue.change_indexes(collection, indexes)
 
 
+def _prefix(key: bytes) -> bytes:
+    return group_of(key) + SLASH
+
+
 def _in_pieces(state: StoreState, batch: Sequence[AtomicOperation]) -> Steps[list[AtomicOperation]]:
     """Write the pieces of large values, and put headers in their place. The batch keeps the pieces of documents."""
     groups = {group_of(cast(PutIf, operation).key) for operation in batch}
@@ -142,19 +208,18 @@ def _in_pieces(state: StoreState, batch: Sequence[AtomicOperation]) -> Steps[lis
     changed: list[AtomicOperation] = []
     kept: list[AtomicOperation] = []
     for operation in batch:
-        if not isinstance(operation, _WITH_VALUE) or len(operation.value) <= limits.ROW_BYTES:
-            changed.append(operation)
-            continue
-        prefix = group_of(operation.key) + b"/"
-        if isinstance(operation, PutWithTtl):
-            header = yield from write_pieces(prefix, operation.value, random, operation.ttl_ms)
+        is_large = isinstance(operation, _WITH_VALUE) and len(operation.value) > limits.ROW_BYTES
+        if is_large and isinstance(operation, PutWithTtl):
+            header = yield from write_pieces(_prefix(operation.key), operation.value, random, operation.ttl_ms)
             changed.append(PutWithTtl(operation.key, header, operation.ttl_ms, operation.version))
-            continue
-        # A transaction over several shards cannot change an end, so the pieces have none from the beginning.
-        has_end = len(groups) == 1
-        header = yield from write_pieces(prefix, operation.value, random, WRITE_MS if has_end else None)
-        changed.append(PutIf(operation.key, header, operation.version))
-        kept += [ExtendTtl(key, 0) for key in piece_keys(prefix, header)] if has_end else []
+        elif is_large and isinstance(operation, PutIf) and kind_of(operation.key) == DOCUMENT:
+            # A transaction over several shards cannot change a TTL, so the pieces have none from the beginning.
+            prefix, has_ttl = _prefix(operation.key), len(groups) == 1
+            header = yield from write_pieces(prefix, operation.value, random, WRITE_MS if has_ttl else None)
+            changed.append(PutIf(operation.key, header, operation.version))
+            kept += [ExtendTtl(key, 0) for key in piece_keys(prefix, header)] if has_ttl else []
+        else:
+            changed.append(operation)
     return [*changed, *kept]
 
 
@@ -168,19 +233,3 @@ def _remember(state: StoreState, operations: Sequence[AtomicOperation], results:
             continue
         if kind_of(operation.key) == DOCUMENT and len(operation.value) <= limits.ROW_BYTES:
             state.recent.add(operation.key, Row(version, operation.value))
-
-
-def _sessions_written(
-    state: StoreState, rows: Mapping[bytes, SessionRow], puts: Sequence[PutWithTtl], versions: Sequence[object]
-) -> Steps[None]:
-    """Keep the sessions' rows, but no large ones.
-
-    A transaction over several shards returns no version, and sets no end.
-    """
-    for (key, row), put, version in zip(rows.items(), puts, versions, strict=False):
-        if isinstance(version, int) and version and len(put.value) <= limits.CACHED_SESSION_BYTES:
-            state.sessions.learn(key, SessionRow(row.number, row.codes, row.answers, version))
-        else:
-            state.sessions.forget(key)
-        if not version:
-            yield ops.expire(key, TTL_S, table=TABLE)

@@ -4,14 +4,11 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from zkv.documents.environment import Environment
-from zkv.documents.errors import DocumentError
 from zkv.documents.query import Filter, equalities
 from zkv.documents.store.bson_codec import Document, encode
-from zkv.documents.store.collection import Collection
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.sessions import Answer
 from zkv.documents.store.stored_documents import NewDocument, Stored, changed_document, new_document
-from zkv.documents.store.validation import require_valid
 
 
 class Updating(Protocol):
@@ -57,18 +54,6 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
     if content == stored.row.value:
         return Effect(stored, NewDocument(0, stored.document, content, stored.encoded_id))
     return Effect(stored, changed_document(content, stored.encoded_id), True, update.is_replacement)
-
-
-def validation_error(collection: Collection, effect: Effect) -> DocumentError | None:
-    """Return the error if the collection refuses the changed document."""
-    if not collection.validation or not effect.is_changed or effect.after is None:
-        return None
-    before = effect.before.document if effect.before is not None else None
-    try:
-        require_valid(collection.validation, before, effect.after.document)
-    except DocumentError as error:
-        return error
-    return None
 
 
 def effect_of(

@@ -2,79 +2,72 @@
 
 from typing import Final
 
+from zkv.documents.errors import DocumentError
 from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.keys import DOCUMENT, kind_of
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import Answer, RetryId
+from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
-from zkv.documents.store.writing.by_id import modify_by_id
-from zkv.documents.store.writing.changes import duplicate
-from zkv.documents.store.writing.commits import (
-    AGAIN,
-    Recorded,
-    commit,
-    known_answer,
-    operations_of,
-    until_done,
-)
-from zkv.documents.store.writing.effects import Effect, Modification, effect_of, validation_error
+from zkv.documents.store.writing.by_id import Job, modify_by_id
+from zkv.documents.store.writing.changes import change_of
+from zkv.documents.store.writing.commits import Interfered, Recorded, Refused, commit_changes, refuse, until_done
+from zkv.documents.store.writing.effects import Effect, Modification, effect_of
 
 _UPSERTS_MAX: Final = 3  # after so many duplicates without a matching document, the duplicate is the answer
 
 
 def modify(
-    state: StoreState, namespace: Namespace, modification: Modification, retry: RetryId | None, statement: int = 0
+    state: StoreState,
+    namespace: Namespace,
+    modification: Modification,
+    retry: RetryableWrite | None,
+    statement: int = 0,
 ) -> Steps[Answer]:
     """Do a modification once, whatever other clients write meanwhile. The result is its answer."""
     encoded = single_id(modification.query.filter) if modification.query.collation is None else None
     if encoded is not None:
-        return (yield from modify_by_id(state, namespace, encoded, modification, retry, statement))
-    return (yield from _search_and_modify(state, namespace, modification, retry, statement))
+        return modify_by_id(state, namespace, Job(encoded, modification, retry, statement, validates=state.validates))
+    return _search_and_modify(state, namespace, modification, retry, statement)
 
 
 def _search_and_modify(
-    state: StoreState, namespace: Namespace, modification: Modification, retry: RetryId | None, statement: int
+    state: StoreState, namespace: Namespace, modification: Modification, retry: RetryableWrite | None, statement: int
 ) -> Steps[Answer]:
     duplicates = 0
     new_id = state.environment().new_object_id() if modification.is_upsert else None
 
-    def attempt(collection: Collection) -> Steps[Answer | None]:
+    def attempt(collection: Collection) -> Steps[Outcome]:
         nonlocal duplicates
-        # A repetition must find the session's row, even if another document matches by then.
-        home = collection.bucket(retry.session) if retry is not None else 0
-        known = known_answer(state, collection, retry, home, statement)
-        if known is not None:
-            return known
-        matches = Matches(state, namespace, modification.query._replace(limit=1))
-        stored = yield from _first_match(matches)
-        effect = effect_of(modification, stored, matches.filter, state.environment(), new_id)
-        error = validation_error(collection, effect) if state.validates else None
-        if error is not None:
-            if (yield from state.catalogue.find(namespace)) is collection:  # as the read has found it
-                raise error
-            return None
-        answer = modification.answer(effect)
-        if not effect.is_changed and retry is None:
-            return answer
-        document = (effect.before or effect.after) if effect.is_changed else None
-        bucket = collection.bucket(document.encoded_id) if document is not None else home
-        operations = operations_of(collection, bucket, [effect])
-        recorded = [Recorded(retry, home, {statement: answer})] if retry is not None else []
-        failed = yield from commit(state, collection, [bucket], operations, recorded)
-        if failed is None:
-            return answer
-        if failed == AGAIN or (effect.before is not None and kind_of(failed) == DOCUMENT):
-            return None
-        duplicates += 1
-        if effect.after is not None and (effect.before is not None or duplicates > _UPSERTS_MAX):
-            raise duplicate(collection, failed, effect.after.document)
-        return None
+        key = b""
+        if retry is not None:
+            # A repetition must find the session's row, even if another document matches by then.
+            key = retry.key(collection.prefixes[collection.bucket(retry.id.session)])
+            if (known := retry.outcome(key, statement)) is not None:
+                return known
+        try:
+            matches = Matches(state, namespace, modification.query._replace(limit=1))
+            stored = yield from _first_match(matches)
+            effect = effect_of(modification, stored, matches.filter, state.environment(), new_id)
+            change = change_of(collection, effect, validates=state.validates)
+            answer = modification.answer(effect)
+        except DocumentError as error:
+            return (yield from refuse(state, collection, error, retry, key, statement))
+        recorded = [Recorded(retry, key, {statement: answer})] if retry is not None else []
+        try:
+            yield from commit_changes(state, collection, [change] if change is not None else [], recorded)
+        except Refused as refused:
+            duplicates += 1
+            if refused.key and stored is None and duplicates <= _UPSERTS_MAX:  # the other document may match
+                raise Interfered from None
+            return (yield from refuse(state, collection, refused.error, retry, key, statement))
+        return answer
 
-    answer = yield from until_done(state, namespace, attempt, creates=modification.is_upsert)
-    return answer if answer is not None else modification.answer(Effect())
+    outcome = yield from until_done(state, namespace, attempt, creates=modification.is_upsert, retry=retry)
+    if isinstance(outcome, DocumentError):
+        raise outcome
+    return outcome if outcome is not None else modification.answer(Effect())
 
 
 def _first_match(matches: Matches) -> Steps[Stored | None]:

@@ -1,29 +1,35 @@
 """Inserts documents, many in one log entry."""
 
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from zkv.core.client.transactions.transaction import operation_bytes
-from zkv.core.shard.atomic_batch import AtomicOperation
-from zkv.core.shard.commands import Put, PutIf
-from zkv.documents.errors import Code, DocumentError
+from zkv.core.shard.atomic_batch import ANY_VERSION, CheckVersion
+from zkv.core.shard.commands import OPERATION_BYTES
+from zkv.documents.errors import DocumentError
 from zkv.documents.store import limits, requests
-from zkv.documents.store.change_streams.records import describe_inserts
 from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.keys import DESCRIPTION
-from zkv.documents.store.reading.sources import ChangedCollection, check_indexes
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, RetryId
 from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import NewDocument, new_document
-from zkv.documents.store.validation import require_valid
-from zkv.documents.store.writing.changes import change, count_change, duplicate
-from zkv.documents.store.writing.commits import AGAIN, Recorded, commit, known_answer, until_done
-from zkv.errors import NoSuchTable
+from zkv.documents.store.stored_documents import NewDocument, encoded_id, new_document
+from zkv.documents.store.writing.changes import Change, change_of, duplicate
+from zkv.documents.store.writing.commits import (
+    Interfered,
+    Recorded,
+    Refused,
+    after_writes,
+    commit_changes,
+    confirm,
+    refuse,
+    until_done,
+)
+from zkv.documents.store.writing.effects import Effect
+from zkv.errors import ZkvError
 
-Change = tuple[NewDocument, list[AtomicOperation]]
 Errors = dict[int, DocumentError]  # by the place of the document
+_INSERTED: Answer = {"n": 1}
 
 
 def insert(
@@ -35,7 +41,11 @@ def insert(
     retry: RetryId | None,
 ) -> Steps[tuple[int, Errors]]:
     """Insert documents. The result: the number of inserted documents, and the errors."""
-    new_id = state.environment().new_object_id
+    write = RetryableWrite(state.sessions, retry) if retry is not None else None
+    collection = yield from state.catalogue.find_or_create(namespace)
+    new_id: Callable[[], object] = state.environment().new_object_id
+    if retry is not None and collection.is_sharded:
+        new_id = partial(_id_in_bucket, new_id, collection, collection.bucket(b"%b%d" % retry))
     errors: Errors = {}
     prepared: list[NewDocument] = []
     for place, given in enumerate(documents):
@@ -45,20 +55,34 @@ def insert(
             errors[place] = error
             if ordered:
                 break
-    collection = yield from state.catalogue.find_or_create(namespace)
     inserted = 0
-    for batch in _batches(collection, prepared, ordered=ordered):
-        failed: Errors = {}
-        inserted += yield from _insert_batch(state, namespace, batch, failed, ordered=ordered, retry=retry)
-        errors.update(failed)
-        if failed and ordered:
-            first = min(failed)
-            return inserted, {first: failed[first]}
+    for some in _batches(collection, prepared, ordered=ordered):
+        batch = _Batch(state, some, write, ordered=ordered)
+        while batch.pending:
+            try:
+                entry = yield from until_done(state, namespace, batch.attempt, creates=True, retry=write)
+            except ZkvError as error:
+                after_writes(error, inserted > 0)
+                raise
+            assert entry is not None
+            inserted += entry.done - len(entry.errors)
+            if ordered and entry.errors:
+                return inserted, entry.errors
+            errors |= entry.errors
+            del batch.pending[: entry.done]
     return inserted, errors
 
 
+def _id_in_bucket(new_id: Callable[[], object], collection: Collection, bucket: int) -> object:
+    """A new `_id` in this bucket. Each attempt makes other ones, and must still come to the same row of the session."""
+    while True:
+        identity = new_id()
+        if collection.bucket(encoded_id(identity)) == bucket:
+            return identity
+
+
 def _batches(collection: Collection, documents: Iterable[NewDocument], *, ordered: bool) -> Iterable[list[NewDocument]]:
-    """Divide documents by size, and by bucket if their order does not matter."""
+    """Divide documents by size, and by bucket if their order does not matter. Each attempt gets the same batches."""
     if collection.is_sharded and not ordered:
         by_bucket: dict[int, list[NewDocument]] = {}
         for document in documents:
@@ -79,120 +103,108 @@ def _batches(collection: Collection, documents: Iterable[NewDocument], *, ordere
             yield batch
 
 
-def _insert_batch(
-    state: StoreState,
-    namespace: Namespace,
-    batch: Sequence[NewDocument],
-    errors: Errors,
-    *,
-    ordered: bool,
-    retry: RetryId | None,
-) -> Steps[int]:
-    """Insert documents, as many at once as fit into one log entry. The result: the number of inserted documents."""
-    inserted = 0
-    pending = list(batch)
+class _Entry:
+    """What one log entry does. It counts only after its commit: a document can be refused because of one before it.
 
-    def attempt(collection: Collection) -> Steps[bool | None]:
-        nonlocal inserted, pending
-        home = collection.bucket(batch[0].encoded_id)
-        known = [one for one in pending if known_answer(state, collection, retry, home, one.place) is not None]
-        inserted += len(known)
-        pending = _remaining(pending, known, errors, ordered=ordered)
-        changes = _changes(state, collection, pending, errors)
-        if not (yield from _confirm_refusals(state, collection, errors)):
-            return None
-        changes = [one for one in changes if not ordered or not errors or one[0].place < min(errors)]
-        if not changes:
-            return True
-        answers = {document.place: {"n": 1} for document, _ in changes}
-        recorded = [Recorded(retry, home, answers)] if retry is not None else []
-        failed = yield from commit(state, collection, *_batch(collection, changes), recorded)
-        if failed is None:
-            inserted += len(changes)
-            pending = _remaining(pending, [document for document, _ in changes], errors, ordered=ordered)
-        elif failed != AGAIN:
-            yield from _find_duplicates(collection, changes, errors)
-        return None
+    `done`: the number of documents with an outcome. `new`: the outcomes that no earlier attempt has stored.
+    `taken`: keys that were found to exist. `duplicates`: those of them because of which a document is refused.
+    """
 
-    yield from until_done(state, namespace, attempt, creates=True)
-    return inserted
+    __slots__ = ("_claimed", "_operations", "_size", "changes", "done", "duplicates", "errors", "new", "taken")
 
+    def __init__(self, taken: set[bytes]) -> None:
+        self.done = 0
+        self.errors: Errors = {}
+        self.new: dict[int, Outcome] = {}
+        self.changes: list[Change] = []
+        self.taken = taken
+        self.duplicates: list[bytes] = []
+        self._claimed: set[bytes] = set()
+        self._operations = self._size = 0
 
-def _confirm_refusals(state: StoreState, collection: Collection, errors: Errors) -> Steps[bool]:
-    """Whether the collection still has the validator by which documents were refused. If not, drop these errors."""
-    refused = [place for place, error in errors.items() if error.code == Code.DocumentValidationFailure]
-    if not refused:
-        return True
-    try:
-        yield from check_indexes(collection, [0])
-    except (ChangedCollection, NoSuchTable):
-        state.catalogue.forget(collection.namespace)
-        for place in refused:
-            del errors[place]
-        return False
-    return True
-
-
-def _remaining(
-    pending: Iterable[NewDocument], done: Sequence[NewDocument], errors: Errors, *, ordered: bool
-) -> list[NewDocument]:
-    """The documents that must still be inserted. If their order matters, none after an error."""
-    places = {document.place for document in done}
-    end = min(errors) if errors and ordered else None
-    return [
-        one
-        for one in pending
-        if one.place not in places and one.place not in errors and (end is None or one.place < end)
-    ]
-
-
-def _changes(
-    state: StoreState, collection: Collection, documents: Iterable[NewDocument], errors: Errors
-) -> list[Change]:
-    """The operations of as many documents as fit into one log entry."""
-    changes: list[Change] = []
-    count = size = 0
-    for document in documents:
+    def add(self, collection: Collection, document: NewDocument, *, validates: bool) -> Outcome | None:
+        """Decide on a document. None: it does not fit. Raises NewMultikey."""
         try:
-            if state.validates:
-                require_valid(collection.validation, None, document.document)
-            bucket = collection.bucket(document.encoded_id)
-            operations = change(collection, bucket, document.encoded_id, None, document)
+            change = change_of(collection, Effect(None, document, True), validates=validates)
         except DocumentError as error:
-            errors[document.place] = error
-            continue
-        count += len(operations)
-        size += sum(map(operation_bytes, operations))
-        if changes and (count > limits.WRITE_OPERATIONS or size > limits.WRITE_BYTES):
-            break
-        changes.append((document, operations))
-    return changes
+            return error
+        assert change is not None
+        self._operations += 1 + len(change.entries)
+        self._size += len(change.key) + len(document.content) + OPERATION_BYTES
+        self._size += sum(map(operation_bytes, change.entries))
+        if self.done and (self._operations > limits.WRITE_OPERATIONS or self._size > limits.WRITE_BYTES):
+            return None
+        keys = change.new_keys
+        for key in keys:
+            if key in self.taken or key in self._claimed:
+                self.duplicates += [key] if key in self.taken else []
+                return duplicate(collection, key, document.document)
+        self._claimed.update(keys)
+        self.changes.append(change)
+        return _INSERTED
 
 
-def _batch(collection: Collection, changes: Sequence[Change]) -> tuple[list[int], list[AtomicOperation]]:
-    """The buckets and all operations, with the number of documents."""
-    numbers = Counter(collection.bucket(document.encoded_id) for document, _ in changes)
-    operations: list[AtomicOperation] = []
-    for document, part in changes:
-        if len(document.content) > limits.ROW_BYTES:
-            key = collection.prefixes[collection.bucket(document.encoded_id)] + DESCRIPTION
-            operations.append(Put(key, describe_inserts([document.document["_id"]])))
-        operations += part
-    counts = [count_change(collection, bucket, number) for bucket, number in sorted(numbers.items())]
-    return sorted(numbers), [*operations, *counts]
+class _Batch:
+    """Documents whose outcomes are stored in the bucket of the first one."""
+
+    __slots__ = ("_first", "_most", "_ordered", "_retry", "_state", "_taken", "pending")
+
+    def __init__(
+        self, state: StoreState, documents: list[NewDocument], retry: RetryableWrite | None, *, ordered: bool
+    ) -> None:
+        self.pending = documents
+        self._state = state
+        self._retry = retry
+        self._ordered = ordered
+        self._first = documents[0].encoded_id
+        self._most = len(documents)
+        self._taken: set[bytes] = set()  # keys that the last attempt has found to exist
+
+    def attempt(self, collection: Collection) -> Steps[_Entry]:
+        """Insert as many pending documents as fit into one log entry. Raises Interfered."""
+        state, retry = self._state, self._retry
+        key = retry.key(collection.prefixes[collection.bucket(self._first)]) if retry is not None else b""
+        entry = self._decide(collection, key)
+        recorded = [Recorded(retry, key, entry.new)] if retry is not None and entry.new else []
+        conditions = [CheckVersion(one, ANY_VERSION) for one in entry.duplicates]
+        if not entry.changes and not recorded and len(entry.duplicates) < len(entry.new):
+            yield from confirm(collection)
+        try:
+            yield from commit_changes(state, collection, entry.changes, recorded, conditions)
+            return entry
+        except Refused as refused:
+            if refused.key:
+                self._taken = entry.taken | {refused.key} | (yield from _existing(entry.changes))
+            elif entry.done > 1:
+                self._most = entry.done // 2
+            else:
+                place = self.pending[0].place
+                entry.errors[place] = yield from refuse(state, collection, refused.error, retry, key, place)
+                return entry
+        raise Interfered
+
+    def _decide(self, collection: Collection, key: bytes) -> _Entry:
+        entry, self._taken = _Entry(self._taken), set()
+        for document in self.pending[: self._most]:
+            outcome = self._retry.outcome(key, document.place) if self._retry is not None else None
+            if outcome is None:
+                outcome = entry.add(collection, document, validates=self._state.validates)
+                if outcome is None:
+                    break
+                entry.new[document.place] = outcome
+            entry.done += 1
+            if isinstance(outcome, DocumentError):
+                entry.errors[document.place] = outcome
+                if self._ordered:
+                    break
+        return entry
 
 
-def _find_duplicates(collection: Collection, changes: Sequence[Change], errors: Errors) -> Steps[None]:
-    """Find the documents whose `_id` or other unique value another document has."""
-    keys = [operation.key for _, part in changes for operation in part if isinstance(operation, PutIf)]
-    taken = set()
+def _existing(changes: Sequence[Change]) -> Steps[set[bytes]]:
+    """The keys that must be new and are not. A commit names only the first, which is enough for one document."""
+    keys = [key for change in changes for key in change.new_keys] if len(changes) > 1 else []
+    taken: set[bytes] = set()
     for start in range(0, len(keys), limits.READ_ROWS):
         rows = yield requests.read_rows(keys[start : start + limits.READ_ROWS])
         taken |= {key for key, row in rows.items() if row is not None}
-    for document, operations in changes:
-        own = [operation.key for operation in operations if isinstance(operation, PutIf)]
-        key = next((key for key in own if key in taken), None)
-        if key is None:
-            taken.update(own)
-        else:
-            errors[document.place] = duplicate(collection, key, document.document)
+    return taken

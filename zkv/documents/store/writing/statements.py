@@ -15,13 +15,15 @@ from zkv.documents.store.collection import Namespace
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import Answer, RetryId
+from zkv.documents.store.sessions import Answer, OutdatedNumber, RetryableWrite, RetryId
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.writing.all_matches import modify_all
-from zkv.documents.store.writing.by_id import modify_together
+from zkv.documents.store.writing.by_id import Job, JobGroup
+from zkv.documents.store.writing.commits import after_writes
 from zkv.documents.store.writing.effects import Effect, Modification
 from zkv.documents.store.writing.first_match import modify
 from zkv.documents.updates import Update, compile_update
+from zkv.errors import ZkvError
 
 Errors = dict[int, DocumentError]
 
@@ -44,7 +46,7 @@ def run_statements(
     namespace: Namespace,
     parse: Parse,
     statements: Sequence[Mapping[str, Any]],
-    retry: RetryId | None,
+    retry_id: RetryId | None,
     *,
     ordered: bool,
 ) -> Steps[tuple[list[tuple[int, Answer]], Errors]]:
@@ -52,23 +54,21 @@ def run_statements(
 
     Consecutive statements that name documents by `_id` are one log entry, if that is possible.
     """
+    retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
     answers: list[tuple[int, Answer]] = []
     errors: Errors = {}
-    done_until = alone_until = 0
+    group: JobGroup | None = None
     for place, given in enumerate(statements):
-        if place < done_until:
-            continue
-        if place >= alone_until and len(statements) > 1:
-            group = _group(parse, statements, place)
-            alone_until = place + len(group)
-            done = yield from modify_together(state, namespace, group, retry)
-            if done:
-                answers += done
-                done_until = alone_until
-                continue
+        if group is None or not group.left:
+            jobs = _group(state, parse, statements, place, retry) if place < len(statements) - 1 else []
+            group = JobGroup(state, namespace, jobs, ordered=ordered) if len(jobs) > 1 else None
         try:
-            answers.append((place, (yield from _run(state, namespace, parse(given), retry, place))))
-        except DocumentError as error:
+            steps = group.next_answer() if group is not None else _run(state, namespace, parse(given), retry, place)
+            answers.append((place, (yield from steps)))
+        except ZkvError as error:
+            if not isinstance(error, DocumentError) or isinstance(error, OutdatedNumber):  # it ends the command
+                after_writes(error, bool(answers) or any(one.effect != "none" for one in errors.values()))
+                raise
             errors[place] = error
             if ordered:
                 break
@@ -112,11 +112,14 @@ def _filter(statement: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _run(
-    state: StoreState, namespace: Namespace, statement: Statement, retry: RetryId | None, place: int
+    state: StoreState, namespace: Namespace, statement: Statement, retry: RetryableWrite | None, place: int
 ) -> Steps[Answer]:
     modification = statement.modification
     if not statement.is_multi:
         return (yield from modify(state, namespace, modification, retry, place))
+    if retry is not None:
+        option = "limit=0" if modification.update is None else "multi=true"
+        raise DocumentError(f"Cannot use (or request) retryable writes with {option}", Code.InvalidOptions)
     matched, changed = yield from modify_all(state, namespace, modification.query, modification.update)
     if modification.update is None:
         return {"n": changed}
@@ -125,9 +128,11 @@ def _run(
     return (yield from modify(state, namespace, modification, None, place))
 
 
-def _group(parse: Parse, statements: Sequence[Mapping[str, Any]], start: int) -> list[tuple[int, bytes, Modification]]:
+def _group(
+    state: StoreState, parse: Parse, statements: Sequence[Mapping[str, Any]], start: int, retry: RetryableWrite | None
+) -> list[Job]:
     """The statements from `start` on that name a single document by its `_id`."""
-    group: list[tuple[int, bytes, Modification]] = []
+    jobs: list[Job] = []
     for place in range(start, min(len(statements), start + limits.GROUP_STATEMENTS)):
         try:
             modification, is_multi = parse(statements[place])
@@ -136,8 +141,8 @@ def _group(parse: Parse, statements: Sequence[Mapping[str, Any]], start: int) ->
         encoded = single_id(modification.query.filter)
         if is_multi or modification.query.collation is not None or encoded is None:
             break
-        group.append((place, encoded, modification))
-    return group
+        jobs.append(Job(encoded, modification, retry, place, validates=state.validates))
+    return jobs
 
 
 def find_and_modify(
@@ -145,7 +150,7 @@ def find_and_modify(
     namespace: Namespace,
     command: Mapping[str, Any],
     variables: Variables,
-    retry: RetryId | None,
+    retry_id: RetryId | None,
 ) -> Steps[Answer]:
     """Run `findAndModify`. Returns `value` and `lastErrorObject`."""
     query = _query(command.get("query") or {}, command, variables)
@@ -161,6 +166,7 @@ def find_and_modify(
     project = compile_projection(fields, Matches(state, namespace, query).filter, variables) if fields else None
     answer = partial(_found_answer, project, is_new=bool(command.get("new")))
     modification = Modification(query, changed, answer, bool(command.get("upsert")))
+    retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
     return (yield from modify(state, namespace, modification, retry))
 
 
@@ -193,6 +199,6 @@ def _query(filter: Mapping[str, Any], statement: Mapping[str, Any], variables: V
         update = statement.get("u", statement.get("update"))
         refused = _COMPARING_UPDATES.intersection(update) if isinstance(update, Mapping) else ()
         if refused or statement.get("arrayFilters") or isinstance(update, list):
-            what = next(iter(refused), "arrayFilters" if statement.get("arrayFilters") else "an update pipeline")
+            what = min(refused, default="arrayFilters" if statement.get("arrayFilters") else "an update pipeline")
             raise DocumentError(f"{what} is not supported with a collation", Code.NotImplemented)
     return Query(filter, sort, hint=hint, variables=variables, collation=collation)

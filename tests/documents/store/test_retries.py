@@ -1,0 +1,176 @@
+"""A repeated write has one effect and gets the first answer, however its attempts overlap."""
+
+from collections.abc import Callable
+from itertools import count, product
+from typing import Any
+
+import pytest
+
+from tests.documents.store.paused import Paused
+from tests.documents.store.shop import USERS, Shop
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
+from zkv.documents.store.collection import Namespace
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.sessions import RetryId
+from zkv.errors import Unavailable
+
+RETRY = RetryId(b"session-of-a-pal", 5)
+ORDERS = Namespace("shop", "orders")
+Write = Callable[[DocumentStore], Steps[Any]]
+
+
+def insert(*documents: dict[str, Any], ordered: bool = True) -> Write:
+    return lambda store: store.insert(USERS, documents, ordered=ordered, retry=RETRY)
+
+
+def update(*statements: dict[str, Any], ordered: bool = True) -> Write:
+    return lambda store: store.update(USERS, statements, ordered=ordered, retry=RETRY)
+
+
+def pay(spec: dict[str, Any], amount: int = 10) -> dict[str, Any]:
+    return {"q": spec, "u": {"$inc": {"money": -amount}}}
+
+
+def user(identity: Any, **fields: Any) -> dict[str, Any]:
+    return {"_id": identity, "name": f"user{identity}", "money": 15, **fields}
+
+
+WRITES: dict[str, Write] = {
+    "insert": insert(user(7)),
+    "insert of a duplicate": insert(user(1)),
+    "insert without ids": insert(*({"name": f"new{number}", "money": 1} for number in range(4)), ordered=False),
+    "ordered insert": insert(*map(user, (5, 6, 7, 8, 1, 9))),
+    "unordered insert": insert(*map(user, (5, 1, 6, 5, 7)), user(8, money=-1), user(9), ordered=False),
+    "insert in pieces": insert(user(7, text="x" * 700), user(8, text="y" * 700)),
+    "update by id": update(pay({"_id": 1})),
+    "update by a query": update(pay({"name": "user2"})),
+    "update without a match": update(pay({"money": 99}), pay({"_id": 1, "money": 99})),
+    "refused update by id": update(pay({"_id": 1}, 20)),
+    "refused update by a query": update(pay({"name": "user2"}, 20)),
+    "update to a duplicate": update({"q": {"_id": 1}, "u": {"$set": {"name": "user2"}}}),
+    "upsert of a lock": update({"q": {"_id": 1, "owner": None}, "u": {"$set": {"owner": "me"}}, "upsert": True}),
+    "upsert by a query": update({**pay({"name": "new"}, -1), "upsert": True}),
+    "ordered bulk": update(*(pay({"_id": one}) for one in (1, 2, 3, 1, 0))),
+    "unordered bulk": update(*(pay({"_id": one}) for one in (1, 1, 2)), pay({"money": 15}), ordered=False),
+    "delete": lambda store: store.delete(USERS, [{"q": {}, "limit": 1}, {"q": {"_id": 3}, "limit": 1}], retry=RETRY),
+    "findAndModify": lambda store: store.find_and_modify(
+        USERS, {"query": {"money": 15}, "update": {"$set": {"money": 0, "text": "x" * 700}}, "new": True}, retry=RETRY
+    ),
+    "refused findAndModify": lambda store: store.find_and_modify(
+        USERS, {"query": {"money": 15}, "update": {"$inc": {"money": -20}}}, retry=RETRY
+    ),
+}
+
+
+def new_shop(*, is_sharded: bool = False) -> Shop:
+    shop = Shop()
+    shop.run(shop.client.create_collection(USERS, {"validator": {"money": {"$gte": 0}}}, is_sharded=is_sharded))
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"name": 1}, "unique": not is_sharded}]))
+    shop.insert(*map(user, range(4)))
+    return shop
+
+
+def reply(result: Any) -> Any:
+    return (result.code, result.what, result.details) if isinstance(result, DocumentError) else result
+
+
+def contents(shop: Shop) -> list[str]:
+    """The documents without their `_id`s, which can be generated."""
+    return sorted(repr({**one, "_id": None}) for one in shop.find())
+
+
+@pytest.fixture
+def small(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"WRITE_OPERATIONS": 4, "ROW_BYTES": 500, "GROUP_STATEMENTS": 3, "CACHED_SESSIONS": 1}.items():
+        monkeypatch.setattr(limits, name, value)
+
+
+@pytest.mark.usefixtures("small")
+@pytest.mark.parametrize("name", WRITES)
+@pytest.mark.parametrize("is_sharded", [False, pytest.param(True, marks=pytest.mark.release)])
+def test_overlapping_attempts_have_one_effect_and_one_answer(name: str, is_sharded: bool) -> None:
+    write, alone = WRITES[name], new_shop(is_sharded=is_sharded)
+    Paused(alone, write(alone.client)).finish()
+    for done in count():
+        for is_same_client in (True, False):
+            shop = new_shop(is_sharded=is_sharded)
+            first = Paused(shop, write(shop.client)).advance(done)
+            has_ended = first.request is None
+            second = Paused(shop, write(shop.client if is_same_client else shop.new_client())).advance(30)
+            while first.request is not None or second.request is not None:  # the second can wait for the first
+                first.advance()
+                second.advance()
+            assert reply(first.result) == reply(second.result), (done, is_same_client)
+            assert contents(shop) == contents(alone), (done, is_same_client)
+        if has_ended:
+            break
+
+
+def test_generated_ids_of_a_sharded_collection_are_inserted_once() -> None:
+    shop = new_shop(is_sharded=True)
+    answers = [shop.run(WRITES["insert without ids"](shop.new_client())) for _ in range(3)]
+    assert answers == [{"n": 4}] * 3
+    assert len(shop.find()) == 8
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        *("insert of a duplicate", "update without a match", "update to a duplicate"),
+        *("refused update by id", "refused update by a query", "refused findAndModify"),
+    ],
+)
+def test_late_first_attempt_has_no_effect_after_an_error_or_no_match(name: str) -> None:
+    shop = new_shop()
+    late = Paused(shop, WRITES[name](shop.client))
+    answer = Paused(shop, WRITES[name](shop.new_client())).finish()
+    other = shop.new_client()
+    shop.run(other.update(USERS, [{"q": {}, "u": {"$set": {"money": 15 if "Modify" in name else 99}}, "multi": True}]))
+    shop.run(other.modify_collection(USERS, {"validationLevel": "off"}))
+    if "duplicate" in name:
+        shop.run(other.delete(USERS, [{"q": {"_id": 1 if "insert" in name else 2}, "limit": 1}]))
+    before = shop.find()
+    assert reply(late.finish()) == reply(answer)
+    assert shop.find() == before
+
+
+@pytest.mark.parametrize("name", ["insert", "update by id", "update by a query", "ordered bulk", "findAndModify"])
+def test_late_attempt_has_no_effect_after_a_higher_number(name: str) -> None:
+    for namespace, is_same_client in ((USERS, False), (USERS, True), (ORDERS, True)):
+        shop = new_shop()
+        late = Paused(shop, WRITES[name](shop.client)) if namespace == USERS else None
+        later = shop.client if is_same_client else shop.new_client()
+        shop.run(later.insert(namespace, [user(20)], retry=RETRY._replace(number=6)))
+        before = shop.find()
+        assert (late or Paused(shop, WRITES[name](shop.client))).finish().code == Code.TransactionTooOld
+        assert shop.find() == before
+
+
+def test_write_of_many_documents_is_not_retryable() -> None:
+    shop = new_shop()
+    updated = shop.run(update({**pay({}), "multi": True})(shop.client))
+    deleted = shop.run(shop.client.delete(USERS, [{"q": {}, "limit": 0}], retry=RETRY._replace(number=6)))
+    assert [one["writeErrors"][0]["code"] for one in (updated, deleted)] == [Code.InvalidOptions] * 2
+    assert shop.find() == list(map(user, range(4)))
+
+
+def test_attempt_that_gives_up_has_an_unknown_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop = new_shop()
+    shop.run(shop.new_client().update(USERS, [pay({"_id": 1}, 1)]))
+    monkeypatch.setattr(limits, "ATTEMPTS_MAX", 1)
+    error = Paused(shop, WRITES["update by id"](shop.client)).finish()
+    assert (type(error), error.effect) == (Unavailable, "unknown")
+
+
+def test_changes_of_many_sessions_share_a_log_entry_without_a_cache(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CACHED_SESSIONS", 0)
+    shop = new_shop()
+    for number in (1, 2):
+        retries = [RetryId(b"session%d" % one, number) for one in range(5)]
+        writes = [Paused(shop, shop.client.update(USERS, [pay({"_id": 1}, 1)], retry=one)) for one in retries]
+        for _, write in product(range(8), writes):
+            write.advance()
+        assert [write.result for write in writes] == [{"n": 1, "nModified": 1}] * 5
+    assert shop.find({"_id": 1}) == [user(1, money=5)]

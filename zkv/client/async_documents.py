@@ -36,7 +36,8 @@ T = TypeVar("T")
 async def run(client: "AsyncClient | Within[AsyncClient]", steps: Steps[T]) -> T:
     """Execute an operation: send each request that it yields, and return its result to it."""
     if isinstance(client, Within):
-        client, steps = client.client, client.transaction.within(steps)
+        async with client.running:
+            return await run(client.client, client.transaction.within(steps))
     try:
         request = next(steps)
         while True:
@@ -92,20 +93,20 @@ class AsyncDatabase:
         if isinstance(self._client, Within):
             raise DocumentError("a transaction cannot have another one within it", Code.IllegalOperation)
         end_s = machine.monotonic_s() + timeout_s
-        conflict = DocumentError("other writes interfered until the timeout", Code.WriteConflict)
         for pause_s in pauses(lambda: end_s - machine.monotonic_s()):
             await asyncio.sleep(pause_s)
             transaction = self._store.begin_transaction()
+            within = Within(self._client, transaction, asyncio.Lock())
             try:
-                result = await change(AsyncDatabase(Within(self._client, transaction), transaction.store, self.name))
-                await run(self._client, transaction.commit())
-            except DocumentError as error:
-                if error.code != Code.WriteConflict:
-                    raise
-                conflict = error
-            else:
-                return result
-        raise conflict
+                result = await change(AsyncDatabase(within, transaction.store, self.name))
+                async with within.running:
+                    await run(self._client, transaction.commit())
+            except Exception as error:
+                if transaction.is_conflict(error):
+                    continue
+                raise
+            return result
+        raise DocumentError("other writes interfered until the timeout", Code.WriteConflict)
 
 
 class AsyncCollection:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 from bson import ObjectId
@@ -49,10 +50,11 @@ def new_store(*, computes_apart: bool = False) -> DocumentStore:
 
 
 class Within(NamedTuple, Generic[C]):
-    """A client whose operations are part of a transaction."""
+    """A client whose operations are part of a transaction. `running` is held by an operation of an asyncio client."""
 
     client: C
     transaction: DocumentTransaction
+    running: AbstractAsyncContextManager[None] = nullcontext()
 
 
 def run(client: "Client | Within[Client]", steps: Steps[T]) -> T:
@@ -117,20 +119,18 @@ class Database:
         if isinstance(self._client, Within):
             raise DocumentError("a transaction cannot have another one within it", Code.IllegalOperation)
         end_s = time.monotonic() + timeout_s
-        conflict = DocumentError("other writes interfered until the timeout", Code.WriteConflict)
         for pause_s in pauses(lambda: end_s - time.monotonic()):
             time.sleep(pause_s)
             transaction = self._store.begin_transaction()
             try:
                 result = change(Database(Within(self._client, transaction), transaction.store, self.name))
                 run(self._client, transaction.commit())
-            except DocumentError as error:
-                if error.code != Code.WriteConflict:
-                    raise
-                conflict = error
-            else:
-                return result
-        raise conflict
+            except Exception as error:
+                if transaction.is_conflict(error):
+                    continue
+                raise
+            return result
+        raise DocumentError("other writes interfered until the timeout", Code.WriteConflict)
 
 
 class Collection:

@@ -81,8 +81,8 @@ def test_new_document_that_a_query_would_have_found_is_a_conflict() -> None:
     shop = bank()
     transaction = shop.client.begin_transaction()
     assert len(found(shop, transaction, filter={"money": 10})) == 4
-    shop.insert({"_id": 5, "money": 10})
     shop.run(transaction.within(transaction.store.insert(ORDERS, [{"users": 4}])))
+    shop.insert({"_id": 5, "money": 10})
     with pytest.raises(DocumentError):
         shop.run(transaction.commit())
 

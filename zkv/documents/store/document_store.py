@@ -58,11 +58,13 @@ class DocumentStore:
             Catalogue(environment), Sessions(), environment, run_all, compute, RecentDocuments(), RecentEntries(), {}
         )
 
-    def begin_transaction(self) -> DocumentTransaction:
-        """Begin a transaction of several operations."""
+    def begin_transaction(self, retry: RetryId | None = None) -> DocumentTransaction:
+        """Begin a transaction of several operations. Raises DocumentError if the session has a higher number."""
+        if retry is not None:
+            self._state.sessions.begin(retry)
         store = DocumentStore(self._state.environment)
         store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True)
-        return DocumentTransaction(store)
+        return DocumentTransaction(store, self._state.sessions)
 
     def without_validation(self) -> "DocumentStore":
         """The same store. Its writes are accepted also if the collection has a validator."""

@@ -35,6 +35,7 @@ BUILD_PAGE_ROWS = 450  # documents whose index entries are built together
 GARBAGE_PAGE_ROWS = 100  # dropped collections and indexes that are listed at once
 DROP_REQUESTS = 20  # with which a drop deletes rows; garbage collection deletes the others
 LEASE_MS = 30_000  # after so long without its client, others finish an index build or roll back `$out`
+RECHECKED_BYTES = 16 * 1024  # of rows that a transaction checks one by one; above this, it checks their buckets
 
 # Large values. Stored headers depend on ROW_BYTES: it must not change while a table exists.
 ROW_BYTES = limits.VALUE_BYTES_MAX - 64 * 1024  # larger values are written in pieces of this size, at most 256

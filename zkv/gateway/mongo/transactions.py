@@ -31,6 +31,7 @@ class Transactions:
     def __init__(self, clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
         self._clock = clock
         self._open: dict[bytes, OpenTransaction] = {}  # the least recently used first
+        self._aborted: dict[RetryId, None] = {}  # the latest that an error has ended, the oldest first
 
     def begin(self, retry: RetryId, store: DocumentStore) -> None:
         """Begin a transaction. An earlier one of the session is aborted. Raises DocumentError."""
@@ -39,10 +40,12 @@ class Transactions:
         if earlier is not None and earlier.number >= retry.number:
             what = f"Transaction {retry.number} is not newer than {earlier.number}, which is in progress"
             raise DocumentError(what, Code.TransactionTooOld)
+        documents = store.begin_transaction(retry)
         self._open.pop(retry.session, None)
+        self._aborted.pop(retry, None)
         if len(self._open) >= TRANSACTIONS_MAX:
             raise DocumentError(f"the gateway has {TRANSACTIONS_MAX} transactions", Code.ExceededMemoryLimit)
-        self._open[retry.session] = OpenTransaction(retry.number, store.begin_transaction(), self._clock())
+        self._open[retry.session] = OpenTransaction(retry.number, documents, self._clock())
 
     async def enter(self, retry: RetryId) -> OpenTransaction:
         """Begin a command of the transaction, after the one in progress. Raises DocumentError if it has ended."""
@@ -68,6 +71,17 @@ class Transactions:
         if self._open.get(retry.session) is transaction:
             del self._open[retry.session]
         transaction.running.release()
+
+    def fail(self, retry: RetryId, transaction: OpenTransaction) -> None:
+        """End the transaction after an error of one of its commands."""
+        self.end(retry, transaction)
+        self._aborted[retry] = None
+        if len(self._aborted) > TRANSACTIONS_MAX:
+            del self._aborted[next(iter(self._aborted))]
+
+    def has_failed(self, retry: RetryId) -> bool:
+        """Whether an error is known to have ended the transaction before any commit."""
+        return retry in self._aborted
 
     def _abort_idle(self) -> None:
         oldest = self._clock() - TRANSACTION_IDLE_S

@@ -18,10 +18,10 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
 from zkv.documents.store.change_streams.records import only_of, shortened
 from zkv.documents.store.keys import DESCRIPTION, DOCUMENT, group_of, kind_of
 from zkv.documents.store.stored_documents import encoded_id
+from zkv.documents.store.writing.changes import DESCRIPTION_BYTES_MAX
 from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX
 
 _OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
@@ -37,7 +37,6 @@ class Overlay:
         self._read: Rows = {}  # as the store has them
         self._written: Rows = {}
         self._increments: dict[bytes, int] = {}
-        self._ranges: list[CheckRange] = []
         self._version = _OWN_VERSIONS
 
     def unknown(self, keys: Iterable[bytes]) -> list[bytes]:
@@ -48,6 +47,10 @@ class Overlay:
         """Rows that were read by their keys."""
         self._read.update(rows)
 
+    def unwritten(self, keys: Iterable[bytes]) -> Rows:
+        """Those of these known rows that the transaction has not replaced, as the store has them."""
+        return {key: self._read[key] for key in keys if key not in self._written}
+
     def row(self, key: bytes) -> Row | None:
         """The row as the transaction sees it."""
         row = self._written[key] if key in self._written else self._read[key]
@@ -57,18 +60,16 @@ class Overlay:
         total = int(row.value if row is not None else b"0") + added
         return Row(row.version if row is not None else _OWN_VERSIONS, b"%d" % total)
 
-    def merge(self, window: ScanWindow, page: ScanPage) -> ScanPage:
-        """A page of a scan with the transaction's writes. The commit requires that the range has not changed."""
-        low, high = _covered(window, page)
-        newest = max((version for _, version, _ in page.rows), default=0)
-        self._ranges.append(CheckRange(low, high, len(page.rows), newest))
+    def merge(self, page: ScanPage, covered: CheckRange, *, reverse: bool) -> ScanPage:
+        """A page of a scan with the transaction's writes."""
+        low, high = covered.start, covered.end
         rows: dict[bytes, ScanRow] = {row[0]: row for row in page.rows}
         for key, row in self._written.items():
             if low <= key < high and row is not None:
                 rows[key] = (key, row.version, row.value)
             elif low <= key < high:
                 rows.pop(key, None)
-        merged = [rows[key] for key in sorted(rows, reverse=window.reverse)]
+        merged = [rows[key] for key in sorted(rows, reverse=reverse)]
         return page._replace(rows=tuple(merged))
 
     def write(self, operations: Sequence[AtomicOperation]) -> list[Result]:
@@ -91,16 +92,17 @@ class Overlay:
             what = f"a transaction writes at most {BATCH_OPERATIONS_MAX} rows and {BATCH_BYTES_MAX} bytes"
             raise DocumentError(what, Code.OperationNotSupportedInTransaction)
 
-    def commit_operations(self) -> list[AtomicOperation]:
-        """The conditions on all that was read, then the writes."""
-        checks: list[AtomicOperation] = list(dict.fromkeys(self._ranges))
+    def commit_operations(self, ranges: Iterable[CheckRange]) -> list[AtomicOperation]:
+        """The conditions on all that was read, then the writes. Without writes, the check of the reads was enough."""
+        if not self._written:
+            return []
+        checks: list[AtomicOperation] = list(ranges)
         writes: list[AtomicOperation] = [Increment(key, by) for key, by in self._increments.items() if by]
         for key, read in self._read.items():
             version = read.version if read is not None else 0
             written = self._written.get(key)
             if key not in self._written or (written is None and read is None):
-                if key not in self._increments:
-                    checks.append(CheckVersion(key, version))
+                checks.append(CheckVersion(key, version))
             else:
                 writes.append(Delete(key, version) if written is None else PutIf(key, written.value, version))
         for key, written in self._written.items():
@@ -114,7 +116,7 @@ class Overlay:
         """What change streams get. A document that is new with the transaction has no history."""
         prefix = group_of(key) + b"/" + DOCUMENT
         found = only_of(value, lambda identity: self._read.get(prefix + encoded_id(identity)) is not None)
-        return found if len(found) <= limits.ROW_BYTES else shortened(found)
+        return found if len(found) <= DESCRIPTION_BYTES_MAX else shortened(found)
 
     def _apply(self, operation: AtomicOperation) -> Result:
         if isinstance(operation, Increment):
@@ -143,8 +145,10 @@ class Overlay:
         return self._version
 
 
-def _covered(window: ScanWindow, page: ScanPage) -> tuple[bytes, bytes]:
-    """The range of keys that a page covers."""
+def range_check(window: ScanWindow, page: ScanPage) -> CheckRange:
+    """The condition that the range of keys which a page covers has not changed."""
     if window.reverse:
-        return page.position or window.start, window.position or window.end
-    return window.position or window.start, page.position or window.end
+        low, high = page.position or window.start, window.position or window.end
+    else:
+        low, high = window.position or window.start, page.position or window.end
+    return CheckRange(low, high, len(page.rows), max((version for _, version, _ in page.rows), default=0))

@@ -1,28 +1,30 @@
 """Transactions of several operations on documents.
 
 The operations run as usual, but their writes stay in memory until the commit, which is one transaction of zkv. It
-requires that nothing that was read has changed.
+requires that nothing that was read has changed. Before an operation returns a result or an error, the earlier reads are
+checked too. So a transaction never sees a part of another one.
 """
 
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from zkv import limits
-from zkv.core.client import operations as ops
 from zkv.core.client.request import READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.atomic_batch import AtomicOperation
-from zkv.core.shard.commands import Increment, Put, PutIf
+from zkv.core.shard.commands import Failed, Increment, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import requests
 from zkv.documents.store.keys import TABLE, transaction_key
 from zkv.documents.store.parallel import Together
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import TTL_S, RetryId
-from zkv.documents.store.transactions.overlay import Overlay
-from zkv.errors import Conflict, ZkvError
+from zkv.documents.store.sessions import OutdatedNumber, RetryId, Sessions, set_ttl
+from zkv.documents.store.state import attempts
+from zkv.documents.store.transactions.overlay import Overlay, range_check
+from zkv.documents.store.transactions.reads import Reads
+from zkv.errors import Conflict, NoSuchTable, Unavailable, ZkvError
 
 if TYPE_CHECKING:
     from zkv.documents.store.document_store import DocumentStore
@@ -35,25 +37,31 @@ _ABORTED: Final = b"aborted"
 
 
 class DocumentTransaction:
-    """One transaction. All of its operations come from `store`, and run within it."""
+    """One transaction. All of its operations come from `store`, and run within it, one after the other."""
 
-    def __init__(self, store: "DocumentStore") -> None:
+    def __init__(self, store: "DocumentStore", sessions: Sessions) -> None:
         self.store = store
+        self._has_conflict = False  # then all further operations raise WriteConflict
+        self._sessions = sessions
         self._overlay = Overlay()
+        self._reads = Reads()
 
     def within(self, steps: Steps[T]) -> Steps[T]:
         """Run an operation. It sees the writes of the transaction, and adds its own."""
         try:
-            request = next(steps)
-            while True:
-                try:
-                    result = yield from self._answer(request)
-                except ZkvError as error:
-                    request = steps.throw(error)
-                else:
-                    request = steps.send(result)
-        except StopIteration as end:
-            return cast(T, end.value)
+            result = yield from self._run(steps)
+        except Exception as error:
+            if not isinstance(error, ZkvError) or isinstance(error, DocumentError):  # it can come from what was read
+                yield from self._check()
+            raise
+        finally:
+            steps.close()
+        yield from self._check()
+        return result
+
+    def is_conflict(self, error: Exception) -> bool:
+        """Whether to repeat the transaction after this error. Callers can raise their own in place of WriteConflict."""
+        return self._has_conflict or (isinstance(error, DocumentError) and error.code == Code.WriteConflict)
 
     def commit(self, retry: RetryId | None = None) -> Steps[None]:
         """Write everything. `retry`: the outcome is kept for a repetition: see `commit_again`.
@@ -61,86 +69,145 @@ class DocumentTransaction:
         Raises DocumentError with the code WriteConflict if something that was read has changed. Then nothing was
         written, and the caller repeats the transaction with all of its operations.
         """
-        operations = self._overlay.commit_operations()
-        outcome: list[AtomicOperation] = []
-        if retry is not None:
-            row = yield from _read_outcome(retry)
-            if row is not None and _number(row) == retry.number:
-                raise DocumentError(f"Transaction {retry.number} has been aborted", Code.NoSuchTransaction)
-            outcome = [_put_outcome(retry, row, _COMMITTED)]
-        if operations or outcome:
-            if len(operations) + len(outcome) > limits.BATCH_OPERATIONS_MAX:
-                what = f"the transaction has {len(operations)} rows; the maximum is {limits.BATCH_OPERATIONS_MAX}"
-                raise DocumentError(what, Code.OperationNotSupportedInTransaction)
-            yield from _write([*operations, *outcome])
-        if retry is not None:
-            yield ops.expire(transaction_key(retry.session), TTL_S, table=TABLE)
+        if self._has_conflict:
+            raise _write_conflict()
+        operations = self._overlay.commit_operations(self._reads.ranges)
+        if len(operations) + (retry is not None) > limits.BATCH_OPERATIONS_MAX:
+            what = f"the transaction has {len(operations)} rows; the maximum is {limits.BATCH_OPERATIONS_MAX}"
+            raise DocumentError(what, Code.OperationNotSupportedInTransaction)
+        try:
+            if retry is not None:
+                yield from self._commit_once(operations, retry)
+            elif operations:
+                yield _commit_request(operations)
+        except Conflict as error:
+            raise _write_conflict() from error
+        except NoSuchTable as error:
+            if operations:
+                raise _write_conflict() from error
+
+    def _commit_once(self, operations: Sequence[AtomicOperation], retry: RetryId) -> Steps[None]:
+        row = yield from _read_outcome(retry)
+        if _has_ended(row, retry):
+            if _is_committed(row, retry):
+                return
+            raise DocumentError(f"Transaction {retry.number} has been aborted", Code.NoSuchTransaction)
+        self._sessions.require_newest(retry)
+        yield _commit_request([*operations, _put_outcome(retry, row, _COMMITTED)])
+        yield from set_ttl(transaction_key(retry.session))
+
+    def _run(self, steps: Steps[T]) -> Steps[T]:
+        answer: Any = None
+        while not self._has_conflict:
+            try:
+                request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
+            except StopIteration as end:
+                return cast(T, end.value)
+            answer = yield from self._answer_or_error(request)
+        raise _write_conflict()
+
+    def _check(self) -> Steps[None]:
+        """Raise WriteConflict unless all that the operations have seen was there at one moment."""
+        try:
+            if not self._has_conflict:
+                yield from self._reads.check()
+        except (Conflict, NoSuchTable):
+            self._has_conflict = True
+        if self._has_conflict:
+            raise _write_conflict()
+
+    def _answer_or_error(self, request: Request[Any]) -> Steps[Any]:
+        try:
+            return (yield from self._answer(request))
+        except ZkvError as error:
+            return error
 
     def _answer(self, request: Request[Any]) -> Steps[Any]:
         """The result of a request as the transaction sees it."""
         if isinstance(request, Together):
-            return (yield from self._answer_all(request.requests))
+            answers = []
+            for one in request.requests:
+                answers.append((yield from self._answer_or_error(one)))
+            return answers
         if isinstance(request, AdminRequest):
             return (yield request)
         if isinstance(request, CommitRequest):
             return (yield from self._write([operation for _, operation in request.items], request.convert))
         assert isinstance(request, KeyRequest)
         if request.kind == SCAN:
+            window = cast(ScanWindow, request.items[0])
+            yield from self._reads.before_scan(window.start)
             page: ScanPage = yield request
-            return self._overlay.merge(cast(ScanWindow, request.items[0]), page)
-        if request.kind == READ:
-            keys = cast(tuple[bytes, ...], request.items)
-            yield from self._read(keys)
-            return {key: self._overlay.row(key) for key in keys}  # as `requests.read_rows`, the only one that reads
+            check = range_check(window, page)
+            self._reads.add_range(check)
+            return self._overlay.merge(page, check, reverse=window.reverse)
+        if request.kind == READ:  # as `requests.read_rows`, the only one that reads
+            return (yield from self._read(cast(tuple[bytes, ...], request.items)))
         if request.is_atomic and not request.single:
             return (yield from self._write(request.items, request.convert))
         raise DocumentError("the operation is not supported in a transaction", Code.OperationNotSupportedInTransaction)
 
-    def _answer_all(self, wanted: Sequence[Request[Any]]) -> Steps[list[Any]]:
-        answers: list[Any] = []
-        for request in wanted:
+    def _read(self, keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
+        unknown = self._overlay.unknown(keys)
+        if unknown:
             try:
-                answers.append((yield from self._answer(request)))
-            except ZkvError as error:
-                answers.append(error)
-        return answers
+                rows = yield requests.read_rows(unknown)
+            except NoSuchTable:
+                self._overlay.add_rows(dict.fromkeys(unknown))
+                self._reads.add_rows(dict.fromkeys(unknown), is_fresh=True)
+                raise
+            self._overlay.add_rows(rows)
+            self._reads.add_rows(rows, is_fresh=True)
+        self._reads.add_rows(self._overlay.unwritten(keys), is_fresh=False)
+        if not unknown:  # an operation that finds rows which do not fit together reads them again, without end
+            yield from self._check()
+        return {key: self._overlay.row(key) for key in keys}
 
-    def _read(self, keys: Sequence[bytes]) -> Steps[None]:
+    def _write(self, operations: Sequence[Any], convert: Callable[[Any, ReplyInfo], T]) -> Steps[T]:
+        """Write to the overlay. A write that succeeds shows nothing of the rows, so only the commit checks them."""
+        keys = [one.key for one in operations if not isinstance(one, Increment | Put)]
         unknown = self._overlay.unknown(keys)
         if unknown:
             self._overlay.add_rows((yield requests.read_rows(unknown)))
-
-    def _write(self, operations: Sequence[Any], convert: Callable[[Any, ReplyInfo], T]) -> Steps[T]:
-        yield from self._read([one.key for one in operations if not isinstance(one, Increment | Put)])
-        return convert(self._overlay.write(operations), _REPLY)
+        results = self._overlay.write(operations)
+        if isinstance(results[0], Failed):
+            yield from self._read(keys)
+        return convert(results, _REPLY)
 
 
 def commit_again(retry: RetryId) -> Steps[bool]:
-    """Whether the transaction was committed. If not, it cannot be committed from now on."""
-    while True:
-        row = yield from _read_outcome(retry)
-        if row is not None and _number(row) == retry.number:
-            return row.value.endswith(_COMMITTED)
-        try:
-            yield from _write([_put_outcome(retry, row, _ABORTED)])
-        except DocumentError:
-            continue  # the commit was still in progress
-        return False
-
-
-def _write(operations: Sequence[AtomicOperation]) -> Steps[None]:
+    """Whether the transaction was committed. If not, it cannot be committed from now on, through any gateway."""
     try:
-        yield commit_request([(TABLE, operation) for operation in operations], ())
-    except Conflict as error:
-        what = "WriteConflict: another write has changed what the transaction has read; repeat it"
-        raise DocumentError(what, Code.WriteConflict) from error
+        for _ in attempts():
+            row = yield from _read_outcome(retry)
+            if _has_ended(row, retry):
+                return _is_committed(row, retry)
+            if (yield requests.write([_put_outcome(retry, row, _ABORTED)])).failed is None:
+                yield from set_ttl(transaction_key(retry.session))
+                break
+    except NoSuchTable:  # a transaction that writes has created the table
+        pass
+    except DocumentError as error:
+        if error.code == Code.WriteConflict:  # drivers would repeat the transaction
+            raise Unavailable(f"the commit of transaction {retry.number} is in progress", effect="unknown") from error
+        raise
+    return False
+
+
+def _write_conflict() -> DocumentError:
+    what = "WriteConflict: another write has changed what the transaction has read; repeat it"
+    return DocumentError(what, Code.WriteConflict)
+
+
+def _commit_request(operations: Sequence[AtomicOperation]) -> Request[None]:
+    return commit_request([(TABLE, operation) for operation in operations], ())
 
 
 def _read_outcome(retry: RetryId) -> Steps[Row | None]:
     key = transaction_key(retry.session)
     row: Row | None = (yield requests.read_rows([key]))[key]
     if row is not None and _number(row) > retry.number:
-        raise DocumentError(f"Transaction {retry.number} is older than another one", Code.TransactionTooOld)
+        raise OutdatedNumber(retry.number, _number(row))
     return row
 
 
@@ -148,6 +215,14 @@ def _put_outcome(retry: RetryId, row: Row | None, outcome: bytes) -> PutIf:
     """The row with the outcome of the session's last transaction, on condition that there is no later one."""
     version = row.version if row is not None else 0
     return PutIf(transaction_key(retry.session), b"%d %b" % (retry.number, outcome), version)
+
+
+def _has_ended(row: Row | None, retry: RetryId) -> bool:
+    return row is not None and _number(row) == retry.number
+
+
+def _is_committed(row: Row | None, retry: RetryId) -> bool:
+    return row is not None and row.value == b"%d %b" % (retry.number, _COMMITTED)
 
 
 def _number(row: Row) -> int:

@@ -33,7 +33,7 @@ async def run_in_transaction(command: Command, call: Call) -> Reply:
         has_failed = "writeErrors" in reply
     finally:
         if has_failed:
-            transactions.end(retry, opened)
+            transactions.fail(retry, opened)
         else:
             transactions.leave(retry, opened)
     return reply
@@ -56,9 +56,15 @@ async def commit(call: Call) -> Reply:
 
 
 async def abort(call: Call) -> Reply:
-    """Forget what the transaction has changed."""
+    """Forget what the transaction has changed. If another gateway has it, it cannot commit it from now on."""
     transactions, retry = call.gateway.transactions, _identity(call)
-    transactions.end(retry, await transactions.enter(retry))
+    try:
+        transactions.end(retry, await transactions.enter(retry))
+    except DocumentError:
+        if not transactions.has_failed(retry) and await call.run(commit_again(retry)):
+            what = f"Transaction with {{ txnNumber: {retry.number} }} has been committed."
+            raise DocumentError(what, Code.TransactionCommitted, effect="done") from None
+        raise
     return {"ok": 1.0}
 
 

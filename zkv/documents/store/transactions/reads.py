@@ -1,0 +1,103 @@
+"""What a transaction has shown to its operations, and the check that all of it was in the table at one moment.
+
+A row gets each version only once. So rows that still have their versions all had them when the check began. That does
+not hold for gaps, which are absent rows and scanned ranges: a row can come and go. They need an atomic check, which is
+a log entry, unless their buckets have not changed. Three rows, the markers, show that: each write of documents changes
+the count or the description of its bucket, and each change of the collection its index row.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from zkv.core.client.transactions.transaction import commit_request
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
+from zkv.core.shard.key_layout import Row
+from zkv.documents.store import limits, requests
+from zkv.documents.store.keys import COLLECTION_ID_BYTES, COUNT, DESCRIPTION, INDEXES, SLASH, TABLE, group_of
+from zkv.documents.store.requests import Steps
+from zkv.errors import Conflict, NoSuchTable
+from zkv.limits import BATCH_OPERATIONS_MAX
+
+Versions = dict[bytes, int]  # by key; 0: there is no row
+
+_MARKERS: Final = (INDEXES, DESCRIPTION, COUNT)
+
+
+class Reads:
+    """The reads of one transaction. A check costs one round trip if nothing has changed in the buckets with gaps."""
+
+    def __init__(self) -> None:
+        self.ranges: dict[CheckRange, None] = {}
+        self._rows: Versions = {}
+        self._markers: Versions = {}  # as they were before the reads that they cover, or before a full check of them
+        self._loose: dict[bytes, int] = {}  # the sizes of the rows that no markers cover
+        self._is_checked = True
+
+    def before_scan(self, start: bytes) -> Steps[None]:
+        """Read the markers of a bucket before its first scan."""
+        if not self._is_marked(start):
+            self._markers |= yield from _versions(_markers_of([start]))
+
+    def add_range(self, check: CheckRange) -> None:
+        """A page of a scan."""
+        self._is_checked = not self._rows and not self.ranges  # one page shows one moment
+        self.ranges[check] = None
+
+    def add_rows(self, rows: Mapping[bytes, Row | None], *, is_fresh: bool) -> None:
+        """Rows that were read by their keys. `is_fresh`: all of them by the last request."""
+        new = [key for key in rows if key not in self._rows]
+        if not new:
+            return
+        is_one_document = len(new) <= 2 and group_of(new[0]) == group_of(new[-1])  # with its index row
+        self._is_checked = is_fresh and is_one_document and not self._rows and not self.ranges
+        for key in new:
+            self._rows[key], value = rows[key] or (0, b"")
+            if not is_fresh or not self._is_marked(key):
+                self._loose[key] = len(key) + len(value)
+
+    def check(self) -> Steps[None]:
+        """If there are new reads, raise Conflict unless all reads hold at one moment."""
+        if self._is_checked:
+            return
+        is_large = sum(self._loose.values()) > limits.RECHECKED_BYTES
+        wanted = _markers_of(key for key in self._loose if is_large or not self._rows[key])
+        are_covered = not wanted and all(_is_in_bucket(one.start) for one in self.ranges)
+        loose = {key: self._rows[key] for key in self._loose} if are_covered else {}
+        found = yield from _versions([*self._markers, *wanted, *loose])
+        if not (are_covered and self._markers.items() <= found.items() and loose.items() <= found.items()):
+            yield from self._check_all()
+            self._markers = {key: found[key] for key in (*self._markers, *wanted)}
+            self._loose = {key: size for key, size in self._loose.items() if not self._is_marked(key)}
+        self._is_checked = True
+
+    def _check_all(self) -> Steps[None]:
+        """Check the gaps at one moment, and then that the rows have not changed since before it."""
+        # An absent name counts as a row: a lock in the catalogue would delay the creation of collections.
+        rows = {key: version for key, version in self._rows.items() if version or not _is_in_bucket(key)}
+        gaps: list[AtomicOperation] = [*self.ranges, *(CheckVersion(key, 0) for key in self._rows if key not in rows)]
+        for start in range(0, len(gaps), BATCH_OPERATIONS_MAX):
+            yield commit_request([(TABLE, gap) for gap in gaps[start : start + BATCH_OPERATIONS_MAX]], ())
+        if (yield from _versions(list(rows))) != rows:
+            raise Conflict("a row that the transaction has read was changed")
+
+    def _is_marked(self, key: bytes) -> bool:
+        return group_of(key) + SLASH + INDEXES in self._markers
+
+
+def _is_in_bucket(key: bytes) -> bool:
+    return len(group_of(key)) >= COLLECTION_ID_BYTES
+
+
+def _markers_of(keys: Iterable[bytes]) -> list[bytes]:
+    groups = dict.fromkeys(group_of(key) for key in keys if _is_in_bucket(key))
+    return [group + SLASH + kind for group in groups for kind in _MARKERS]
+
+
+def _versions(keys: Sequence[bytes]) -> Steps[Versions]:
+    found: Versions = dict.fromkeys(keys, 0)
+    for start in range(0, len(keys), limits.READ_ROWS):
+        with suppress(NoSuchTable):
+            rows: dict[bytes, Row | None] = yield requests.read_rows(keys[start : start + limits.READ_ROWS])
+            found |= {key: row.version for key, row in rows.items() if row is not None}
+    return found

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.aggregation.accumulation import Field
 from zkv.documents.aggregation.stage import Memory, Scope
 from zkv.documents.errors import DocumentError
-from zkv.documents.expressions import Evaluate
+from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.arrays import greatest, least
 from zkv.documents.query import compile_sort
 from zkv.documents.scalars.numbers import is_number, to_double, to_integer
@@ -29,7 +29,8 @@ class _Chosen:
 
     def add(self, value: Any) -> None:
         """Count a value. Only those that stay need memory."""
-        self._values.append(None if value is MISSING else value)
+        value = None if value is MISSING else value
+        self._values.append(value)
         if len(self._values) > self._limit + _SPARE:
             self._values = self._choose(self._values)
         if len(self._values) > self._counted:
@@ -92,8 +93,8 @@ def _of_order(*, is_top: bool, is_single: bool) -> Callable[[str, Any, Scope], F
 
         class Outputs(_Chosen):
             def result(self) -> Any:
-                found = [None if value.output is MISSING else value.output for value in super().result()]
-                return found[0] if is_single else found
+                found = [value.output for value in super().result()]
+                return next(iter(found), None) if is_single else found
 
         return Field(_ranked(key, output), lambda memory: Outputs(memory, count, choose))
 
@@ -101,7 +102,11 @@ def _of_order(*, is_top: bool, is_single: bool) -> Callable[[str, Any, Scope], F
 
 
 def _ranked(key: Callable[[Any], Any], output: Evaluate) -> Evaluate:
-    return lambda document, variables: _Ranked(key(document), output(document, variables))
+    def evaluate(document: Any, variables: Variables) -> _Ranked:
+        value = output(document, variables)
+        return _Ranked(key(document), None if value is MISSING else value)
+
+    return evaluate
 
 
 class _Quantiles:

@@ -76,7 +76,7 @@ def _point(value: Any, unit: str | None) -> float:
         return date_ms(value) or 0
     kind = "a number" if unit is None else "a date"
     message = f"Invalid range: Expected the sortBy field to be {kind}, but it was {type_name(value)}"
-    raise DocumentError(message, 5429414 if unit is None else 5429413)
+    raise DocumentError(message, 5429513 if unit is not None else 5429413 if is_date(value) else 5429414)
 
 
 def compile_bounds(spec: Any, sort: Mapping[str, Any]) -> Bounds:

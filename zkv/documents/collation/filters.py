@@ -1,6 +1,7 @@
 """Filters that compare strings in a collation. Regular expressions do not regard it."""
 
 from collections.abc import Mapping
+from itertools import starmap
 from typing import Any, Final, NamedTuple
 
 from bson import Regex
@@ -25,8 +26,17 @@ class FoldedFilter(NamedTuple):
 
 def fold_filter(spec: Mapping[str, Any], collation: Collation) -> FoldedFilter:
     """Return the filter for folded documents. Raises DocumentError if it has parts that cannot be folded."""
-    plain = {path: value for path, value in spec.items() if _is_pattern(value)}
-    folded = {path: _fold_part(path, value, collation) for path, value in spec.items() if path not in plain}
+    folded: dict[str, Any] = {}
+    plain: dict[str, Any] = {}
+    for path, value in spec.items():
+        if not _is_pattern(value):
+            folded[path] = _fold_part(path, value, collation)
+        elif not is_operators(value):
+            plain[path] = value
+        else:
+            plain[path] = {name: operand for name, operand in value.items() if _is_of_pattern(name, operand)}
+            if others := {name: operand for name, operand in value.items() if name not in plain[path]}:
+                folded[path] = _fold_part(path, others, collation)
     return FoldedFilter(folded, plain)
 
 
@@ -38,7 +48,8 @@ def compile_collated_filter(spec: Mapping[str, Any], collation: Collation) -> Fi
         return plain.matches(document) and folded.matches(fold(document, collation))
 
     def position(document: Mapping[str, Any]) -> int | None:
-        return folded.position(fold(document, collation))
+        found = folded.position(fold(document, collation))
+        return plain.position(document) if found is None else found
 
     return Filter(matches, position)
 
@@ -57,7 +68,7 @@ def _fold_inner(spec: Any, collation: Collation) -> Any:
     """A filter or conditions within another filter. There, a regular expression cannot be separated."""
     if not isinstance(spec, Mapping):
         return spec
-    if any(map(_is_pattern, spec.values())) or "$regex" in spec:
+    if any(map(_is_pattern, spec.values())) or _is_pattern(spec):
         raise _refusal("$regex within another operator")
     return {name: _fold_part(name, value, collation) for name, value in spec.items()}
 
@@ -79,7 +90,11 @@ def _fold_value(name: str, value: Any, collation: Collation) -> Any:
 
 
 def _is_pattern(value: Any) -> bool:
-    return isinstance(value, Regex) or (isinstance(value, Mapping) and "$regex" in value)
+    return isinstance(value, Regex) or (is_operators(value) and any(starmap(_is_of_pattern, value.items())))
+
+
+def _is_of_pattern(operator: str, operand: Any) -> bool:
+    return operator in ("$regex", "$options") or (operator == "$not" and isinstance(operand, Regex))
 
 
 def _refusal(what: str) -> DocumentError:

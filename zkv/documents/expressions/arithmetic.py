@@ -89,7 +89,7 @@ def _bitwise(name: str, calculate: Callable[[int, int], int], start: int) -> Fun
             return None
         for value in values:
             if not isinstance(value, int) or isinstance(value, bool):
-                raise DocumentError(f"{name} only supports int and long operands, not {type_name(value)}", 9)
+                raise DocumentError(f"{name} only supports int and long operands, not {type_name(value)}", 14)
         width = max(map(numbers.width, values), default=Width.INT)
         return numbers.whole(functools.reduce(calculate, values, start), width)
 
@@ -100,7 +100,9 @@ def _invert(value: Any) -> Any:
     if is_null(value):
         return None
     if not isinstance(value, int) or isinstance(value, bool):
-        raise DocumentError(f"$bitNot only supports int and long, not: {type_name(value)}.", 28765)
+        raise DocumentError(
+            f"$bitNot only supports int and long, not: {type_name(value)}.", 14 if is_number(value) else 28765
+        )
     return numbers.whole(~value, numbers.width(value))
 
 

@@ -68,8 +68,8 @@ def _absolute(value: Any) -> Any:
         return None
     _check_number("$abs", value)
     if isinstance(value, Decimal128):
-        return Decimal128(abs(value.to_decimal()))
-    if value == LONG_MIN:
+        return Decimal128(value.to_decimal().copy_abs())
+    if isinstance(value, int) and value == LONG_MIN:
         raise DocumentError("can't take $abs of long long min", 28680)
     return abs(value) if isinstance(value, float) else numbers.whole(abs(value), numbers.width(value))
 
@@ -81,7 +81,7 @@ def _whole(name: str, calculate: Callable[[float], int], rounding: str) -> Funct
         _check_number(name, value)
         if isinstance(value, Decimal128):
             return Decimal128(value.to_decimal().to_integral_value(rounding))
-        return float(calculate(value)) if isinstance(value, float) and math.isfinite(value) else value
+        return math.copysign(calculate(value), value) if isinstance(value, float) and math.isfinite(value) else value
 
     return Function(evaluate)
 
@@ -142,6 +142,8 @@ def _power(base: Any, exponent: Any) -> Any:
     if width == Width.DECIMAL:
         return Decimal128(DECIMAL_CONTEXT.power(numbers.to_decimal(base), numbers.to_decimal(exponent)))
     result = _or_nan(lambda value: math.pow(value, exponent), float(base))
+    if math.isinf(result) and base < 0 and exponent % 2 == 1:
+        return -math.inf
     if width == Width.DOUBLE or (exponent < 0 and base not in (1, -1)) or not abs(result) < 2**63:
         return result
     return numbers.whole(int(base) ** abs(int(exponent)), width)
@@ -185,10 +187,7 @@ def _is_unit(value: float) -> bool:
 
 
 _TRIGONOMETRY: Final[dict[str, Callable[[float], float]]] = {
-    "$sin": math.sin,
-    "$cos": math.cos,
-    "$tan": math.tan,
-    "$sinh": math.sinh,
+    "$sinh": lambda value: math.copysign(_or_nan(math.sinh, value), value),
     "$cosh": math.cosh,
     "$tanh": math.tanh,
     "$atan": math.atan,
@@ -200,6 +199,9 @@ _TRIGONOMETRY: Final[dict[str, Callable[[float], float]]] = {
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {
     **{name: _function(name, calculate) for name, calculate in _TRIGONOMETRY.items()},
+    "$sin": _function("$sin", math.sin, math.isfinite, 50989, "in (-inf,inf)"),
+    "$cos": _function("$cos", math.cos, math.isfinite, 50989, "in (-inf,inf)"),
+    "$tan": _function("$tan", math.tan, math.isfinite, 50989, "in (-inf,inf)"),
     "$asin": _function("$asin", math.asin, _is_unit, 50989, "in [-1,1]"),
     "$acos": _function("$acos", math.acos, _is_unit, 50989, "in [-1,1]"),
     "$acosh": _function("$acosh", math.acosh, lambda value: value >= 1, 50989, "in [1,inf]"),

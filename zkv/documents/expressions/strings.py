@@ -42,7 +42,7 @@ def _concatenate(*values: Any) -> Any:
 
 
 def _compare_letters(one: Any, other: Any) -> int:
-    first, second = _as_text(one).translate(_TO_LOWER), _as_text(other).translate(_TO_LOWER)
+    first, second = _as_text(one).translate(_TO_UPPER), _as_text(other).translate(_TO_UPPER)
     return (first > second) - (first < second)
 
 
@@ -74,6 +74,9 @@ def _number(value: Any, what: str, code: int) -> int:
 def _part(value: Any, start: Any, length: Any) -> str:
     text = _as_text(value)
     first, size = _number(start, "$substrCP: starting index", 34450), _number(length, "$substrCP: length", 34452)
+    for given, code in ((start, 34451), (length, 34453)):
+        if to_integer(given) is None:
+            raise DocumentError(f"$substrCP: {shown(given)} cannot be represented as a 32-bit integral value", code)
     if size < 0:
         raise DocumentError("$substrCP: length must be a nonnegative integer.", 34454)
     if first < 0:

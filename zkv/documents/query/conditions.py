@@ -6,11 +6,13 @@ from typing import Any, Final, NamedTuple
 from bson import DBRef, Regex
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.expressions import is_true
 from zkv.documents.query.comparisons import RANGES, equal_to, in_range, one_of
 from zkv.documents.query.integers import BIT_TESTS, bits, integer, modulo
 from zkv.documents.query.path_search import Condition, Predicate
 from zkv.documents.query.patterns import pattern_matches, pattern_of
 from zkv.documents.query.value_types import has_type
+from zkv.documents.scalars.numbers import is_number
 from zkv.documents.values import MISSING
 from zkv.documents.values.paths import REFERENCE_FIELDS, as_document
 
@@ -82,7 +84,7 @@ def _operator(path: str, name: str, value: Any, operators: Mapping[str, Any], ma
         return [Negated(_negated(path, value, matches))]
     if name == "$exists":
         exists = Condition(lambda found: found is not MISSING)
-        return [exists if value is not None and value is not False and value != 0 else Negated([exists])]
+        return [exists if is_true(value) else Negated([exists])]
     if name == "$all":
         return _all(path, value, matches)
     if name == "$elemMatch":
@@ -185,7 +187,7 @@ def _regex(value: Any, operators: Mapping[str, Any]) -> Regex[str]:
 
 
 def _size(value: Any) -> int:
-    if isinstance(value, bool) or not isinstance(value, int | float):
+    if not is_number(value):
         raise DocumentError(f"Failed to parse $size. Expected a number in: $size: {value!r}")
     size = integer(value)
     if size is None:

@@ -52,10 +52,15 @@ class _Scope(NamedTuple):
 
     variables: Mapping[str, Any]  # of $expr
     depth: int = 0
+    is_of_element: bool = False  # within $elemMatch
 
     def inner(self) -> "_Scope":
         """Return the scope of a filter within this one."""
         return self._replace(depth=self.depth + 1)
+
+    def of_element(self) -> "_Scope":
+        """Return the scope of a filter on the elements of an array."""
+        return self._replace(depth=self.depth + 1, is_of_element=True)
 
 
 def is_plain(spec: Mapping[str, Any]) -> bool:
@@ -82,10 +87,8 @@ def _filter(spec: Mapping[str, Any], scope: _Scope) -> Filter:
         if name.startswith("$") and name not in REFERENCE_FIELDS:
             found += _top_level(name, value, scope)
         else:
-            found += [
-                _on_path(name, part)
-                for part in conditions(name, value, lambda inner: _filter(inner, scope.inner()).matches)
-            ]
+            parts = conditions(name, value, lambda inner: _filter(inner, scope.of_element()).matches)
+            found += [_on_path(name, part) for part in parts]
     return _all_of(found)
 
 
@@ -95,6 +98,8 @@ def _top_level(name: str, value: Any, scope: _Scope) -> list[Filter]:
         filters = [_filter(item, scope.inner()) for item in _filters(name, value)]
         return [_COMBINE[name](filters)]
     if name == "$expr":
+        if scope.is_of_element:
+            raise DocumentError("$expr can only be applied to the top-level document")
         return [_expression(value, scope.variables)]
     if name == "$comment":
         return []

@@ -89,16 +89,17 @@ def _mask(path: str, name: str, operand: Any) -> int:
     if isinstance(operand, bytes):
         return int.from_bytes(operand, "little")
     if isinstance(operand, list):
-        return sum(1 << place for place in {min(_not_negative(name, place), _PLACE_MAX) for place in operand})
+        places = {min(_not_negative(name, place, Code.BadValue), _PLACE_MAX) for place in operand}
+        return sum(1 << place for place in places)
     if isinstance(operand, int | float | Decimal128):
-        return _not_negative(name, operand)
+        return _not_negative(name, operand, Code.FailedToParse)
     raise DocumentError(f"{path} takes an Array, a number, or a BinData but received: {name}: {operand!r}")
 
 
-def _not_negative(name: str, operand: Any) -> int:
+def _not_negative(name: str, operand: Any, code: int) -> int:
     number = integer(operand)
     if number is None:
-        raise DocumentError(f"Expected an integer: {name}: {operand}", Code.FailedToParse)
+        raise DocumentError(f"Expected an integer: {name}: {operand}", code)
     if number < 0:
-        raise DocumentError(f"Expected a non-negative number in: {name}: {operand}", Code.FailedToParse)
+        raise DocumentError(f"Expected a non-negative number in: {name}: {operand}", code)
     return number

@@ -54,13 +54,29 @@ class _Reader:
             raise DocumentError("positional projection may only be used at the end, for example: a.b.$", 31394)
         elif operator in ("$slice", "$elemMatch") and len(value) > 1:
             raise DocumentError(f"FieldPath field names may not start with '$', given '{operator}'.", 16410)
-        elif operator == "$slice":
+        elif operator == "$slice" and not _is_slice_expression(value["$slice"]):
             check_path(path)
+            self._check_collision(path, [*self.fields, *self.element_matches, *self._sliced], 28667)
             self.slices.append(_slice(path, value["$slice"]))
         elif operator == "$elemMatch":
             self._read_element_match(path, value["$elemMatch"])
         else:
+            self._check_collision(path, self._sliced)
             self._add_field(path, value)
+
+    @property
+    def _sliced(self) -> list[str]:
+        return [one.path for one in self.slices]
+
+    @staticmethod
+    def _check_collision(path: str, earlier: list[str], code: int = 0) -> None:
+        for other in earlier:
+            if path.startswith(f"{other}."):
+                raise DocumentError(
+                    f"Path collision at {path} remaining portion {path[len(other) + 1 :]}", code or 31249
+                )
+            if f"{other}.".startswith(f"{path}."):
+                raise DocumentError(f"Path collision at {path}", code or 31250)
 
     def result(self) -> Projection:
         """Return the parts. The fields of operators are added to those that an inclusion keeps."""
@@ -119,6 +135,11 @@ def _flattened(spec: Mapping[str, Any], prefix: str) -> Iterator[tuple[str, Any]
 
 def _is_number(value: object) -> bool:
     return isinstance(value, bool | int | float | Decimal128)
+
+
+def _is_slice_expression(value: Any) -> bool:
+    """Whether this is the $slice of aggregations, whose first argument gives the array."""
+    return isinstance(value, list) and len(value) in (2, 3) and isinstance(value[0], str | list | Mapping)
 
 
 def _slice(path: str, value: Any) -> Slice:

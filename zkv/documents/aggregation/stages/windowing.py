@@ -84,7 +84,8 @@ def _compile_shift(argument: Any, scope: Scope) -> Results:
     def evaluate(partition: Partition, context: Context) -> list[Any]:
         values = [value(document, context.variables) for document in partition.documents]
         places = range(distance, len(values) + distance)
-        return [values[place] if 0 <= place < len(values) else default for place in places]
+        shifted = [values[place] if 0 <= place < len(values) else MISSING for place in places]
+        return [default if one is MISSING else one for one in shifted]
 
     return evaluate
 
@@ -198,6 +199,8 @@ class _Windows(Step):
         for document in documents:
             self._memory.add(document)
             value = self._partition(document, variables)
+            if isinstance(value, list):
+                raise DocumentError("An expression used to partition cannot evaluate to an array", Code.TypeMismatch)
             key = sort_key(None if value is MISSING else value)
             self._partitions.setdefault(key, []).append(document)
         return ()

@@ -21,7 +21,10 @@ def compile_set(path: str, argument: Any) -> Modifier:
 
 def compile_set_on_insert(path: str, argument: Any) -> Modifier:
     """`$setOnInsert`: as `$set`, if an upsert inserts the document."""
-    return Modifier(lambda value, situation, path: argument if situation.is_insert else value, Obstacle.IGNORES)
+    return Modifier(
+        lambda value, situation, path: argument if situation.is_insert else value,
+        applies=lambda situation: situation.is_insert,
+    )
 
 
 def compile_unset(path: str, argument: Any) -> Modifier:

@@ -18,7 +18,7 @@ from zkv.documents.updates import compile_update
 
 GOLDEN = SHARED / "mongo" / "golden"
 ENVIRONMENT = Environment(1_600_000_000_000, ObjectId, lambda: 0.5)
-ALIKE_MIN = 0.98
+DIFFERENCES: dict[str, str] = {}  # the tests that fail, with the name of their difference in docs/compatibility.md
 ONE = {"$numberInt": "1"}
 COUNT_DOCUMENTS = {"$group": {"_id": ONE, "n": {"$sum": ONE}}}
 
@@ -146,4 +146,4 @@ def test_updates_and_aggregations_answer_as_mongodb() -> None:
     tests = list(filter(is_relevant, replay.tests([str(name) for name in sorted(GOLDEN.glob("*.jsonl.gz"))])))
     found = {test["test"]: difference for test in tests if (difference := first_difference(replay, test)) is not None}
     assert len(tests) > 150
-    assert len(found) <= (1 - ALIKE_MIN) * len(tests), found
+    assert found.keys() == DIFFERENCES.keys(), found

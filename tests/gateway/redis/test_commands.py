@@ -6,8 +6,11 @@ import pytest
 
 from tests.shared_data import SHARED
 from zkv.errors import Unavailable
+from zkv.net import machine
 
 PUBLIC_CASES = SHARED / "gateways"
+# The cases that fail, with the name of their difference.
+PUBLIC_DIFFERENCES = {"cts.json": {}, "errors.json": {"connection": "settings"}}
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 TYPES = [
@@ -114,6 +117,17 @@ def test_the_full_information_on_a_stream_has_its_pending_entries(redis):
     assert consumer[consumer.index(b"pending") + 1][0][::2] == [b"1-1", 1]
 
 
+def test_a_consumer_that_polls_an_empty_stream_is_not_idle_and_rarely_writes(redis, rows, monkeypatch):
+    redis("XGROUP", "CREATE", "x", "g", "$", "MKSTREAM")
+    before = rows.commits
+    for second in range(60):
+        monkeypatch.setattr(machine, "wall_s", lambda second=second: 1_800_000_000 + second)
+        assert redis("XREADGROUP", "GROUP", "g", "c", "STREAMS", "x", ">") is None
+    (consumer,) = redis("XINFO", "CONSUMERS", "x", "g")
+    assert consumer[consumer.index(b"idle") + 1] < 5_000
+    assert rows.commits - before == 12
+
+
 def test_the_list_of_clients_has_their_last_commands(redis, other):
     other("SUBSCRIBE", "news")
     assert " cmd=client|list " in redis("CLIENT", "LIST", "TYPE", "normal").decode()
@@ -134,11 +148,10 @@ def test_a_key_past_the_limit_is_refused_with_the_limit(redis):
 
 
 @pytest.mark.skipif(not PUBLIC_CASES.exists(), reason="the public cases are not on this machine")
-@pytest.mark.parametrize(("name", "least"), [("cts.json", 0.98), ("errors.json", 0.95)])
-def test_public_cases(port, name, least):
-    """The replies are those that a Redis server gave, except for a few that docs/redis.md lists."""
-    command = [sys.executable, PUBLIC_CASES / "run.py", "--port", str(port), "--upto", "7.2.0", name]
-    output = subprocess.run(command, capture_output=True, text=True, check=False).stdout
-    words = output.split()
-    passed, failed = int(words[1]), int(words[3])
-    assert passed / (passed + failed) >= least, output
+@pytest.mark.parametrize("name", PUBLIC_DIFFERENCES)
+def test_public_cases(port, name):
+    """The replies are those that a Redis server gave, except for differences that docs/compatibility.md names."""
+    command = [sys.executable, PUBLIC_CASES / "run.py", "--port", str(port), "--upto", "7.2.0", "--verbose", name]
+    *failures, total = subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines()
+    assert int(total.split()[1]) > 0
+    assert {line.split(":")[0].strip() for line in failures} == PUBLIC_DIFFERENCES[name].keys(), "\n".join(failures)

@@ -1,0 +1,77 @@
+"""Starts a real Redis or MongoDB server on loopback, with its data in a temporary directory."""
+
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+import pymongo
+
+from zkv.testing.ports import ClaimedPorts
+
+VARIABLES = {"redis-server": "ZKV_REDIS_SERVER", "mongod": "ZKV_MONGOD"}
+_START_S = 60
+
+
+def find(name: str) -> str | None:
+    """The program that its environment variable names, or the one on PATH."""
+    return shutil.which(os.environ.get(VARIABLES[name], name))
+
+
+def missing(name: str) -> str:
+    """The message for a program that was not found."""
+    return f"needs {name} on PATH or in {VARIABLES[name]}"
+
+
+@contextmanager
+def redis_server() -> Iterator[int]:
+    """Yield the port of an empty Redis server."""
+    with _running("redis-server", "--bind", "127.0.0.1", "--save", "", "--dir") as port:
+        yield port
+
+
+@contextmanager
+def mongod() -> Iterator[int]:
+    """Yield the port of an empty replica set with one member."""
+    options = ["--bind_ip", "127.0.0.1", "--nounixsocket", "--replSet", "rs0", "--wiredTigerCacheSizeGB", "0.25"]
+    with _running("mongod", *options, "--setParameter", "enableTestCommands=1", "--dbpath") as port:
+        with pymongo.MongoClient("127.0.0.1", port, directConnection=True) as client:
+            members = [{"_id": 0, "host": f"127.0.0.1:{port}"}]
+            client.admin.command("replSetInitiate", {"_id": "rs0", "members": members})
+            wait_until(lambda: client.admin.command("hello")["isWritablePrimary"], "mongod is the primary")
+        yield port
+
+
+@contextmanager
+def _running(name: str, *options: str) -> Iterator[int]:
+    """Run a server. Its last option takes the data directory."""
+    program = find(name)
+    if program is None:
+        raise FileNotFoundError(missing(name))
+    with tempfile.TemporaryDirectory(prefix=f"zkv-{name}-") as directory, ClaimedPorts(1) as reserved:
+        (port,) = reserved.ports
+        with subprocess.Popen([program, "--port", str(port), *options, directory], stdout=subprocess.DEVNULL) as server:
+            try:
+                wait_until(lambda: server.poll() is not None or _listens(port), f"{name} listens")
+                assert server.poll() is None, f"{name} has ended with status {server.returncode}"
+                yield port
+            finally:
+                server.kill()
+
+
+def _listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def wait_until(holds: Callable[[], object], what: str) -> None:
+    """Return when the condition holds. Raises TimeoutError."""
+    deadline = time.monotonic() + _START_S
+    while not holds():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"not true after {_START_S} s: {what}")
+        time.sleep(0.01)

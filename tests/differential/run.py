@@ -1,0 +1,66 @@
+"""Compares two gateways with a real server. Exits with 1 if a seed shows a difference that has no name.
+
+python -m tests.differential.run redis --count 100000
+python -m tests.differential.run mongodb --count 30000 --first-seed 500 --in-memory
+"""
+
+import argparse
+import itertools
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+from tests.differential import mongo_programs, mongo_servers, mongo_tester, real_servers, redis_servers, redis_tester
+from tests.differential.small_limits import small_limits
+from zkv.testing import Cluster
+
+
+def differences(
+    protocol: str,
+    count: int,
+    counts: Counter[str],
+    *,
+    first_seed: int = 0,
+    in_memory: bool = False,
+    shrink_s: float = 5,
+) -> Iterator[str]:
+    """Yield each seed's differences until `count` commands were sent. `counts` gets the totals."""
+    is_redis = protocol == "redis"
+    servers = redis_servers if is_redis else mongo_servers
+    with ExitStack() as stack:
+        real = servers.OnPorts(stack.enter_context(real_servers.redis_server() if is_redis else real_servers.mongod()))
+        if in_memory:
+            stack.enter_context(small_limits())
+            own = stack.enter_context(servers.in_memory(2))
+        else:
+            gateways = stack.enter_context(Cluster(gateways=2)).gateways
+            own = servers.OnPorts(*[gateway.redis_port if is_redis else gateway.mongo_port for gateway in gateways])
+        for seed in itertools.takewhile(lambda _: counts["commands"] < count, itertools.count(first_seed)):
+            if is_redis:
+                size, found = redis_tester.size(seed), redis_tester.difference(real, own, seed, shrink_s)
+            else:
+                size = len(mongo_programs.program(seed).operations)
+                found = mongo_tester.difference(real, own, seed, shrink_s, counts)
+            counts.update({"seeds": 1, "commands": size, "seeds that differ": bool(found)})
+            if found:
+                yield f"seed {seed}: {found}"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("protocol", choices=("redis", "mongodb"))
+    parser.add_argument("--count", type=int, default=5_000, help="commands or operations")
+    parser.add_argument("--first-seed", type=int, default=0)
+    parser.add_argument("--in-memory", action="store_true", help="with tiny pages and caches, and without a cluster")
+    parser.add_argument("--shrink-s", type=float, default=5, help="time to make each difference smaller")
+    counts: Counter[str] = Counter()
+    for found in differences(counts=counts, **vars(parser.parse_args())):
+        sys.stdout.write(f"{found}\n\n")
+        sys.stdout.flush()
+    sys.stdout.write(", ".join(f"{name}: {int(number)}" for name, number in counts.items()) + "\n")
+    sys.exit(bool(counts["seeds that differ"]))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,58 @@
+"""Two gateways in memory, with tiny pages and caches, answer random programs as the real servers did.
+
+A line of `random/*.txt` has a seed and a checksum of each reply. `--rewrite` records them again.
+`python -m tests.differential.run` shows the replies of a seed that fails here.
+"""
+
+import zlib
+from collections.abc import Callable
+from pathlib import Path
+
+from tests.differential import mongo_programs, mongo_servers, mongo_tester, real_servers, redis_servers, redis_tester
+from tests.differential.small_limits import small_limits
+
+FOLDER = Path(__file__).parent / "random"
+REDIS_SEEDS = range(12)
+MONGODB_SEEDS = range(10)
+
+
+def checksum(reply: str) -> str:
+    return f"{zlib.crc32(reply.encode()) & 0xFFFF:04x}"
+
+
+def write(name: str, seeds: range, replies: Callable[[int], list[str]]) -> None:
+    (FOLDER / name).write_text("".join(f"{seed} {' '.join(map(checksum, replies(seed)))}\n" for seed in seeds))
+
+
+def recorded(name: str, seed: int) -> list[str]:
+    lines = map(str.split, (FOLDER / name).read_text().splitlines())
+    return next(checksums for first, *checksums in lines if first == str(seed))
+
+
+def results(server: mongo_servers.Server, seed: int) -> list[str]:
+    return [answer.result for answer in mongo_tester.answers(server, mongo_programs.program(seed))]
+
+
+def test_redis_programs_have_the_recorded_replies(rewrite: bool) -> None:
+    if rewrite:
+        with real_servers.redis_server() as port:
+            write("redis.txt", REDIS_SEEDS, lambda seed: redis_tester.transcript(redis_servers.OnPorts(port), seed))
+    with small_limits(), redis_servers.in_memory(2) as own:
+        for seed in REDIS_SEEDS:
+            pairs = zip(redis_tester.transcript(own, seed), recorded("redis.txt", seed), strict=True)
+            assert [got[:200] for got, wanted in pairs if checksum(got) != wanted] == [], f"seed {seed}"
+
+
+def test_mongodb_programs_have_the_recorded_answers(rewrite: bool) -> None:
+    if rewrite:
+        with real_servers.mongod() as port:
+            write("mongodb.txt", MONGODB_SEEDS, lambda seed: results(mongo_servers.OnPorts(port), seed))
+    with small_limits(), mongo_servers.in_memory(2) as own:
+        for seed in MONGODB_SEEDS:
+            given = mongo_programs.program(seed)
+            answers = mongo_tester.answers(own, given)
+            for operation, got, wanted in zip(
+                [{}, *given.operations], answers, recorded("mongodb.txt", seed), strict=True
+            ):
+                is_named = mongo_tester.named_failure(operation, got, has_real_failed=wanted == checksum("error"))
+                assert checksum(got.result) == wanted or is_named, f"seed {seed}: {operation}: {got}"

@@ -76,3 +76,14 @@ def test_stale_read_is_found() -> None:
 def test_impossible_value_is_found(row: ReadRow, effect: str, what: str) -> None:
     writer = Transaction("a", 10, 20, "none" if effect == "none" else "done", reads={X: X1}, writes={X: b"x2"})
     assert what in check(writer, Transaction("b", 10, 40, "done", reads={X: row}))
+
+
+def test_commands_of_a_pipeline_keep_their_order() -> None:
+    """Two clients send `SET mine; GET theirs` at the same time. At least one of them sees the other's key."""
+    keys = [("", b"ada"), ("", b"bob")]
+    sets = [Transaction("SET", 0, 9, "done", writes={key: b"1"}, versions={key: 1}) for key in keys]
+    gets = [Transaction("GET", 0, 9, "done", reads={key: ReadRow(0, None)}) for key in reversed(keys)]
+    assert violations([*sets, *gets]) == []
+    gets[0].after, gets[1].after = sets
+    [found] = violations([*sets, *gets])
+    assert "SET was sent before GET" in found

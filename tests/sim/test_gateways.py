@@ -1,0 +1,28 @@
+"""The shipped gateways in the simulator: each load passes under faults, and a seed replays."""
+
+import pytest
+
+from tests.sim.test_determinism import traces_in_another_process
+from zkv.loads.kinds import LOADS
+from zkv.sim.plan import Plan
+from zkv.sim.run import simulate
+
+
+@pytest.mark.parametrize("load", [name for name in LOADS if name != "resharding"])
+def test_load_passes_while_gateways_are_killed(load: str) -> None:
+    plan = Plan(gateways=2, burst_ms=3_000, include=(load, "kill gateway", "resharding"))
+    report = simulate(2, plan)
+    assert (report.result, report.failures) == ("passed", [])
+    assert report.outcomes[f"{load} done"] > 3
+
+
+def test_seed_replays_with_another_hash_seed() -> None:
+    plan = Plan(gateways=3, burst_ms=1_000, include=tuple(LOADS))
+    assert traces_in_another_process("4711", range(1, 2), plan) == [simulate(1, plan).trace]
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("seed", range(100, 140))
+def test_seed_passes(seed: int) -> None:
+    report = simulate(seed, Plan(gateways=2 + seed % 2, elastic=seed % 5 == 0))
+    assert (report.result, report.failures) == ("passed", [])

@@ -8,10 +8,12 @@ import hiredis
 import pytest
 
 import zkv
+from zkv.errors import Unavailable
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.service import RedisService
 from zkv.gateway.redis.sweeper import Sweeper
+from zkv.gateway.redis.table_drops import TableDrops
 from zkv.gateway.service import Listener
 
 pytestmark = pytest.mark.cluster
@@ -160,6 +162,37 @@ def test_a_flush_beside_a_writer_leaves_the_later_writes(on_shards, loop, monkey
         assert kept == sorted(set(kept))
         assert kept[later - len(lengths) :] == list(range(later, len(lengths)))
         assert await row_keys(client, table) == [r.head_key(b"a")]
+
+    loop.run_until_complete(run())
+
+
+def test_another_gateway_finishes_a_flush_of_several_tables(on_shards, loop, monkeypatch):
+    one, _, client, table = on_shards
+    monkeypatch.setattr(limits, "FLUSH_CLAIM_S", 0.05)
+    first, second = int(table.removeprefix("redis-")), 0
+    stalled, may_continue = TableDrops(client), asyncio.Event()
+
+    async def drop_first_only(tables):
+        await client.drop_table(table)
+        await may_continue.wait()
+
+    async def run():
+        await one.pipeline(("SELECT", second), ("SET", "old", 1), ("SELECT", first), ("SET", "old", 1))
+        monkeypatch.setattr(stalled, "_drop_all", drop_first_only)
+        flush = asyncio.create_task(stalled.drop([first, second]))
+        while await one("GET", "old") is not None:
+            pass
+        assert await one.pipeline(("SET", "new", 1), ("SELECT", second), ("GET", "old")) == [b"OK", b"OK", b"1"]
+        finishing = asyncio.create_task(TableDrops(client).run())
+        while await one("GET", "old") is not None:
+            pass
+        may_continue.set()
+        with pytest.raises(Unavailable, match="another gateway finishes the flush"):
+            await flush
+        finishing.cancel()
+        assert await one.pipeline(("SET", "old", 2), ("SELECT", first), ("GET", "new")) == [b"OK", b"OK", b"1"]
+        await TableDrops(client).drop([first, second])
+        assert await one.pipeline(("DBSIZE",), ("SELECT", second), ("DBSIZE",)) == [0, b"OK", 0]
 
     loop.run_until_complete(run())
 

@@ -28,7 +28,8 @@ from zkv.gateway.redis.data.store import (
     Versions,
     version_of,
 )
-from zkv.gateway.redis.tables import create_table, drop_table, scan_pages, table_name
+from zkv.gateway.redis.table_drops import TableDrops
+from zkv.gateway.redis.tables import create_table, has_table, scan_pages, table_name
 from zkv.net import machine
 
 T = TypeVar("T")
@@ -109,7 +110,9 @@ class ClusterRows:
         """See Rows.snapshot. It reads the shards with these keys, each up to its last key."""
         rows: dict[RowAddress, StoredRow | None] = dict.fromkeys(heads)
         by_database = {
-            database: keys for database, keys in _parts(heads, len(heads)) if await self._has_table(database)
+            database: keys
+            for database, keys in _parts(heads, len(heads))
+            if await has_table(self._client, table_name(database))
         }
         if not by_database:
             return rows
@@ -143,9 +146,6 @@ class ClusterRows:
                 if entry.key[: r.SLOT_BYTES] > last_slot:
                     return
                 yield entry
-
-    async def _has_table(self, database: int) -> bool:
-        return bool([page async for page in scan_pages(self._client, table_name(database), limit=1)])
 
     async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
         """See Rows.wait."""
@@ -246,13 +246,7 @@ class ClusterRows:
         except (TooLarge, NotPossible) as error:
             if error.effect != "none":
                 raise
-        exist = await asyncio.gather(*map(self._has_table, databases))
-        drops = [drop_table(self._client, table_name(one)) for one, has in zip(databases, exist, strict=True) if has]
-        errors = [error for error in await asyncio.gather(*drops, return_exceptions=True) if error is not None]
-        if errors and isinstance(errors[0], ZkvError) and len(drops) > 1:
-            errors[0].effect = "unknown"
-        if errors:
-            raise errors[0]
+        await TableDrops(self._client).drop(databases)
 
     async def _emptying(self, databases: Sequence[int]) -> list[Placed]:
         """The operations that delete all keys. Raises TooLarge."""

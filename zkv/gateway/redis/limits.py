@@ -25,6 +25,7 @@ CONFLICTS_MAX = 30  # then a command fails, if REQUEST_S has passed too
 
 FLUSH_ROWS_MAX = 900  # a flush of more rows drops the tables
 FLUSH_CONFLICTS_MAX = 10  # then a flush of fewer rows does so too
+FLUSH_CLAIM_S = 10.0  # after one to two such intervals, a gateway finishes the FLUSHALL of another
 
 WATCH_S = 600.0  # how long the marker of a watched key that does not exist is kept at least
 SWEEP_INTERVAL_S = 300.0  # between two passes of the sweeper

@@ -18,6 +18,7 @@ from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions import connection, server, subscriptions, transactions
 from zkv.gateway.redis.sessions.session import Session, Sessions, Wire
 from zkv.gateway.redis.sweeper import Sweeper
+from zkv.gateway.redis.table_drops import TableDrops
 from zkv.gateway.request_metrics import request_metrics
 from zkv.gateway.service import Listener
 
@@ -110,15 +111,18 @@ class RedisService:
             access=access,
         )
         self._sweeper = Sweeper(client, rows)
+        self._drops = TableDrops(client)
 
     async def start(self) -> None:
-        """Begin to delete abandoned rows. Tables are created with the first write."""
-        self._tasks = [asyncio.create_task(self._sweeper.run())]
+        """Begin to delete abandoned rows and to finish flushes. Tables are created with the first write."""
+        self._tasks = [asyncio.create_task(self._sweeper.run()), asyncio.create_task(self._drops.run())]
+        self._has_peers = False
 
     def connection(self, listener: Listener) -> asyncio.Protocol:
         """Return the protocol object of a new connection. The first one connects this gateway with the others."""
         del listener
-        if len(self._tasks) == 1:
+        if not self._has_peers:
+            self._has_peers = True
             self._tasks.append(asyncio.create_task(self._peers.run()))
         return self._server.connection()
 

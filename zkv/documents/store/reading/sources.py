@@ -79,8 +79,9 @@ class BucketSource:
         """See Source. The index row lies directly before the documents, so a scan of all reads it at no cost."""
         has_index_row = self._position is None and not self._reverse and self._start == self._prefix + DOCUMENT
         start = self._prefix + INDEXES if has_index_row else self._start
+        rows_max = min(limit, limits.PAGE_ROWS) + has_index_row
         page: ScanPage = yield requests.scan_page(
-            start, self._end, limit=limit + has_index_row, reverse=self._reverse, position=self._position
+            start, self._end, limit=rows_max, reverse=self._reverse, position=self._position
         )
         self._position = page.position
         self.is_finished = page.position is None

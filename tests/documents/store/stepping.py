@@ -1,0 +1,136 @@
+"""Operations that stop between their requests, and checks of all rows of a store."""
+
+from collections.abc import Callable, Iterator
+from itertools import count
+from typing import Any
+
+import bson
+import pytest
+
+from tests.documents.store.shop import Shop
+from zkv.documents.errors import DocumentError
+from zkv.documents.store import limits
+from zkv.documents.store.collection import Namespace
+from zkv.documents.store.indexes.entries import entries_of
+from zkv.documents.store.keys import CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_LEASES, name_key
+from zkv.documents.store.reading.cursors import Cursor
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.stored_documents import encoded_id
+from zkv.documents.store.writing.changes import entry_key
+from zkv.errors import ZkvError
+
+SIZES = ("PAGE_ROWS", "FIRST_PAGE_ROWS", "BUILD_PAGE_ROWS", "MODIFY_PAGE_ROWS", "GARBAGE_PAGE_ROWS", "DROP_REQUESTS")
+
+
+@pytest.fixture
+def tiny_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in SIZES:
+        monkeypatch.setattr(limits, name, 2)
+
+
+class Running:
+    """An operation. `outcome`: its result, or the code of its DocumentError."""
+
+    def __init__(self, shop: Shop, steps: Steps[Any]) -> None:
+        self.is_done = False
+        self.outcome: Any = None
+        self._shop = shop
+        self._steps = steps
+        self._answer: Any = None
+
+    def advance(self, requests: int) -> "Running":
+        """Send so many further requests. The operation has not seen the answer to the last one yet."""
+        for _ in range(requests):
+            try:
+                is_error = isinstance(self._answer, ZkvError)
+                request = self._steps.throw(self._answer) if is_error else self._steps.send(self._answer)
+            except (StopIteration, DocumentError) as end:
+                self.is_done, self.outcome = True, end.code if isinstance(end, DocumentError) else end.value
+                break
+            try:
+                self._answer = self._shop.memory.ask(request)
+            except ZkvError as error:
+                self._answer = error
+        return self
+
+    def finish(self) -> Any:
+        """Run to the end, and return the outcome."""
+        if not self.is_done:
+            self.advance(100_000)
+        assert self.is_done
+        return self.outcome
+
+
+def at_each_step(
+    make: Callable[[], Shop], begin: Callable[[Shop], Steps[Any]], stride: int = 1
+) -> Iterator[tuple[Shop, Running]]:
+    """New stores, in which the operation has stopped after one request, after two, and so on."""
+    for requests in count(1, stride):
+        shop = make()
+        running = Running(shop, begin(shop)).advance(requests)
+        if running.is_done:
+            assert requests > 1
+            return
+        yield shop, running
+
+
+def all_of(found: Steps[Cursor], batch: int = 100) -> Steps[list[dict[str, Any]]]:
+    """The documents of a cursor."""
+    return (yield from rest_of((yield from found), batch))
+
+
+def rest_of(cursor: Cursor, batch: int = 100) -> Steps[list[dict[str, Any]]]:
+    """The documents that a cursor has not returned yet."""
+    contents: list[bytes] = []
+    while not cursor.is_exhausted:
+        contents += yield from cursor.next_batch(batch)
+    return [bson.decode(content) for content in contents]
+
+
+def expire_leases(shop: Shop) -> None:
+    """Let the time of all leases pass."""
+    for key in [key for key in shop.memory.keys if key.startswith((CATALOGUE_LEASES, CATALOGUE_FAILURES))]:
+        assert shop.memory.ends[key]
+        shop.memory.store(key, None)
+
+
+def keep_house(shop: Shop) -> None:
+    """One round of housekeeping by a new client."""
+    client = shop.new_client()
+    shop.run(client.finish_builds())
+    shop.run(client.collect_garbage())
+
+
+def checked_content(shop: Shop) -> dict[str, tuple[list[str], list[dict[str, Any]]]]:
+    """The index names and the documents of each collection. Asserts that the table has exactly the rows of these."""
+    client, expected, content = shop.new_client(), set(), {}
+    catalogue = client._state.catalogue
+    for listed in shop.run(catalogue.all_names()):
+        namespace: Namespace = listed.namespace
+        collection = shop.run(catalogue.current(namespace))
+        assert collection.ready_indexes == list(collection.indexes)
+        documents = sorted(shop.run(all_of(client.find(namespace))), key=lambda one: one["_id"])
+        content[namespace.collection] = [index.name for index in collection.indexes], documents
+        expected |= {name_key(*namespace), *(prefix + b"c" for prefix in collection.prefixes)}
+        expected |= {prefix + kind for prefix in collection.prefixes for kind in (b"e", b"n")} & set(shop.memory.keys)
+        for document in documents:
+            encoded = encoded_id(document["_id"])
+            bucket = collection.bucket(encoded)
+            expected.add(collection.prefixes[bucket] + b"d" + encoded)
+            expected |= {
+                entry_key(collection, bucket, index, values, encoded)
+                for index in collection.indexes
+                for values in entries_of(index, document).values
+            }
+    expiring = {key for key in shop.memory.ends if key.startswith((CATALOGUE_DROPPED, CATALOGUE_FAILURES))}
+    assert set(shop.memory.keys) - expiring == expected
+    return content
+
+
+def restore(shop: Shop, rows: dict[bytes, tuple[int, bytes]]) -> None:
+    """Replace all rows by these, with new versions."""
+    for key in list(shop.memory.keys):
+        shop.memory.store(key, None)
+    for key, (_, value) in sorted(rows.items()):
+        shop.memory.version += 1
+        shop.memory.store(key, (shop.memory.version, value))

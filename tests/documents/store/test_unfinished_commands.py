@@ -208,6 +208,19 @@ def test_half_built_indexes_of_release_0_2_0_are_finished_or_dropped() -> None:
     assert checked_content(shop)["users"][0] == ["name_1"]
 
 
+def test_a_build_waits_for_the_documents_of_a_restore() -> None:
+    shop = half_built_by_release_0_2_0()
+    prefix = shop.run(shop.client._state.catalogue.current(USERS)).prefixes[0]
+    later = {key: shop.memory.rows[key] for key in [key for key in shop.memory.keys if key.startswith(prefix)][3:]}
+    for key in later:
+        shop.memory.store(key, None)
+    assert Running(shop, shop.new_client().finish_builds()).finish() == Code.InternalError
+    for key, row in later.items():
+        shop.memory.store(key, row)
+    keep_house(shop)
+    assert checked_content(shop)["users"][0] == ["name_1"]
+
+
 def test_python_client_ends_abandoned_work_without_a_gateway() -> None:
     shop = half_built_by_release_0_2_0()
     Running(shop, out(shop)).advance(16)

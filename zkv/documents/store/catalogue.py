@@ -348,11 +348,16 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
         if name_row != before:
             continue
         if len(rows) < len(collection.prefixes):
-            what = f"the collection {namespace} is incomplete; if a restore is in progress, wait for its end"
-            raise DocumentError(what, Code.InternalError)
+            raise incomplete(namespace)
         if len({row.value for row in rows}) == 1:
             return with_indexes(collection, rows[0].value, [row.version for row in rows])
     raise DocumentError(f"other clients changed the collection {namespace} too often", Code.WriteConflict)
+
+
+def incomplete(namespace: Namespace) -> DocumentError:
+    """The error for a collection that lacks some of its rows."""
+    what = f"rows of the collection {namespace} are missing; if a restore is in progress, wait for its end"
+    return DocumentError(what, Code.InternalError)
 
 
 def is_current(collection: Collection, bucket: int, row: Row | None) -> bool:

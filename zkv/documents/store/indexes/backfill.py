@@ -14,10 +14,10 @@ from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import DocumentError
 from zkv.documents.store import limits, requests
-from zkv.documents.store.catalogue import check, index_rows
+from zkv.documents.store.catalogue import check, incomplete, index_rows
 from zkv.documents.store.collection import Collection, Index
 from zkv.documents.store.indexes.entries import entries_of
-from zkv.documents.store.keys import BUILD, DOCUMENT, INDEX_NUMBER_BYTES, index_number_bytes
+from zkv.documents.store.keys import BUILD, COUNT, DOCUMENT, INDEX_NUMBER_BYTES, index_number_bytes
 from zkv.documents.store.leases import Lease
 from zkv.documents.store.reading.large_documents import complete_some, read_documents
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
@@ -59,7 +59,11 @@ class Backfill:
     def run(self, lease: Lease) -> Steps[None]:
         """Continue where any client has stopped. Raises ChangedCollection and CannotBuild."""
         yield from self._read_progress()
+        is_counted = yield from self._is_counted()
         end = yield from self._end()
+        if end and not is_counted:
+            # A restore writes the number of documents after them. Until then, the index would lack the later ones.
+            raise ChangedCollection if (yield from self._is_counted()) else incomplete(self.collection.namespace)
         while self._after is not None and self._after < end:
             yield from lease.renew()
             opened = OpenCollection(self.collection)
@@ -83,6 +87,10 @@ class Backfill:
         self._version, value = row if row is not None else (0, b"")
         own, number = index_number_bytes(self._index.number), value[:INDEX_NUMBER_BYTES]
         self._after = value[INDEX_NUMBER_BYTES:] if number == own else b"" if number < own else None
+
+    def _is_counted(self) -> Steps[bool]:
+        key = self.collection.prefixes[self._bucket] + COUNT
+        return self._state.is_in_transaction or (yield requests.read_rows([key]))[key] is not None
 
     def _end(self) -> Steps[bytes]:
         """The encoded `_id` after the last document. Those that are inserted from now on get their entries at once."""

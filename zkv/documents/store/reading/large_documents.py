@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits, requests
+from zkv.documents.store.catalogue import incomplete
 from zkv.documents.store.collection import Collection
 from zkv.documents.store.keys import SLASH, group_of
 from zkv.documents.store.large_values import is_header, read_pieces, size_of
@@ -84,7 +84,6 @@ def _complete(opened: OpenCollection, stored: Stored) -> Steps[Stored | None]:
         if not found:
             return None
         if found[0].row.version == stored.row.version:
-            what = f"a piece of a document of {opened.collection.namespace} is missing"
-            raise DocumentError(f"{what}; if a restore is in progress, wait for its end", Code.InternalError)
+            raise incomplete(opened.collection.namespace)
         stored = found[0]
     return stored

@@ -1,7 +1,7 @@
 import pytest
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.gateway.mongo import cursors as module
+from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursors import Cursors, OpenCursor
 from zkv.gateway.mongo.limits import CURSOR_IDLE_S
 
@@ -38,7 +38,7 @@ def test_a_cursor_is_read_by_one_request_at_a_time():
 
 
 def test_the_number_of_cursors_is_bounded(monkeypatch):
-    monkeypatch.setattr(module, "CURSORS_MAX", 2)
+    monkeypatch.setattr(limits, "CURSORS_MAX", 2)
     cursors = Cursors()
     for _ in range(2):
         cursors.add(OpenCursor("", "shop.people", b""))

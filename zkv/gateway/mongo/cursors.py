@@ -6,7 +6,7 @@ from math import inf
 from typing import Generic, TypeVar
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.gateway.mongo.limits import CURSOR_IDLE_S, CURSORS_MAX
+from zkv.gateway.mongo import limits
 from zkv.net import machine
 
 C = TypeVar("C")
@@ -37,8 +37,8 @@ class Cursors(Generic[C]):
     def add(self, cursor: OpenCursor[C]) -> int:
         """Keep the cursor and return its id, which is never 0. Raises DocumentError above the limit."""
         self._delete_idle()
-        if len(self._open) >= CURSORS_MAX:
-            raise DocumentError(f"the gateway has {CURSORS_MAX} open cursors", Code.ExceededMemoryLimit)
+        if len(self._open) >= limits.CURSORS_MAX:
+            raise DocumentError(f"the gateway has {limits.CURSORS_MAX} open cursors", Code.ExceededMemoryLimit)
         cursor_id = machine.random_id() + 1
         self.put_back(cursor_id, cursor)
         return cursor_id
@@ -70,7 +70,7 @@ class Cursors(Generic[C]):
             del self._open[cursor_id]
 
     def _delete_idle(self) -> None:
-        oldest = self._clock() - CURSOR_IDLE_S
+        oldest = self._clock() - limits.CURSOR_IDLE_S
         for cursor_id, cursor in list(self._open.items()):
             if cursor.used > oldest:
                 return

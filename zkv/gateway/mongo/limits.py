@@ -11,11 +11,11 @@ PIPELINED_MAX: Final = (
 )
 UNSENT_BYTES_MAX: Final = 1024 * 1024  # of one connection; above this, its next request waits
 
-CURSORS_MAX: Final = 10_000
-CURSOR_IDLE_S: Final = 600.0
-BATCH_BYTES_MAX: Final = 16 * 1024 * 1024  # of the documents in one reply
-FIRST_BATCH: Final = 101  # documents, if the client does not say
-NEXT_BATCH: Final = 100_000
+CURSORS_MAX = 10_000
+CURSOR_IDLE_S = 600.0
+BATCH_BYTES_MAX = 16 * 1024 * 1024  # of the documents in one reply
+FIRST_BATCH = 101  # documents, if the client does not say
+NEXT_BATCH = 100_000
 AWAIT_MS: Final = 1_000  # how long a request waits for the next event of a change stream, if the client does not say
 AWAIT_MS_MAX: Final = 60_000
 FIRST_AWAIT_MS: Final = 50  # the same for the first request, after which a driver sends the next one

@@ -64,7 +64,7 @@ class ReplicaSet:
 
     def __init__(self, client: AsyncClient, addresses: Sequence[str]) -> None:
         self.view = View(tuple(sorted(addresses)))
-        self.process = ObjectId()
+        self.process = ObjectId(machine.token_bytes(12))
         self.changes = 0  # of the view
         self._client = client
         self._addresses = addresses

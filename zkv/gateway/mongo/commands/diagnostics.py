@@ -89,7 +89,7 @@ async def server_status(call: Call) -> Reply:
         "pid": Int64(os.getpid()),
         "uptime": float(uptime),
         "uptimeMillis": Int64(uptime * 1_000),
-        "localTime": datetime.now(UTC),
+        "localTime": datetime.fromtimestamp(machine.wall_s(), UTC),
         "connections": {
             "current": counters.connections,
             "available": limits.CONNECTIONS_MAX - counters.connections,
@@ -106,7 +106,11 @@ async def server_status(call: Call) -> Reply:
 
 async def host_info(call: Call) -> Reply:
     """The machine of the gateway."""
-    system = {"currentTime": datetime.now(UTC), "hostname": socket.gethostname(), "numCores": os.cpu_count() or 1}
+    system = {
+        "currentTime": datetime.fromtimestamp(machine.wall_s(), UTC),
+        "hostname": socket.gethostname(),
+        "numCores": os.cpu_count() or 1,
+    }
     kind = {"type": platform.system(), "name": platform.platform(), "version": platform.release()}
     return {"system": system, "os": kind, "extra": {}, "ok": 1.0}
 

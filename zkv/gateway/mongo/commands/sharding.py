@@ -7,6 +7,7 @@ from zkv.core.shardmap.messages import NodeAdminState, NodeState
 from zkv.documents.store.collection import Namespace
 from zkv.gateway.mongo.call import Call, Command, Reply
 from zkv.gateway.mongo.replica_set import NAME
+from zkv.net import machine
 
 _PRIMARY: Final = 1
 _SECONDARY: Final = 2
@@ -33,7 +34,7 @@ async def replica_set_status(call: Call) -> Reply:
     members = [_member(number, host, call, is_primary=host == view.primary) for number, host in enumerate(view.hosts)]
     return {
         "set": NAME,
-        "date": datetime.now(UTC),
+        "date": datetime.fromtimestamp(machine.wall_s(), UTC),
         "myState": _PRIMARY if call.peer.address == view.primary else _SECONDARY,
         "term": view.election,
         "heartbeatIntervalMillis": 2_000,

@@ -10,11 +10,10 @@ from zkv.core.client.scan import ScanPage
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store import limits, requests
-from zkv.documents.store.collection import Collection, Index, index_row_keys
+from zkv.documents.store.collection import Index, index_row_keys
 from zkv.documents.store.keys import BUCKETS, DOCUMENT, INDEXES
 from zkv.documents.store.parallel import RunAll
-from zkv.documents.store.reading.open_collection import ChangedCollection as ChangedCollection
-from zkv.documents.store.reading.open_collection import OpenCollection
+from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
 from zkv.documents.store.recent_entries import RecentEntries
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import Stored, document_key
@@ -259,11 +258,6 @@ def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> 
         yield from opened.confirm(bucket, rows[key])
     found = [(bucket, encoded, rows[key]) for (bucket, encoded), key in keys.items()]
     return [Stored(bucket, encoded, row) for bucket, encoded, row in found if row is not None]
-
-
-def check_indexes(collection: Collection, buckets: Sequence[int]) -> Steps[None]:
-    """Raise ChangedCollection unless the index rows are those that the collection was read with."""
-    return OpenCollection(collection).check(buckets)
 
 
 class _ReadSize:

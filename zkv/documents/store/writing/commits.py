@@ -16,7 +16,7 @@ from zkv.documents.store.catalogue import check, is_current
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, group_of, kind_of
 from zkv.documents.store.large_values import WRITE_MS, piece_keys, write_pieces
-from zkv.documents.store.reading.sources import ChangedCollection
+from zkv.documents.store.reading.open_collection import ChangedCollection
 from zkv.documents.store.requests import LOCKED, Steps
 from zkv.documents.store.sessions import Outcome, RetryableWrite, SessionRow, read_sessions, set_ttl
 from zkv.documents.store.state import StoreState, attempts

@@ -123,7 +123,7 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
         transfers = Load(lambda: client.transact(transfer))
         stack.callback(transfers.stop)
         running = {name: gateway_load(cluster, name, stack) for name in GATEWAYS}
-        loads = [*running.values()]
+        loads, versions = [*running.values()], []
         for name in ("node1", "gateway1", "coordinator", "node2", "node3", "gateway2"):
             if name in running:
                 running[name].stop()
@@ -131,13 +131,14 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
             if name in running:
                 loads.append(gateway_load(cluster, name, stack))
             client.create_table("scratch", shards=2)
-            client.mput({"a": name, "b": name}, table="scratch")
+            versions.append(client.put("key", name, table="scratch"))
             client.drop_table("scratch")
             for load in (transfers, *loads):
                 load.wait_for_progress()
         for load in (transfers, *loads):
             load.stop()
             assert load.errors == []
+        assert versions[-1] > versions[-2] > max(versions[:-2]), "from the upgrade of the last node on"
         calls = sum(load.done for load in loads)
         assert (int(database.get("count")), database.llen("list"), counts.find_one()["count"]) == (calls, calls, calls)
         assert database.info()["zkv_version"] == zkv.__version__

@@ -36,7 +36,8 @@ def _no_change(path: Path) -> None:
     """Each format only adds to the one before, so its files are valid in the next format.
 
     Format 2 adds splits and merges to the log, and ranges in several spaces. Format 3 adds atomic batches to the log,
-    and shard metadata beside the sessions. Format 4 adds records of the coordinators and rows of the gateways.
+    and shard metadata beside the sessions.
+    Format 4 adds the versions of dropped tables (rule 37), and rows of the gateways.
     """
 
 

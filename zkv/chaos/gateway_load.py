@@ -12,7 +12,7 @@ from zkv.loads import kinds
 from zkv.loads.load import Scale
 from zkv.testing.gateway import Gateway
 
-_OPERATIONS = 100  # of the native load, for each step of a client here
+_OPERATIONS = 150  # of the native load, for each step of a client here
 _PADDING = 1_000  # a page of a Redis collection then has few elements
 _KEY_USES = 40
 

@@ -15,6 +15,8 @@ from zkv.loads.driver import Driver, Refused, Unanswered
 T = TypeVar("T")
 Step = Callable[[], Awaitable[None]]
 PATIENT_S: Final = 20.0  # the timeout of a client that waits for each reply
+_SPREAD_S: Final = 0.002
+_AT_ONCE: Final = 0.25  # of the steps follow the last one without a pause
 _RETRY_S: Final = 0.2
 _PERSIST_S: Final = 90.0
 _FAILURES_MAX: Final = 5  # of one load
@@ -34,7 +36,7 @@ class Outcome(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """`pause_s`: the mean time between two steps of a client. `padding`: the most characters added to a value.
+    """`pause_s`: the usual time between two steps of a client. `padding`: the most characters added to a value.
 
     `key_uses`: writes after which a load continues with new keys. `may_restore`: no other load uses the table
     `documents`.
@@ -73,8 +75,11 @@ class Load:
         """Close the connections."""
 
     def pause_s(self) -> float:
-        """The time until the next step of a client."""
-        return self.rng.expovariate(1 / self.scale.pause_s)
+        """The time until the next step of a client. Most steps begin near the same moments, so that they overlap."""
+        interval_s, spread_s = self.scale.pause_s, self.rng.expovariate(1 / _SPREAD_S)
+        if self.rng.random() < _AT_ONCE:
+            return spread_s
+        return interval_s - asyncio.get_running_loop().time() % interval_s + spread_s
 
     def fail(self, *failures: str) -> None:
         """Record failures."""

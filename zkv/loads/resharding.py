@@ -24,7 +24,7 @@ class Resharding(Load):
 
     def pause_s(self) -> float:
         """See Load.pause_s."""
-        return self.rng.expovariate(1 / max(_CHANGE_S, 8 * self.scale.pause_s))
+        return self.rng.expovariate(1 / max(_CHANGE_S, 4 * self.scale.pause_s))
 
     async def _step(self) -> None:
         try:

@@ -44,8 +44,8 @@ class Gateways:
         self._program = Program(new_process("loads"), report.fail)
         self._driver = SimDriver(self._program, self._gateways, world.rng("drivers"))
         is_alone = [name for name in names if name.startswith("mongo")] == ["mongo model"]
-        pause_s = world.rng("load pace").choice([0.04, 0.1])
-        self._scale = Scale(pause_s, padding=40, key_uses=20, may_restore=is_alone)
+        pause_s = world.rng("load pace").choice([0.15, 0.3, 0.3])
+        self._scale = Scale(pause_s, padding=40, key_uses=15, may_restore=is_alone)
         self._loads = [kinds.LOADS[name](self._driver, world.rng(f"load {name}"), self._scale) for name in names]
         self._stopping = asyncio.Event()
         self._running: asyncio.Task[None] | None = None

@@ -13,6 +13,7 @@ from tests.documents.store.memory import MemoryStore
 from zkv import connect, connect_async
 from zkv.cli import main as cli_main
 from zkv.client import documents
+from zkv.client.async_documents import AsyncDatabase
 from zkv.client.documents import Database, new_store
 from zkv.documents.errors import DocumentError
 from zkv.errors import Unavailable
@@ -112,6 +113,44 @@ def test_transaction_moves_money_once(address: str) -> None:
         assert sorted(bank.events.distinct("left")) == list(range(8, 20))
         with pytest.raises(DocumentError, match="within it"):
             bank.transact(lambda outer: outer.transact(move))
+
+
+def test_transaction_is_repeated_if_it_would_see_a_part_of_another(address: str) -> None:
+    totals: list[int] = []
+    transfers = [10]
+
+    def add_up(bank: Database) -> None:
+        first = bank.accounts.find({"kind": "cash"}).to_list()
+        if transfers:
+            amount = transfers.pop()
+            shop.accounts.update_many({}, {"$inc": {"money": -amount}})
+            shop.savings.update_one({"_id": 1}, {"$inc": {"money": amount}})
+        try:
+            second = bank.savings.find().to_list()
+        except DocumentError as error:
+            raise LookupError("the savings cannot be read") from error
+        totals.append(sum(one["money"] for one in first + second))
+
+    with connect(address, timeout_s=30) as client:
+        shop = client.documents("parts")
+        shop.accounts.insert_one({"kind": "cash", "money": 50})
+        shop.savings.insert_one({"_id": 1, "money": 50})
+        shop.transact(add_up, timeout_s=60)
+    assert totals == [100]
+
+
+def test_concurrent_operations_of_an_async_transaction_all_count(address: str) -> None:
+    async def visit(shop: AsyncDatabase) -> None:
+        await asyncio.gather(*(shop.users.update_one({"_id": 1}, {"$inc": {"visits": 1}}) for _ in range(5)))
+
+    async def use() -> None:
+        async with await connect_async(address, timeout_s=30) as client:
+            shop = client.documents("concurrent")
+            await shop.users.insert_one({"_id": 1})
+            await shop.transact(visit)
+            assert await shop.users.find_one() == {"_id": 1, "visits": 5}
+
+    asyncio.run(use())
 
 
 def test_file_is_imported_as_documents(address: str, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:

@@ -32,6 +32,13 @@ def test_a_command_waits_for_the_one_in_progress():
     asyncio.run(scenario())
 
 
+def test_the_end_of_a_session_aborts_its_transaction():
+    transactions, retry = Transactions(), RetryId(SESSION, 1)
+    transactions.begin(retry, new_store())
+    transactions.abort_of([b"another session", SESSION])
+    assert asyncio.run(refusal(transactions.enter(retry))) == Code.NoSuchTransaction
+
+
 def test_a_new_transaction_ends_the_earlier_one_of_its_session():
     async def scenario():
         now = 0.0

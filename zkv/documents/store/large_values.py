@@ -1,7 +1,7 @@
 """Values above the limit of a row, in pieces.
 
-The pieces are written first, with an end, so that those of an interrupted write vanish. The row then gets a header that
-names them, and in the same log entry they lose their end.
+The pieces are written first, with a TTL, so that those of an interrupted write vanish. The row then gets a header that
+names them, and in the same log entry they lose their TTL.
 """
 
 from collections.abc import Callable
@@ -38,7 +38,7 @@ def piece_keys(prefix: bytes, header: bytes) -> list[bytes]:
 def write_pieces(
     prefix: bytes, content: bytes, random: Callable[[], float], ttl_ms: int | None = WRITE_MS
 ) -> Steps[bytes]:
-    """Write the pieces and return the header. `ttl_ms` None: they have no end."""
+    """Write the pieces and return the header. `ttl_ms` None: they have no TTL."""
     name = bytes(int(random() * 256) for _ in range(_NAME_BYTES))
     header = _MARK + name + len(content).to_bytes(4, "big")
     keys = piece_keys(prefix, header)

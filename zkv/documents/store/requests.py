@@ -68,8 +68,8 @@ def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     group = group_of(keys[0]) + SLASH
     if all(key.startswith(group) for key in keys):
         return AtomicRequest(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, size, single=False)
-    # A transaction over several shards cannot set an end.
-    plain = [_without_end(operation) for operation in operations]
+    # A transaction over several shards cannot set a TTL.
+    plain = [_without_ttl(operation) for operation in operations]
     return CommitRequest(tuple([(TABLE, operation) for operation in plain]), _outcome, size)
 
 
@@ -97,7 +97,7 @@ def create_table(random: Callable[[], float]) -> Request[None]:
     return admin.create_table(TABLE, nonce, partitioner="range", splits=SPLITS, delimiter=DELIMITER)
 
 
-def _without_end(operation: AtomicOperation) -> AtomicOperation:
+def _without_ttl(operation: AtomicOperation) -> AtomicOperation:
     if isinstance(operation, PutWithTtl):
         return PutIf(operation.key, operation.value, operation.version)
     return operation

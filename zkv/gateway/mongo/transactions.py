@@ -1,14 +1,14 @@
 """Transactions in progress, by session. Their writes are in memory until the commit."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
-from zkv.gateway.mongo.limits import TRANSACTION_IDLE_S, TRANSACTIONS_MAX
+from zkv.gateway.mongo import limits
 from zkv.net import machine
 
 
@@ -43,8 +43,8 @@ class Transactions:
         documents = store.begin_transaction(retry)
         self._open.pop(retry.session, None)
         self._aborted.pop(retry, None)
-        if len(self._open) >= TRANSACTIONS_MAX:
-            raise DocumentError(f"the gateway has {TRANSACTIONS_MAX} transactions", Code.ExceededMemoryLimit)
+        if len(self._open) >= limits.TRANSACTIONS_MAX:
+            raise DocumentError(f"the gateway has {limits.TRANSACTIONS_MAX} transactions", Code.ExceededMemoryLimit)
         self._open[retry.session] = OpenTransaction(retry.number, documents, self._clock())
 
     async def enter(self, retry: RetryId) -> OpenTransaction:
@@ -76,15 +76,20 @@ class Transactions:
         """End the transaction after an error of one of its commands."""
         self.end(retry, transaction)
         self._aborted[retry] = None
-        if len(self._aborted) > TRANSACTIONS_MAX:
+        if len(self._aborted) > limits.TRANSACTIONS_MAX:
             del self._aborted[next(iter(self._aborted))]
+
+    def abort_of(self, sessions: Iterable[bytes]) -> None:
+        """Abort the transactions of these sessions. A commit that has begun still decides its outcome."""
+        for session in sessions:
+            self._open.pop(session, None)
 
     def has_failed(self, retry: RetryId) -> bool:
         """Whether an error is known to have ended the transaction before any commit."""
         return retry in self._aborted
 
     def _abort_idle(self) -> None:
-        oldest = self._clock() - TRANSACTION_IDLE_S
+        oldest = self._clock() - limits.TRANSACTION_IDLE_S
         for session, transaction in list(self._open.items()):
             if transaction.used > oldest:
                 return

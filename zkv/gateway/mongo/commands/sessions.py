@@ -1,13 +1,14 @@
 """Sessions and cursors. A session needs no registration: its name and its last write are stored with its documents."""
 
 from typing import Final
-from uuid import uuid4
+from uuid import UUID
 
 from bson import Binary
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.gateway.mongo.call import Call, Command, Reply, session_bytes
 from zkv.gateway.mongo.limits import SESSION_MINUTES
+from zkv.net import machine
 
 
 async def keep_sessions(call: Call) -> Reply:
@@ -17,15 +18,18 @@ async def keep_sessions(call: Call) -> Reply:
 
 async def start_session(call: Call) -> Reply:
     """Return a new session for clients that do not make the id themselves."""
-    return {"id": {"id": Binary.from_uuid(uuid4())}, "timeoutMinutes": SESSION_MINUTES, "ok": 1.0}
+    identity = UUID(bytes=machine.token_bytes(16), version=4)
+    return {"id": {"id": Binary.from_uuid(identity)}, "timeoutMinutes": SESSION_MINUTES, "ok": 1.0}
 
 
 async def end_sessions(call: Call) -> Reply:
-    """Close the cursors of these sessions."""
+    """Close the cursors of these sessions, and abort their transactions."""
     sessions = call.command[call.name]
     if not isinstance(sessions, list):
         raise DocumentError(f"the field '{call.name}' must be an array", Code.TypeMismatch)
-    call.gateway.cursors.delete_of(session_bytes(session) for session in sessions)
+    identities = [session_bytes(session) for session in sessions]
+    call.gateway.cursors.delete_of(identities)
+    call.gateway.transactions.abort_of(identities)
     return {"ok": 1.0}
 
 

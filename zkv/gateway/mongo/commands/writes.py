@@ -54,12 +54,11 @@ def _is_ordered(call: Call) -> bool:
 
 def _retry_id(call: Call) -> RetryId | None:
     """The session and number with which a driver may send the write again."""
-    number = call.command.get("txnNumber")
-    if number is None or call.transaction is not None:
+    if call.command.get("txnNumber") is None or call.transaction is not None:
         return None
     if not call.session:
         raise DocumentError("txnNumber needs the field lsid", Code.InvalidOptions)
-    return RetryId(call.session, int(number))
+    return RetryId(call.session, call.number("txnNumber", 0))
 
 
 _ORDERED: Final = frozenset({"ordered", "bypassDocumentValidation", "let"})

@@ -120,7 +120,7 @@ def test_asyncio_transactions_count_every_call(client: zkv.Client, zkv_cluster: 
 Run = Callable[[Callable[[Transaction], object]], object]
 
 
-@pytest.fixture(params=["sync", "asyncio"])
+@pytest.fixture(params=["sync", pytest.param("asyncio", marks=pytest.mark.release)])
 def transact(request: pytest.FixtureRequest, client: zkv.Client, zkv_cluster: Cluster) -> Run:
     """`transact` of one client, for a function that is written for the synchronous one."""
 

@@ -9,7 +9,6 @@ from bson import DatetimeMS, Decimal128, Int64, ObjectId, Regex
 
 Document = dict[str, Any]
 
-NEW_ID = 99  # of an upserted document
 _CASELESS = {"locale": "en", "strength": 2}
 _FIELDS = "abc"
 _WORDS = ["", "a", "A", "ab", "Ab", "b", "\u00e9", "e", "10", "9", "a b", "a-b"]
@@ -231,7 +230,7 @@ class _Maker:
             case "update":
                 return {"filter": self.loose_filter(), "update": self.update()}
             case "upsert":
-                return {"filter": {**self.filter(), "_id": self.pick(1, NEW_ID)}, "update": self.update()}
+                return {"filter": {**self.filter(), "_id": self.pick(1, 99)}, "update": self.update()}
             case "take":
                 return {"filter": self.loose_filter(), "sort": self.order(), "update": self.update()}
         return {"filter": self.filter()}

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from bson import Decimal128
 
-from tests.differential.mongo_programs import NEW_ID, Document, Program, program
+from tests.differential.mongo_programs import Document, Program, program
 from tests.differential.mongo_servers import Client, Server
 from tests.differential.notation import parse, show
 from tests.differential.shrinking import fewest
@@ -97,6 +97,7 @@ class _Collection:
 
     def _write(self, operation: Document) -> Any:
         kind, spec, shared = operation["kind"], operation["filter"], _options(operation, "collation", "arrayFilters")
+        new = []  # MongoDB gives the fields that an upsert takes from its filter in any order
         if kind == "delete":
             result = self._done({"delete": "c", "deletes": [{"q": spec, "limit": 0, **shared}]})["n"]
         elif kind == "take":
@@ -107,9 +108,10 @@ class _Collection:
         else:
             statement = {"q": spec, "u": operation["update"], "multi": True, "upsert": kind == "upsert", **shared}
             reply = self._done({"update": "c", "updates": [statement]})
-            result = [reply["n"], reply["nModified"], reply.get("upserted")]
+            new = [one["_id"] for one in reply.get("upserted", ())]
+            result = [reply["n"], reply["nModified"], new]
         found = self._done({"find": "c", "sort": {"_id": 1}})["found"]
-        return [result, *[dict(sorted(one.items())) if one["_id"] == NEW_ID else one for one in found]]
+        return [result, *[_sorted_fields(one) if one["_id"] in new else one for one in found]]
 
 
 def _options(operation: Document, *names: str) -> Document:
@@ -181,13 +183,13 @@ def _by_field_order(operation: Document, wanted: Answer, got: Answer) -> str:
 
 def _any_order(answer: Answer) -> list[str]:
     """The documents of an answer, whatever the order of their fields."""
+    return sorted(map(show, _sorted_fields(parse(answer.result))))
 
-    def ordered(value: Any) -> Any:
-        if isinstance(value, dict):
-            return {name: ordered(value[name]) for name in sorted(value)}
-        return list(map(ordered, value)) if isinstance(value, list) else value
 
-    return sorted(map(show, ordered(parse(answer.result))))
+def _sorted_fields(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _sorted_fields(value[name]) for name in sorted(value)}
+    return list(map(_sorted_fields, value)) if isinstance(value, list) else value
 
 
 def difference(real: Server, own: Server, seed: int, shrink_s: float, named: Counter[str]) -> str:

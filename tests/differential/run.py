@@ -6,7 +6,9 @@ python -m tests.differential.run mongodb --count 30000 --first-seed 500 --in-mem
 
 import argparse
 import itertools
+import signal
 import sys
+import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -36,6 +38,7 @@ def differences(
         else:
             gateways = stack.enter_context(Cluster(gateways=2)).gateways
             own = servers.OnPorts(*[gateway.redis_port if is_redis else gateway.mongo_port for gateway in gateways])
+        began_s = time.monotonic()
         for seed in itertools.takewhile(lambda _: counts["commands"] < count, itertools.count(first_seed)):
             if is_redis:
                 size, found = redis_tester.size(seed), redis_tester.difference(real, own, seed, shrink_s)
@@ -43,6 +46,7 @@ def differences(
                 size = len(mongo_programs.program(seed).operations)
                 found = mongo_tester.difference(real, own, seed, shrink_s, counts)
             counts.update({"seeds": 1, "commands": size, "seeds that differ": bool(found)})
+            counts["seconds"] = round(time.monotonic() - began_s)
             if found:
                 yield f"seed {seed}: {found}"
 
@@ -54,6 +58,7 @@ def main() -> None:
     parser.add_argument("--first-seed", type=int, default=0)
     parser.add_argument("--in-memory", action="store_true", help="with tiny pages and caches, and without a cluster")
     parser.add_argument("--shrink-s", type=float, default=5, help="time to make each difference smaller")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the servers are stopped
     counts: Counter[str] = Counter()
     for found in differences(counts=counts, **vars(parser.parse_args())):
         sys.stdout.write(f"{found}\n\n")

@@ -89,7 +89,7 @@ def _normalized_items(items: list[Reply], marks: dict[str, list[str]]) -> list[R
             items[place] = Reply("?", b"time")
     if "pairs" in marks:
         return [one for pair in sorted(zip(items[::2], items[1::2], strict=True)) for one in pair]
-    return sorted(items) if "unordered" in marks else items
+    return sorted(items, key=show) if "unordered" in marks else items
 
 
 def _protocols(case: list[Step]) -> list[int]:

@@ -3,14 +3,16 @@
 import functools
 import operator
 from collections.abc import Callable
-from decimal import ROUND_HALF_UP
+from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP
 from typing import Any, Final
+
+from bson import Decimal128
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
 from zkv.documents.scalars import numbers
 from zkv.documents.scalars.dates import date_ms, is_date, to_date
-from zkv.documents.scalars.numbers import Number, Width, is_number
+from zkv.documents.scalars.numbers import LONG_MIN, Number, Width, is_number
 from zkv.documents.scalars.types import type_name
 
 
@@ -31,12 +33,22 @@ def add_all(*values: Any) -> Any:
             raise DocumentError(message, Code.TypeMismatch)
     if dates > 1:
         raise DocumentError("only one date allowed in an $add expression", 16612)
-    return to_date(round_ms(total)) if dates else total
+    return _date(total) if dates else total
 
 
-def round_ms(value: Number) -> int:
+def _whole_ms(value: Number) -> int:
     """Return a number as whole milliseconds."""
-    return int(numbers.to_decimal(value).to_integral_value(ROUND_HALF_UP))
+    exact = numbers.to_decimal(value)
+    if not exact.is_finite():
+        raise DocumentError("date overflow", Code.Overflow)
+    return int(exact.to_integral_value(ROUND_HALF_EVEN if isinstance(value, Decimal128) else ROUND_HALF_UP))
+
+
+def _date(value: Number) -> Any:
+    whole = _whole_ms(value)
+    if not LONG_MIN <= whole < -LONG_MIN:
+        raise DocumentError("date overflow", Code.Overflow)
+    return to_date(whole)
 
 
 def _subtract(one: Any, other: Any) -> Any:
@@ -47,7 +59,7 @@ def _subtract(one: Any, other: Any) -> Any:
     if is_date(one) and is_date(other):
         return numbers.whole((date_ms(one) or 0) - (date_ms(other) or 0), Width.LONG)
     if is_date(one) and is_number(other):
-        return to_date((date_ms(one) or 0) - round_ms(other))
+        return _date((date_ms(one) or 0) - _whole_ms(other))
     raise DocumentError(f"can't $subtract {type_name(other)} from {type_name(one)}", Code.TypeMismatch)
 
 

@@ -42,15 +42,15 @@ def _end(name: str, place: int) -> Function:
     return Function(element)
 
 
-def _slice(values: Any, position: Any, count: Any = MISSING) -> Any:
-    if is_null(values) or is_null(position) or count is None:
+def _slice(values: Any, position: Any, *count: Any) -> Any:
+    if any(map(is_null, (values, position, *count))):
         return None
     if not isinstance(values, list):
         raise DocumentError(f"First argument to $slice must be an array, but is of type: {type_name(values)}", 28724)
     start = _slice_number("Second", position, 28725)
-    if count is MISSING:
+    if not count:
         return values[:start] if start >= 0 else values[start:]
-    size = _slice_number("Third", count, 28727)
+    size = _slice_number("Third", count[0], 28727)
     if size <= 0:
         raise DocumentError(f"Third argument to $slice must be positive: {size}", 28729)
     first = start if start >= 0 else max(0, len(values) + start)

@@ -7,7 +7,7 @@ from typing import Any, Final
 from bson import Int64
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.expressions.evaluation import Constant, Evaluate, Form, Function, Named, Scope, call, is_null
+from zkv.documents.expressions.evaluation import Evaluate, Form, Function, Named, Scope, call, is_null, named_operand
 from zkv.documents.scalars.date_text import week_of_year
 from zkv.documents.scalars.dates import date_ms
 from zkv.documents.scalars.time_zones import local_time, time_zone
@@ -39,26 +39,26 @@ def _part(name: str, get: Callable[[datetime.datetime], int]) -> Form:
         return get(local_time(time_of(value), time_zone(zone_of(zone) or "UTC")))
 
     def compile_operator(argument: Any, scope: Scope) -> Evaluate:
-        date, zone = _arguments(name, argument)
-        return call(evaluate, [scope.compile(date), Constant(MISSING) if zone is MISSING else scope.compile(zone)])
+        given = _arguments(name, argument)
+        return call(evaluate, [named_operand(given, key, scope) for key in ("date", "timezone")])
 
     return compile_operator
 
 
-def _arguments(name: str, argument: Any) -> tuple[Any, Any]:
+def _arguments(name: str, argument: Any) -> Mapping[str, Any]:
     if isinstance(argument, list):
         if len(argument) != 1:
             message = f"{name} accepts exactly one argument if given an array, but was given {len(argument)}"
             raise DocumentError(message, 40536)
-        return argument[0], MISSING
+        return {"date": argument[0]}
     if not isinstance(argument, Mapping) or next(iter(argument), "").startswith("$"):
-        return argument, MISSING
+        return {"date": argument}
     unknown = next((key for key in argument if key not in ("date", "timezone")), None)
     if unknown is not None:
         raise DocumentError(f'unrecognized option to {name}: "{unknown}"', 40535)
     if "date" not in argument:
         raise DocumentError(f"missing 'date' argument to {name}, provided: {name}: {shown(argument)}", 40539)
-    return argument["date"], argument.get("timezone", MISSING)
+    return argument
 
 
 _PARTS: Final[dict[str, Callable[[datetime.datetime], int]]] = {

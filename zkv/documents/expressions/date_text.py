@@ -1,20 +1,20 @@
 """Dates as text: `$dateToString` and `$dateFromString`."""
 
-from collections.abc import Mapping
 from typing import Any, Final
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions.date_parts import time_of, zone_of
 from zkv.documents.expressions.evaluation import (
-    Constant,
     Evaluate,
     Form,
     Function,
     Named,
     Scope,
     Variables,
+    call,
     check_names,
     is_null,
+    named_operand,
 )
 from zkv.documents.scalars.date_text import UNREADABLE, format_date, parse_date
 from zkv.documents.scalars.dates import to_date
@@ -22,9 +22,15 @@ from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
 
 
+def _compile_to_string(argument: Any, scope: Scope) -> Evaluate:
+    check_names("$dateToString", argument, {"date": 18628, "format": 0, "timezone": 0, "onNull": 0}, 18629, 18534)
+    operands = [named_operand(argument, name, scope) for name in ("date", "format", "timezone")]
+    return call(_to_string, [*operands, scope.compile(argument.get("onNull"))])
+
+
 def _to_string(value: Any, text: Any, zone: Any, on_null: Any) -> Any:
     if is_null(value):
-        return None if on_null is MISSING else on_null
+        return on_null
     if text is None or zone is None:
         return None
     if text is not MISSING and not isinstance(text, str):
@@ -36,14 +42,14 @@ def _to_string(value: Any, text: Any, zone: Any, on_null: Any) -> Any:
 def _compile_from_string(argument: Any, scope: Scope) -> Evaluate:
     parameters = {"dateString": 40542, "format": 0, "timezone": 0, "onError": 0, "onNull": 0}
     check_names("$dateFromString", argument, parameters, 40540, 40541)
-    text, pattern, zone, _, on_null = (_operand(argument, name, scope) for name in parameters)
+    text, pattern, zone = (named_operand(argument, name, scope) for name in ("dateString", "format", "timezone"))
+    on_null = scope.compile(argument.get("onNull"))
     on_error = scope.compile(argument["onError"]) if "onError" in argument else None
 
     def evaluate(document: Any, variables: Variables) -> Any:
         value, form, place = text(document, variables), pattern(document, variables), zone(document, variables)
         if is_null(value):
-            found = on_null(document, variables)
-            return None if found is MISSING else found
+            return on_null(document, variables)
         if form is None or place is None:
             return None
         try:
@@ -54,10 +60,6 @@ def _compile_from_string(argument: Any, scope: Scope) -> Evaluate:
             return on_error(document, variables)
 
     return evaluate
-
-
-def _operand(argument: Mapping[str, Any], name: str, scope: Scope) -> Evaluate:
-    return scope.compile(argument[name]) if name in argument else Constant(MISSING)
 
 
 def _from_string(value: Any, text: Any, zone: Any) -> Any:
@@ -71,6 +73,6 @@ def _from_string(value: Any, text: Any, zone: Any) -> Any:
 
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {
-    "$dateToString": Named(_to_string, {"date": 18628, "format": 0, "timezone": 0, "onNull": 0}, 18629, 18534),
+    "$dateToString": _compile_to_string,
     "$dateFromString": _compile_from_string,
 }

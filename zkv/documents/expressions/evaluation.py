@@ -117,9 +117,12 @@ def compile_function(name: str, function: Function, argument: Any, scope: Scope)
 def compile_named(name: str, function: Named, argument: Any, scope: Scope) -> Evaluate:
     """Return the call of a function with operands by name."""
     check_names(name, argument, function.parameters, function.not_object, function.unknown)
-    absent = Constant(MISSING)
-    operands = [_or_null(scope.compile(argument[key])) if key in argument else absent for key in function.parameters]
-    return call(function.call, operands)
+    return call(function.call, [named_operand(argument, key, scope) for key in function.parameters])
+
+
+def named_operand(argument: Mapping[str, Any], name: str, scope: Scope) -> Evaluate:
+    """Return an operand by name. Its value is MISSING only if the operand is absent."""
+    return _or_null(scope.compile(argument[name])) if name in argument else Constant(MISSING)
 
 
 def _or_null(operand: Evaluate) -> Evaluate:

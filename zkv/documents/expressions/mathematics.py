@@ -139,6 +139,8 @@ def _power(base: Any, exponent: Any) -> Any:
     if numbers.to_double(base) == 0 and numbers.to_double(exponent) < 0:
         raise DocumentError("$pow cannot take a base of 0 and a negative exponent", 28764)
     width = max(numbers.width(base), numbers.width(exponent))
+    if width == Width.DECIMAL and not numbers.to_decimal(exponent):
+        return Decimal128("1")
     if width == Width.DECIMAL:
         return Decimal128(DECIMAL_CONTEXT.power(numbers.to_decimal(base), numbers.to_decimal(exponent)))
     result = _or_nan(lambda value: math.pow(value, exponent), float(base))
@@ -179,7 +181,7 @@ def _like(one: Number, other: Number, result: float) -> Any:
 
 
 def _inverse_tangent(value: float) -> float:
-    return math.atanh(value) if abs(value) < 1 else math.copysign(math.inf, value)
+    return math.copysign(math.inf, value) if abs(value) == 1 else math.atanh(value)
 
 
 def _is_unit(value: float) -> bool:

@@ -70,7 +70,7 @@ def _find_all(value: Any, regex: Any, options: Any) -> list[Any]:
     if pattern is None or text is None:
         return []
     matches = pattern.expression_for(text).finditer(text)
-    return [_describe(found) for found in matches if found.start() < len(text) or found.group()]
+    return [_describe(found) for found in matches if found.start() < len(text) or found.group() or not text]
 
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {

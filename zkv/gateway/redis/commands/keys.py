@@ -1,6 +1,7 @@
 """Commands on keys of any type."""
 
 from collections.abc import Sequence
+from copy import deepcopy
 from typing import Final
 
 from zkv.gateway.redis import numbers as n
@@ -117,14 +118,15 @@ def pexpireat(c: Context, key: bytes, milliseconds: bytes, *words: bytes) -> Rep
 
 def _expire(c: Context, name: str, key: bytes, time: int, unit: int, base_ms: int, words: Sequence[bytes]) -> int:
     flags = {word.upper() for word in words}
-    for flag in flags - {b"NX", b"XX", b"GT", b"LT"}:
-        raise RedisError(f"ERR Unsupported option {flag.decode('latin-1')}")
+    for word in words:
+        if word.upper() not in (b"NX", b"XX", b"GT", b"LT"):
+            raise RedisError(f"ERR Unsupported option {word.decode('latin-1')}")
     if b"NX" in flags and len(flags) > 1:
         raise RedisError("ERR NX and XX, GT or LT options at the same time are not compatible")
     if {b"GT", b"LT"} <= flags:
         raise RedisError("ERR GT and LT options at the same time are not compatible")
     expires_ms = time * unit + base_ms
-    if not n.INT_MIN < expires_ms < n.INT_MAX:
+    if time * unit < n.INT_MIN or expires_ms > n.INT_MAX:
         raise RedisError(f"ERR invalid expire time in '{name}' command")
     old_ms = _expires(c, key)
     if old_ms == -2 or (b"NX" in flags and old_ms > 0) or (b"XX" in flags and old_ms < 0):
@@ -173,7 +175,7 @@ def copied(value: Value) -> Value:
         copy = PagedList([], 0, one.fetch, key)
         copy.extend(one)
         lists.append(copy)
-    result = kind(lists, value.extra)
+    result = kind(lists, deepcopy(value.extra))
     result.has_new_extra = True
     return result
 
@@ -227,7 +229,7 @@ def object_encoding(c: Context, key: bytes) -> Reply:
     if value is None:
         return None
     if isinstance(value, bytes):
-        is_integer = value.isdigit() and len(value) < 19 and value == b"%d" % int(value)
+        is_integer = value.removeprefix(b"-").isdigit() and len(value) < 19 and value == b"%d" % int(value)
         return b"int" if is_integer else b"embstr" if len(value) <= 44 else b"raw"
     is_small = len(value) <= 128
     names = {

@@ -7,9 +7,11 @@ import msgspec
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.names import SYSTEM_DATABASE
+from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys, no_keys
 from zkv.gateway.redis.data.dump import dump_functions, load_functions
 from zkv.gateway.redis.lua import LuaEngine
+from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, RedisError, Reply
 
 _FUNCTIONS = b"functions"  # the key of all libraries: name -> text
@@ -58,7 +60,7 @@ def evalsha_ro(c: Context, digest: bytes, *words: bytes) -> Reply:
 
 def _run_stored(c: Context, digest: bytes, words: Sequence[bytes], *, read_only: bool) -> Reply:
     if not _knows(c, digest):
-        raise RedisError("NOSCRIPT No matching script.")
+        raise RedisError("NOSCRIPT No matching script. Please use EVAL.")
     keys, arguments = _split(words)
     return _engine().run(c, digest, keys, arguments, read_only=read_only)
 
@@ -178,15 +180,25 @@ def function_flush(c: Context, *mode: bytes) -> Reply:
 
 @command("function|list", -2, no_keys)
 def function_list(c: Context, *words: bytes) -> Reply:
-    """FUNCTION LIST [WITHCODE]"""
-    options = [word.upper() for word in words]
+    """FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]"""
+    options, wanted, with_code = Options(words), compile_glob(b"*"), False
+    while options:
+        word = options.value()
+        if word.upper() == b"WITHCODE":
+            with_code = True
+        elif word.upper() == b"LIBRARYNAME" and options:
+            wanted = compile_glob(options.value().lower())
+        else:
+            raise RedisError(f"ERR Unknown argument {word.decode('latin-1')}")
     shown: list[Reply] = []
     for name, source in sorted(_libraries(c).items()):
+        if not wanted.fullmatch(name.lower()):
+            continue
         functions: list[Reply] = [
             {b"name": one, b"description": None, b"flags": []} for one in sorted(_engine().functions(source))
         ]
         library: dict[Reply, Reply] = {b"library_name": name, b"engine": b"LUA", b"functions": functions}
-        shown.append(library | ({b"library_code": source} if b"WITHCODE" in options else {}))
+        shown.append(library | ({b"library_code": source} if with_code else {}))
     return shown
 
 

@@ -21,6 +21,7 @@ _DATABASE = "differential"
 _WRITES = ("update", "upsert", "delete", "take")
 _SHAPING = ("$project", "$addFields", "$unset", "$unwind", "$lookup")
 _PARALLEL_ARRAYS = 171
+_DUPLICATE = 11000
 _NOT_IMPLEMENTED = 238
 _FAULTS = (None, 1)  # the connection is closed, or the gateway has failed
 
@@ -168,10 +169,17 @@ def _by_arrays(wanted: Answer, got: Answer) -> str:
     return "parallel-arrays" if is_named else ""
 
 
-def _without_parallel_arrays(real: Server, given: Program) -> Program:
+def _named_refusals(real: Server, own: Server, given: Program) -> dict[int, str]:
+    """The places of documents that the indexes of only one server refuse, if that difference has a name."""
     with _collection(real, given) as collection:
-        kept = [one for at, one in enumerate(given.documents) if collection.refused.get(at) != _PARALLEL_ARRAYS]
-    return given._replace(documents=kept)
+        wanted = collection.refused
+    with _collection(own, given) as collection:
+        got = collection.refused
+    names = {at: "parallel-arrays" for at in wanted.keys() - got.keys() if wanted[at] == _PARALLEL_ARRAYS}
+    paths = [path for index in given.indexes if index.get("sparse") and index.get("unique") for path in index["key"]]
+    parents = [path.partition(".")[0] for path in paths if "." in path]
+    has_arrays = any(isinstance(one.get(name), list) for one in given.documents for name in parents)
+    return names | {at: "sparse-arrays" for at in got.keys() - wanted.keys() if has_arrays and got[at] == _DUPLICATE}
 
 
 def _by_field_order(operation: Document, wanted: Answer, got: Answer) -> str:
@@ -196,9 +204,11 @@ def difference(real: Server, own: Server, seed: int, shrink_s: float, named: Cou
     """Small cases with different answers; empty if the seed has none. Counts the differences that have a name."""
     given = program(seed)
     wanted, got = answers(real, given), answers(own, given)
-    if wanted[0] != got[0] and (fewer := _without_parallel_arrays(real, given)) != given:
-        named["parallel-arrays"] += 1
-        given, wanted, got = fewer, answers(real, fewer), answers(own, fewer)
+    if wanted[0] != got[0]:
+        names = _named_refusals(real, own, given)
+        named.update(names.values())
+        given = given._replace(documents=[one for at, one in enumerate(given.documents) if at not in names])
+        wanted, got = answers(real, given), answers(own, given)
     if wanted[0] != got[0]:
         return _shrunk(real, own, given._replace(operations=[]), shrink_s)
     found = []

@@ -96,7 +96,7 @@ REMOVALS: dict[str, Callable[[Shop], object]] = {
 }
 
 
-@pytest.mark.parametrize("name", [name for name in READS if not name.startswith("update")])
+@pytest.mark.parametrize("name", READS)
 def test_reads_are_whole_or_fail_when_their_collection_goes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOMENT_ROWS", 2)
     for removal, remove in REMOVALS.items():

@@ -9,13 +9,14 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from zkv.documents.collation import Collation, compile_collated_filter, fold
+from zkv.documents.errors import DocumentError
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.moments import at_one_moment
-from zkv.documents.store.reading.open_collection import OpenCollection, read_checked, read_on
+from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection, read_checked, read_on
 from zkv.documents.store.reading.plans import Plan, make_plan
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.sources import Source
@@ -83,10 +84,20 @@ class Matches:
             self._filter = self._query.compile_filter()
         return self._filter
 
-    @property
-    def collection(self) -> Collection | None:
-        """The collection as the last page has found it; None: there is none, or no page was read."""
-        return self._opened.collection if self._opened is not None else None
+    def require_source(self, collection: Collection) -> Steps[None]:
+        """For a writer of the documents: raise unless `collection` is the one that they were read from.
+
+        The error is ChangedCollection if only `collection` is old, else DocumentError.
+        """
+        assert self._opened is not None
+        if not collection.continues(self._opened.collection):
+            yield from read_on(self._opened, self._opened.check())
+            raise ChangedCollection
+
+    def source_gone(self) -> DocumentError:
+        """The error for a writer of the documents that finds no collection."""
+        assert self._opened is not None
+        return self._opened.gone()
 
     def next_page(self, wanted: int | None = None) -> Steps[list[Stored]]:
         """Further documents, about `wanted`; none if there are none yet, or no more. None: the caller reads all."""

@@ -60,6 +60,12 @@ class OpenCollection:
         for bucket, key in zip(buckets, keys, strict=True):
             yield from self.confirm(bucket, rows[key])
 
+    def gone(self) -> DocumentError:
+        """The error for a read that cannot go on."""
+        index = f", or its index {self.index.name} was dropped" if self.index is not None else ""
+        what = f"the collection {self.collection.namespace} was dropped, renamed or replaced{index}"
+        return DocumentError(f"{what}, while the query was read; repeat the query", Code.QueryPlanKilled)
+
 
 def read_checked(
     catalogue: Catalogue, namespace: Namespace, read: Callable[[OpenCollection], Steps[T]], nothing: T
@@ -96,6 +102,4 @@ def read_on(opened: OpenCollection, steps: Steps[T]) -> Steps[T]:
     try:
         return (yield from steps)
     except (ChangedCollection, NoSuchTable):
-        index = f", or its index {opened.index.name} was dropped" if opened.index is not None else ""
-        what = f"the collection {opened.collection.namespace} was dropped, renamed or replaced{index}"
-        raise DocumentError(f"{what}, while the query was read; repeat the query", Code.QueryPlanKilled) from None
+        raise opened.gone() from None

@@ -46,7 +46,6 @@ class _Writer:
         self._matches = matches
         self._update = update
         self._pending: list[Stored] = []  # of the page
-        self._read_from: bytes | None = None  # the id of the collection whose documents the pages have
         self._most = 1  # documents for the next log entry
         self._is_repeated = False  # the attempt before has failed, so the documents of the page can be old
 
@@ -54,25 +53,22 @@ class _Writer:
         """Change all documents."""
         state, matches = self._state, self._matches
         seen: set[bytes] = set()
-        before = yield from state.catalogue.find(namespace)
-        while before is not None and not matches.is_finished:
+        while not matches.is_finished:
             page = yield from matches.next_page(limits.MODIFY_PAGE_ROWS)
-            if not seen:  # the query can have found another collection than the cached one
-                after = yield from state.catalogue.find(namespace)
-                self._read_from = before.id if after is not None and after.id == before.id else None
             self._pending = list({one.encoded_id: one for one in page if one.encoded_id not in seen}.values())
             seen.update(stored.encoded_id for stored in self._pending)
             self._most = limits.MODIFY_PAGE_ROWS
             while self._pending:
                 self._is_repeated = False
                 if not (yield from until_done(state, namespace, self._attempt, creates=False)):
-                    return
+                    raise matches.source_gone()
 
     def _attempt(self, collection: Collection) -> Steps[int]:
         """Change as many pending documents as fit into one log entry. Returns how many are done. Raises Interfered."""
+        yield from self._matches.require_source(collection)
         bucket = self._pending[0].bucket
         some = list(takewhile(lambda stored: stored.bucket == bucket, islice(self._pending, self._most)))
-        is_old, self._is_repeated = self._is_repeated or collection.id != self._read_from, True
+        is_old, self._is_repeated = self._is_repeated, True
         try:
             current = (yield from self._read_again(collection, some)) if is_old else some
         except TooLarge:

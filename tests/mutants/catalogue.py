@@ -5,6 +5,7 @@ from tests.mutants import (
     cluster_faults,
     disk_faults,
     expiry_faults,
+    gateway_faults,
     raft_faults,
     request_faults,
     transaction_faults,
@@ -19,4 +20,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *expiry_faults.FAULTS,
     *transaction_faults.FAULTS,
     *changefeed_faults.FAULTS,
+    *gateway_faults.FAULTS,
 )

@@ -6,6 +6,7 @@ Prints one line of JSON: the failed seed with its first failure, or null.
 import json
 import sys
 
+from zkv.loads.kinds import LOADS
 from zkv.sim.plan import Plan
 from zkv.sim.run import simulate
 
@@ -22,5 +23,6 @@ def first_failure(first: int, count: int, plan: Plan) -> dict[str, object] | Non
 if __name__ == "__main__":
     given = sys.argv[3:]
     kinds = tuple(kind for kind in given if kind not in ("elastic", "quiet"))
-    chosen = Plan(elastic="elastic" in given, quiet="quiet" in given, include=kinds)
+    gateways = 2 if any(kind in LOADS for kind in kinds) else 0
+    chosen = Plan(gateways=gateways, elastic="elastic" in given, quiet="quiet" in given, include=kinds)
     sys.stdout.write(json.dumps(first_failure(int(sys.argv[1]), int(sys.argv[2]), chosen)))

@@ -1,0 +1,150 @@
+"""Faults in the gateways and in the locks of clients: at least one for each way to break a promise."""
+
+from tests.mutants.mutant import Edit, Mutant
+
+_REDIS = "zkv/gateway/redis/"
+_STORE = "zkv/documents/store/"
+_ATTEMPTS = _REDIS + "attempts.py"
+
+FAULTS = (
+    Mutant(
+        "Redis reply from a cached row",
+        "40",
+        "a command misses a write through another gateway",
+        (
+            Edit(
+                _ATTEMPTS, "if used.assumed and (writes is None or view.expired):", "if used.assumed and view.expired:"
+            ),
+        ),
+        include=("redis model", "quiet"),
+    ),
+    Mutant(
+        "Redis exception from a cached row",
+        "40",
+        "a queue stops working on one gateway",
+        (
+            Edit(
+                _ATTEMPTS,
+                "if not await self._finish(view, None):\n                    continue",
+                "if False:\n                    continue",
+            ),
+        ),
+        include=("redis queue", "quiet"),
+    ),
+    Mutant(
+        "cached catalogue is trusted",
+        "40",
+        "createIndexes replies that a unique index exists, and duplicates are accepted",
+        (
+            Edit(
+                _STORE + "catalogue.py",
+                "if all(is_current(known, bucket, rows[key]) for bucket, key in enumerate(keys)):",
+                "if True:",
+            ),
+        ),
+        include=("mongo model", "quiet"),
+    ),
+    Mutant(
+        "flushed database counts versions from 1",
+        "37",
+        "flushed data returns from the cache of a gateway",
+        (
+            Edit(
+                "zkv/core/coordinator/admin/first_versions.py",
+                "if changeset.version_floor is None or not self._may_have_existed(name):",
+                "if True:",
+            ),
+        ),
+        include=("redis model", "quiet"),
+    ),
+    Mutant(
+        "Redis reads of several shards are not checked",
+        "41",
+        "MGET sees half of a transaction",
+        (Edit(_ATTEMPTS, "return self._used.is_one_moment or await self._rows.hold(view.required)", "return True"),),
+        include=("redis bank", "resharding", "quiet"),
+    ),
+    Mutant(
+        "transaction does not check its earlier reads",
+        "41",
+        "the function of a transaction sees half of another one",
+        (Edit(_STORE + "transactions/reads.py", "        if self._is_checked:\n", "        if True:\n"),),
+        include=("mongo bank", "quiet"),
+    ),
+    Mutant(
+        "outcome of a retryable write is stored without a condition",
+        "42",
+        "a write takes effect twice",
+        (Edit(_STORE + "sessions.py", "TTL_S * 1_000, self.version)", "TTL_S * 1_000)"),),
+        include=("mongo appends", "quiet"),
+    ),
+    Mutant(
+        "unready index is listed",
+        "43",
+        "a listed index cannot be used, or admits duplicates",
+        (
+            Edit(
+                _STORE + "administration.py",
+                "for index in collection.ready_indexes:",
+                "for index in collection.indexes:",
+            ),
+        ),
+        include=("mongo indexes", "kill gateway"),
+    ),
+    Mutant(
+        "rows of a drop stay after its gateway has ended",
+        "43",
+        "the documents of a dropped collection use space for ever",
+        (Edit(_STORE + "housekeeping.py", ", garbage.collect_garbage()]", "]"),),
+        include=("mongo model", "quiet"),
+    ),
+    Mutant(
+        "cursor ignores the drop of its collection",
+        "44",
+        "a cursor ends early without an error",
+        (
+            Edit(
+                _STORE + "reading/open_collection.py",
+                "if found is None or not found.continues(known):\n            raise ChangedCollection",
+                "if found is None or not found.continues(known):\n            return",
+            ),
+        ),
+        include=("mongo model", "quiet"),
+    ),
+    Mutant(
+        "SETs of a pipeline are separate writes",
+        "44",
+        "other clients see the SETs of a pipeline in another order",
+        (
+            Edit(
+                _REDIS + "plain_strings.py",
+                "return self._client.ask(commit_request((), puts), timeout_s=limits.REQUEST_S)",
+                "return asyncio.gather(*[self._client.ask(commit_request((), [put])) for put in puts])",
+            ),
+        ),
+        include=("redis pipelines", "resharding", "quiet"),
+    ),
+    Mutant(
+        "stored time of expiry is ignored",
+        "44",
+        "a key lives on after an outage or a restore",
+        (Edit(_REDIS + "data/rows.py", "return 0 < _expires_ms(row) <= at_ms", "return False"),),
+        include=("redis model", "quiet"),
+    ),
+    Mutant(
+        "new gateway does not wait until the others know it",
+        "44",
+        "a connected subscriber misses messages",
+        (Edit(_REDIS + "peers.py", "if await self._scan_gateways():", "if await self._scan_gateways() is None:"),),
+        include=("redis channel", "kill gateway"),
+    ),
+    Mutant(
+        "put of a lease misses a renewal",
+        "34",
+        "the keys of a busy lease expire inside its block",
+        (Edit("zkv/core/client/transactions/leases.py", "if self._expires_ms > expires_ms:", "if False:"),),
+        seeds=0,
+        tests=("tests/core/client/test_leases.py",),
+        why="the simulator has no load of leases",
+    ),
+)

@@ -72,10 +72,10 @@ FAULTS = (
         include=("mongo bank", "quiet"),
     ),
     Mutant(
-        "outcome of a retryable write is stored without a condition",
+        "retry ignores the outcome of the first attempt",
         "42",
         "a write takes effect twice",
-        (Edit(_STORE + "sessions.py", "TTL_S * 1_000, self.version)", "TTL_S * 1_000)"),),
+        (Edit(_STORE + "sessions.py", "return row.outcome(self.id.number, statement)", "return None"),),
         include=("mongo appends", "quiet"),
     ),
     Mutant(

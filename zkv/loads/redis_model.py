@@ -50,7 +50,7 @@ class Model(RedisLoad):
 
     async def _step(self) -> None:
         actions = {self._list: 10, self._hash: 8, self._number: 4, self._delete: 2, self._keys: 1, self._flush: 2}
-        actions |= {self._expire: 1, self._watch: 1, self._use_function: 2, self._restore: 1}
+        actions |= {self._expire: 1, self._watch: 1, self._use_function: 2, self._restore: 1, self._begin_twice: 1}
         try:
             for action in self.rng.choices([*actions], [*actions.values()], k=4):
                 await action()
@@ -131,6 +131,15 @@ class Model(RedisLoad):
     async def _flush(self) -> None:
         await self._expect("OK", "FLUSHDB")
         self._values.clear()
+
+    async def _begin_twice(self) -> None:
+        """Do nearly the same steps after two flushes or restores, as tests do. Equal versions would then show."""
+        key, is_flushed = f"{self._prefix}:number", self.rng.random() < 0.5
+        for number in (10, 20):
+            await (self._flush() if is_flushed else restore(self.driver.client, table_name(self.database), ()))
+            await self._expect(number, "INCRBY", key, number)
+        await self._expect(21, "INCR", key)
+        self._values = {key: 21}
 
     async def _expire(self) -> None:
         """Give a key a TTL, and use the key as soon as that has passed. A backup from before does not revive it."""

@@ -175,12 +175,12 @@ def _encode_list(value: PagedList[Any]) -> tuple[object, ...]:
 def _decode_list(stored: list[Any], part: int, fetch: Fetch, key: Any) -> PagedList[Any]:
     next_number, inline, *directory = stored
     if inline is None:
-        pages = [
-            Page[Any](number, None, count, size, tuple(first) if isinstance(first, list) else first)
+        pages: list[Page[Any]] = [  # calling `Page[Any]` would take three times as long
+            Page(number, None, count, size, tuple(first) if isinstance(first, list) else first)
             for number, count, size, first in directory[0]
         ]
         return PagedList(pages, next_number, lambda number: fetch(part, number), key)
-    result = PagedList[Any]([], next_number, lambda number: fetch(part, number), key)
+    result: PagedList[Any] = PagedList([], next_number, lambda number: fetch(part, number), key)
     if inline:
         items = [tuple(item) if isinstance(item, list) else item for item in inline]
         page = result.new_page(items)

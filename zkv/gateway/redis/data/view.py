@@ -218,12 +218,12 @@ class View:
         operations: list[AtomicOperation] = []
         for part, one in enumerate(value.lists):
             is_inline = r.is_inline(one)
-            for page in one.pages:
+            for page in [page for page in one.pages if is_inline or page.is_changed or not page.is_stored]:
                 page_key = r.page_key(key, generation, part, page.number)
                 if is_inline and page.is_stored:
                     one.items(page)
                     operations.append(Delete(page_key))
-                elif not is_inline and (page.is_changed or not page.is_stored):
+                elif not is_inline:
                     operations.append(Put(page_key, r.encode_page(one.items(page))))
             operations += [Delete(r.page_key(key, generation, part, number)) for number in one.removed]
         return [*operations, self._put(entry, r.encode_collection(value, entry.expires_ms, generation))]

@@ -11,6 +11,7 @@ import pytest
 import zkv
 from tests.cluster.waits import wait_until
 from zkv.cli.main import run
+from zkv.net.keys import CLIENT_FILE
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -58,3 +59,18 @@ def test_commands_start_from_the_last_of_three_coordinators(capfd: pytest.Captur
         for command, printed in ((["get", "greeting"], "hello"), (["health"], "healthy"), (["status"], "coordinator")):
             assert run([*command, "--address", cluster.address]) == 0
             assert printed in capfd.readouterr().out
+
+
+def test_user_starts_from_the_last_of_three_coordinators() -> None:
+    with Cluster(coordinators=3, secure=True) as cluster, cluster.client(timeout_s=30) as client:
+        add = [sys.executable, "-m", "zkv", "user", "add", "ann", "--address", cluster.address]
+        subprocess.run([*add, "--keys", str(cluster.keys)], input=b"long-password\n", check=True, timeout=60)
+        client.create_table("later")  # the last coordinator applies the user before this table
+        last, version = cluster.coordinators[0], client.shard_map().version
+        wait_until(lambda: (client.status().get(last) or {}).get("map_version", 0) >= version, "it has the user")
+        for name in cluster.coordinators[1:]:
+            cluster.kill(name)
+        wait_until(lambda: not any(one and one["leading"] is True for one in client.status().values()), "no leader")
+        keys = cluster.data / CLIENT_FILE
+        with zkv.connect(f"zkv://ann:long-password@{cluster.address_of(last)}/?keys={keys}", timeout_s=30) as user:
+            assert len(user.shard_map().nodes) == 3

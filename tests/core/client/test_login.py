@@ -91,14 +91,19 @@ def test_without_a_leading_coordinator_a_node_accepts_the_login() -> None:
     assert cluster.logins == [LEADER, NODE, NODE]
 
 
-def test_coordinator_without_leader_names_a_node_for_the_login() -> None:
+def test_after_its_login_a_client_asks_a_named_node_for_the_map_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(LEADER)
-    cluster.leader = ""
-    assert cluster.run(100) == []
-    cluster.router.receive(LEADER, NodeAddresses((NODE,)), cluster.now_ms)
-    assert NODE in cluster.router.endpoints.by_address
+    replies = cluster.replies
+
+    def without_leader(address: str, message: Message) -> list[Message]:
+        if address == LEADER and isinstance(message, UserRequest):
+            return [NotLeader(0, ""), NodeAddresses((NODE,))]
+        return replies(address, message)
+
+    monkeypatch.setattr(cluster, "replies", without_leader)
+    assert cluster.run(50) == []
     cluster.router.connected(NODE, cluster.now_ms)
-    assert cluster.run(500) == [MAP]
+    assert cluster.run(10) == [MAP]
 
 
 def test_a_refused_login_ends_all_requests_at_once() -> None:

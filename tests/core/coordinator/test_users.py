@@ -8,19 +8,21 @@ from tests.core.coordinator.fake_cluster import CLIENT, FakeCluster, FakeNode
 from tests.core.coordinator.test_map_recovery import lose_map
 from zkv import limits
 from zkv.core.access.rules import AccessPolicy, AccessRules, Right
-from zkv.core.access.scram import make_verifier
+from zkv.core.access.scram import ClientLogin, make_verifier
 from zkv.core.coordinator.admin.users import PUBLISH_MS
 from zkv.core.coordinator.state.state import CoordinatorState, decode_command, encode, encode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
     ChangeGrant,
+    Login,
     PolicyAnswer,
     PolicyRequest,
     PutUser,
     RemoveUser,
     UserRequest,
 )
+from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 
 VERIFIER, OTHER = (make_verifier("secret", salt, 4_096) for salt in (b"one", b"two"))
 ANN = PutUser(2, "ann", VERIFIER, (), True)
@@ -127,6 +129,31 @@ def test_only_an_administrators_key_reads_the_secrets(cluster: FakeCluster) -> N
     assert cluster.answer_to(13) == m.AdminError(
         13, "AccessDeniedError", "user ann has no right to administer the cluster", 0
     )
+
+
+@pytest.mark.parametrize("leader", ["", "c2:1"])
+def test_a_follower_names_the_nodes_only_after_a_login(cluster: FakeCluster, leader: str) -> None:
+    change(cluster, ANN)
+    receive = cluster.coordinator.access.receive
+    for token in (b"", b"wrong"):
+        assert receive(CLIENT, UserRequest(token, m.MapRequest(5)), leader).replies == [NotLeader(0, leader)]
+    assert len(receive(CLIENT, Login(6, ClientLogin("ann", "wrong", nonce="n").first), leader).replies) == 1
+    request = UserRequest(AccessRules(cluster.state.access).token("ann"), m.MapRequest(7))
+    assert receive(CLIENT, request, leader).replies == [NotLeader(0, leader), NodeAddresses(("a:1", "b:1", "c:1"))]
+
+
+@pytest.mark.parametrize("password", ["secret", "perhaps newer"])
+def test_without_a_leader_a_coordinator_accepts_a_login_but_refuses_none(cluster: FakeCluster, password: str) -> None:
+    receive, login = cluster.coordinator.access.receive, ClientLogin("ann", password, nonce="n")
+    assert receive(CLIENT, Login(5, login.first), "").replies == [NotLeader(5, "")], "it knows no users"
+    change(cluster, ANN)
+    assert receive(CLIENT, Login(6, login.first), "c2:1").replies == [NotLeader(6, "c2:1")]
+    (challenge,) = receive(CLIENT, Login(7, login.first), "").replies
+    (reply,) = receive(CLIENT, Login(7, login.prove(challenge.data)), "").replies
+    if password == "secret":
+        assert AccessRules(cluster.state.access).user_of(reply.token) == "ann"
+    else:
+        assert reply == NotLeader(7, "")
 
 
 def test_the_policy_survives_a_restart_and_old_coordinators_read_other_commands(cluster: FakeCluster) -> None:

@@ -182,7 +182,7 @@ class Router:
         self._outbox.add_message(address, m.Hello(0, versions.PROTOCOL_VERSION, self.endpoints.cluster))
         if self.user is not None:
             self._send(address, self.user.begin(address, now_ms))
-        elif self.map_cache.map is None:
+        if self.map_cache.map is None and self._can_request_map:
             self._outbox.add_message(address, m.MapRequest(self.map_cache.request_sent(now_ms)[0]))
         self._timeouts.wake(now_ms)
 

@@ -84,6 +84,6 @@ GroupMessage = CoordinatorHello | BootstrapGroup | RemovedFromGroup
 
 
 class NodeAddresses(Message, tag=109, frozen=True, gc=False):
-    """Coordinator to client, after NotLeader: nodes that can give it the map or a login. Protocol version 4."""
+    """Coordinator to client, after NotLeader: nodes that can give it the map. Protocol version 4."""
 
     addresses: tuple[Address, ...]

@@ -34,7 +34,7 @@ class UserSession:
         self._number = _FIRST_ID
         self._address = ""
         self._next_ms = 0  # when the next login may begin
-        self.prefers_nodes = False  # the coordinators have no leader, and thus accept no login
+        self.prefers_nodes = False  # the coordinators have no leader, and one of them has not accepted the login
 
     def next_ms(self) -> int:
         """When the next login is due."""
@@ -55,7 +55,7 @@ class UserSession:
         self._next_ms = now_ms + REDIRECT_MS
 
     def redirected(self, number: int, leader: str, now_ms: int) -> None:
-        """Of the coordinators, only the leader accepts logins, and this was another one."""
+        """A coordinator that does not lead has not accepted the login."""
         if number == self._number:
             self._login, self._next_ms, self.prefers_nodes = None, now_ms + REDIRECT_MS, not leader
 

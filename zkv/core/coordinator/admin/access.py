@@ -49,7 +49,7 @@ class CoordinatorAccess:
         self.clients.adopt(policy)
         request = message.request if isinstance(message, UserRequest) else message
         if leader is not None and not isinstance(request, m.Hello | m.StatsRequest):
-            return Admission(self.redirect(request, leader))
+            return Admission(self._replies_of_follower(source, message, leader))
         if isinstance(message, Login):
             return Admission([self.clients.login(source, message)])
         if isinstance(message, PolicyRequest):
@@ -62,10 +62,10 @@ class CoordinatorAccess:
             return Admission()  # only nodes serve shards
         return Admission((), request, self.clients.rules.user_of(message.token))
 
-    def redirect(self, request: ClientMessage | PolicyRequest | RequestFrame | Login, leader: str) -> list[Message]:
-        """The replies of a coordinator that does not lead. A client that starts can also use any node."""
+    def redirect(self, request: m.MapRequest, leader: str) -> list[Message]:
+        """The replies of a coordinator that does not lead, to a sender that may read the map: any node has it too."""
         replies: list[Message] = [NotLeader(request_id(request), leader)]
-        if isinstance(request, m.MapRequest | Login) and request.id:  # 0: from a node
+        if request.id:  # 0: from a node
             nodes = sorted(self._state.map.nodes.values(), key=lambda node: (node.state, node.node))
             replies.append(NodeAddresses(tuple([node.address for node in nodes[:NAMED_NODES_MAX]])))
         return replies
@@ -77,6 +77,17 @@ class CoordinatorAccess:
         )
         if MESSAGES[type(message)] is Right.ADMIN and not only_reads:
             self.clients.record(command_event(source, user, message))
+
+    def _replies_of_follower(self, source: bytes, message: AccessMessage, leader: str) -> list[Message]:
+        """Without a leader, a user can log in to learn the nodes. No login is refused: the policy may be outdated."""
+        if isinstance(message, Login) and not leader:
+            reply = self.clients.login(source, message)
+            return [NotLeader(message.id, leader) if reply.error else reply]
+        if not isinstance(message, UserRequest):
+            return [NotLeader(message.id, leader)]
+        if isinstance(message.request, m.MapRequest) and self.clients.rules.user_of(message.token):
+            return self.redirect(message.request, leader)
+        return [NotLeader(request_id(message.request), leader)]
 
     def _handle_policy_request(self, source: bytes, request: PolicyRequest) -> Admission:
         """Reply to a client with an administrator's key. From a node, the request is a confirmation."""

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serving_cluster
+from tests.core.coordinator.fake_cluster import CLIENT, RANGE, FakeCluster, create, serving_cluster
 from tests.core.coordinator.test_map_recovery import lose_map
 from zkv import limits
 from zkv.core.coordinator.admin import first_versions, tables
@@ -13,6 +13,8 @@ from zkv.core.coordinator.state.state import encode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.shard.commands import EFFECT_UNKNOWN
+from zkv.core.shard.descriptor import ShardState
+from zkv.core.shard.recovery import COUNTER_STEP
 from zkv.ids import NodeId, TableId
 
 NUMBERS = itertools.count(100)
@@ -125,9 +127,51 @@ def test_versions_continue_after_a_recovery_of_the_map() -> None:
     cluster.ask(create(1, "t"))
     cluster.run(500)
     assert not cluster.shards_of("t"), "the node has not reported its versions yet"
-    cluster.ask(m.VersionedHeartbeat(NodeId("n3"), node.incarnation, 1, (), 1 << 45), node.source)
+    cluster.ask(m.VersionedHeartbeat(NodeId("n3"), node.incarnation, 1, (), 1 << 50), node.source)
     cluster.run_until(lambda: bool(cluster.shards_of("t")))
-    assert {info.range_version for info in cluster.shards_of("t")} == {(1 << 45) + 1}
+    assert {info.range_version for info in cluster.shards_of("t")} == {(1 << 50) + 1}
+
+
+def test_recovery_of_the_map_skips_versions_that_no_node_can_report() -> None:
+    cluster, given = serving_cluster(), 0
+    for _ in range(3):
+        lose_map(cluster)
+        cluster.run_until(lambda: cluster.map.version > 0 and cluster.serves("default"))
+        begins_at = first_version(cluster)
+        assert given < begins_at < 2**53 // 64
+        given = cluster.nodes["n1"].highest_version = begins_at + 3 * UNKNOWN_VERSIONS
+        drop(cluster)
+        cluster.nodes["n1"].highest_version = 0  # as if the nodes of the table had left the cluster
+
+
+@pytest.mark.parametrize(("protocol", "begins_at"), [(4, 1 + COUNTER_STEP), (3, 1)])
+def test_shard_that_is_lost_during_its_creation_skips_its_versions(protocol: int, begins_at: int) -> None:
+    """Two replicas serve before the third exists. An older node cannot skip versions."""
+    cluster = serving_cluster()
+    cluster.on_order = lambda node, order: not (node.name == "n3" and isinstance(order, m.CreateReplica))
+    cluster.ask(create(1, "t", shards=1))
+    cluster.run_until(lambda: cluster.serves("t"))
+    (lost,) = cluster.shards_of("t")
+    assert (lost.state, lost.range_version) == (ShardState.CREATING, 1)
+    cluster.on_order = lambda node, order: True
+    cluster.nodes["n2"].protocol = protocol
+    for name in ("n2", "n3"):
+        cluster.wipe(name)
+    cluster.run_until(lambda: isinstance(cluster.answer_to(1), m.AdminOk))
+    (new,) = cluster.shards_of("t")
+    assert (new.shard != lost.shard, cluster.groups[new.shard].info.range_version) == (True, begins_at)
+
+
+def test_creation_that_is_retried_during_a_drop_continues_the_versions() -> None:
+    cluster = serving_cluster()
+    first_version(cluster)
+    cluster.nodes["n1"].highest_version = 700
+    old = cluster.shards_of("t")[0].table
+    cluster.ask(m.DropTable(1, "t"))
+    while all(info.table == old for info in cluster.shards_of("t")):
+        cluster.coordinator.receive(CLIENT, create(next(NUMBERS), "t", nonce=1))
+        cluster.turn()
+    assert {info.range_version for info in cluster.shards_of("t")} == {701}
 
 
 def test_older_node_gets_no_shard_that_skips_versions() -> None:

@@ -20,6 +20,7 @@ from zkv.core.shardmap.messages import NodeInfo
 from zkv.ids import NodeId
 
 UNKNOWN_VERSIONS: Final = 1 << 40  # skipped if no replica can report its versions: 100,000 a second for four months
+_VERSIONS_PER_ID_BLOCK: Final = 16 * UNKNOWN_VERSIONS  # each recovery of the map skips at least one block of ids
 
 
 class FirstVersions:
@@ -47,10 +48,14 @@ class FirstVersions:
         return all(protocol >= VERSION_FLOOR_SINCE for protocol in of_coordinators(self.protocols()).values())
 
     def begin(self, changeset: Changeset) -> None:
-        """Add the version floor to a state without one, if possible. Versions of earlier drops are unknown."""
+        """Add the version floor to a state without one, if possible. Versions of earlier drops are unknown.
+
+        The floor of a lost map may have skipped versions too, so each recovery begins far above the one before.
+        """
         if self.can_begin and changeset.nodes():
             had_drops = self._was_recovered or bool(self._state.dropped_tables())
-            changeset.put_version_floor(self._reported + UNKNOWN_VERSIONS if had_drops else 0)
+            lost_floor = self._state.counters.table // IDS_PER_RECOVERY * _VERSIONS_PER_ID_BLOCK
+            changeset.put_version_floor(max(self._reported, lost_floor) + UNKNOWN_VERSIONS if had_drops else 0)
 
     def table_dropped(self, changeset: Changeset, shards: Sequence[ShardDescriptor], *, is_known: bool) -> None:
         """Raise the floor above the versions of these shards. `is_known`: nodes have reported all of them."""

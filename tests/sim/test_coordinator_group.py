@@ -7,13 +7,13 @@ from types import SimpleNamespace
 from zkv.checkers.history import Recorder
 from zkv.core.client.admin import add_coordinator, create_table
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
+from zkv.core.protocol.coordinator_group import CoordinatorHello, CoordinatorInfo, NodeAddresses, NotLeader
 from zkv.core.raft.ready import Timing
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion, NodeState
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.ids import NodeId
+from zkv.ids import NodeId, ReplicaId
 from zkv.sim.checkers.raft_invariants import RaftInvariants
 from zkv.sim.environment.network import ReceivedFrame, both_ways
 from zkv.sim.environment.storage import DiskSpeed
@@ -216,6 +216,21 @@ def test_coordinator_with_lost_disk_never_votes() -> None:
     assert lost.core.hosted is not None
     assert lost.core.hosted.replica.id > 100, "the new replica has an unused id"
     group.wait_until(lambda: lost.map_version == group.map.version)
+
+
+def test_older_coordinator_cannot_join_an_upgraded_group() -> None:
+    """It could not read the version floor (rule 37)."""
+    group = GroupCluster()
+    core, info = group.leader.core, CoordinatorInfo(NodeId("older"), "older:1", "older:2")
+    group.cluster.network.connect("older", lambda arrival: None)
+    group.client.send_admin(add_coordinator(info.name, info.address, info.publish), 20_000, group.results.append)
+    group.wait_until(lambda: info.name in core.state.coordinators)
+    for protocol, learners in ((3, []), (4, [info.name])):
+        core.receive(b"x", CoordinatorHello(info.name, 7, protocol, info, ReplicaId(0), (info,)))
+        is_logged = any("refused coordinator older: it speaks protocol 3" in line for line in core.events())
+        group.run_for(500)
+        assert [member.node for member in core.hosted.replica.membership.learners] == learners
+        assert is_logged == (not learners)
 
 
 def test_failover_marks_no_node_down() -> None:

@@ -24,7 +24,6 @@ from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import Effects, LocalReplica, MultiRaft
 from zkv.core.multiraft.orphan_learners import OrphanLearners
 from zkv.core.multiraft.snapshots import SnapshotStreams
-from zkv.core.protocol import versions
 from zkv.core.protocol.coordinator_group import (
     GROUP,
     BootstrapGroup,
@@ -264,8 +263,7 @@ class Coordinator:
 
     def _hello_received(self, hello: CoordinatorHello) -> None:
         """Record another coordinator. Invite it to the new group, or tell it that it was removed."""
-        if not versions.is_compatible(hello.protocol):
-            self.peers.log_version_mismatch(hello)
+        if self.peers.refuses(hello, has_version_floor=self.state.version_floor is not None):
             return
         hosted = self.hosted
         membership = hosted.replica.membership if hosted is not None else Membership(0, ())

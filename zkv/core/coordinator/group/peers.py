@@ -61,10 +61,16 @@ class CoordinatorPeers:
         self._heard_ms[hello.name] = self._now_ms = now_ms
         return True
 
-    def log_version_mismatch(self, hello: CoordinatorHello) -> None:
-        """Log that the other coordinator's protocol version is incompatible."""
-        what = versions.version_mismatch(f"refused coordinator {hello.name}: it", hello.protocol, "this coordinator")
-        self._log(hello.name, what)
+    def refuses(self, hello: CoordinatorHello, *, has_version_floor: bool) -> bool:
+        """Whether the other coordinator's protocol version cannot work in this group. Logs the reason."""
+        who = f"refused coordinator {hello.name}: it"
+        if not versions.is_compatible(hello.protocol):
+            self._log(hello.name, versions.version_mismatch(who, hello.protocol, "this coordinator"))
+            return True
+        if has_version_floor and hello.protocol < versions.VERSION_FLOOR_SINCE:
+            self._log(hello.name, f"{who} speaks protocol {hello.protocol} and cannot read the map: upgrade it")
+            return True
+        return False
 
     def hellos(
         self, now_ms: int, replica: ReplicaId, wanted: Mapping[NodeId, CoordinatorInfo]

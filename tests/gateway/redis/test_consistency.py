@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from hashlib import sha1
 from itertools import count
 
 import pytest
@@ -327,3 +328,52 @@ def test_commands_that_wait_for_a_key_during_an_outage_fail_in_time(redis, other
     rows.commit = commit
     assert [reply.split()[0] for reply in loop.run_until_complete(send())] == ["UNKNOWN", "LOADING", "LOADING"]
     assert len(commits) == 1
+
+
+def test_a_blocked_command_sees_a_push_of_the_same_commit(server, redis, other, rows, loop):
+    """The first command holds the key, so the two others are executed together."""
+    waits = []
+
+    async def wait(address, version, timeout_s):
+        waits.append(rows.rows[address].version != version)
+        return True
+
+    rows.wait = wait
+    commands = [("LREM", "jobs", 0, "none"), ("BLPOP", "jobs", 0), ("RPUSH", "jobs", "job")]
+    clients = [redis, other, RedisClient(server, loop)]
+    tasks = [client.start(*words) for client, words in zip(clients, commands, strict=True)]
+    assert other.finish(tasks[1]) == [b"jobs", b"job"]
+    assert waits == [True]
+
+
+# Scripts -------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("loading", [("SCRIPT", "LOAD", "return 1"), ("EVAL", "return 1", 0)], ids=["load", "eval"])
+def test_no_gateway_knows_a_script_after_its_flush(redis, remote, monkeypatch, loading):
+    monkeypatch.setattr(limits, "SCRIPTS_KNOWN_S", 0.05)
+    digest = sha1(b"return 1").hexdigest()
+    for _ in range(2):
+        redis(*loading)
+        assert redis("EVALSHA", digest, 0) == 1
+        assert remote("SCRIPT", "EXISTS", digest) == [int(loading[0] == "SCRIPT")]
+        assert remote("SCRIPT", "FLUSH") == b"OK"
+        for client in (redis, remote):
+            assert client("EVALSHA", digest, 0).startswith("NOSCRIPT")
+            assert client("SCRIPT", "EXISTS", digest) == [0]
+
+
+def test_a_known_script_needs_no_read(redis, remote, rows, clock):
+    digest = remote("SCRIPT", "LOAD", "return 1").decode()
+    redis("EVALSHA", digest, 0)
+    loads = rows.loads
+    assert (redis("EVALSHA", digest, 0), rows.loads) == (1, loads)
+    clock.now_s += limits.SCRIPTS_KNOWN_S
+    assert (redis("EVALSHA", digest, 0), redis("EVALSHA", digest, 0), rows.loads) == (1, 1, loads + 1)
+
+
+def test_a_flush_of_scripts_in_a_transaction_takes_effect_at_its_place(redis, monkeypatch):
+    monkeypatch.setattr(limits, "SCRIPTS_KNOWN_S", 0.05)
+    exists = f"SCRIPT EXISTS {redis('SCRIPT', 'LOAD', 'return 1').decode()}"
+    assert transaction(redis, exists, "SCRIPT FLUSH", exists) == [[1], b"OK", [0]]
+    assert "not allowed from script" in redis("EVAL", "return redis.call('SCRIPT', 'FLUSH')", 0)

@@ -75,9 +75,9 @@ class Attempts(Generic[T]):
                 if await self._finish(view, None):
                     raise RedisError(f"ERR zkv: {error.what}") from error
 
-    def version(self, address: RowAddress) -> int:
-        """The version of a row after the commands; 0: there is no row, or it is not known."""
-        for rows in (self.written, self._used.assumed, self._used.loaded):
+    def version(self, address: RowAddress, *, after_commit: bool) -> int:
+        """The version of a row before or after the commit; 0: there is no row, or it is not known."""
+        for rows in (self.written if after_commit else {}, self._used.assumed, self._used.loaded):
             if address in rows:
                 return version_of(rows[address])
         return 0

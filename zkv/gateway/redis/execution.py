@@ -7,13 +7,17 @@ many clients use costs one commit for a round trip, not one for each client.
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
 from typing import Final, NamedTuple
 from zlib import crc32
 
 from zkv.errors import Overloaded, StorageError, Timeout, Unavailable, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.attempts import Attempts
+from zkv.gateway.redis.commands.names import SYSTEM_DATABASE
 from zkv.gateway.redis.commands.registry import Blocked, Command, Context, Message, Rights
+from zkv.gateway.redis.commands.scripting import named_scripts
+from zkv.gateway.redis.data.known_scripts import KnownScripts, Scripts
 from zkv.gateway.redis.data.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.store import RowAddress, Rows, Versions
@@ -64,6 +68,7 @@ class Group:
         self.is_refused = False  # the only reply is that of the whole transaction: a changed key, or an error
         self.outage: ZkvError | None = None  # the cluster did not reply
         self.memory: dict[object, object] = {}  # see Context.memory
+        self.scripts: Scripts = {}  # see Context.scripts
         self.awaited: Versions = {}  # a blocked command waits until one of these rows has another version
 
     @property
@@ -75,7 +80,10 @@ class Group:
         """Two groups with the same commands."""
         middle = len(self.calls) // 2
         parts = (self.calls[:middle], self.calls[middle:])
-        return [Group(calls, version=self.version, rights=self.rights) for calls in parts]
+        halves = [Group(calls, version=self.version, rights=self.rights) for calls in parts]
+        for half in halves:
+            half.scripts = self.scripts
+        return halves
 
     def refuse(self, error: RedisError) -> list[Reply]:
         """Return the replies for an error of all commands."""
@@ -112,6 +120,7 @@ class Executor:
         self._relay = relay
         self._subscribers = subscribers
         self._new_keys = NewKeys()
+        self._scripts = KnownScripts(rows, SYSTEM_DATABASE)
         self._waiting: dict[RowAddress, deque[_Waiter]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -132,6 +141,19 @@ class Executor:
 
     async def execute(self, group: Group) -> list[Reply]:
         """Return the replies. An error of the store is a reply, too. Raises RedisError if a key is too long."""
+        named = [one for call in group.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
+        if not named:
+            return await self._execute(group)
+        try:
+            group.scripts = await self._scripts.current(chain.from_iterable(named))
+        except ZkvError as error:
+            return group.refuse(error_reply(error))
+        replies = await self._execute(group)
+        if any(call.command.name == "script|flush" for call in group.calls):
+            await self._scripts.flushed()
+        return replies
+
+    async def _execute(self, group: Group) -> list[Reply]:
         keys = sorted({key for call in group.calls for key in call.keys})
         if not any(call.command.writes for call in group.calls):
             return (await self._run([group]))[0]
@@ -224,11 +246,14 @@ class Executor:
             for group in groups:
                 group.outage = error if isinstance(error, Unavailable | Timeout) else None
             return [group.refuse(error_reply(error)) for group in groups]
-        for group, outcome in zip(groups, outcomes, strict=True):
+        is_last = True  # otherwise the commit can have an element that the blocked command has not seen
+        for group, outcome in zip(reversed(groups), reversed(outcomes), strict=True):
             group.memory, group.is_refused = outcome.memory, outcome.is_refused
             if outcome.replies and isinstance(blocked := outcome.replies[0], Blocked):
                 addresses = [RowAddress(group.calls[0].database, head_key(key)) for key in blocked.keys]
-                group.awaited = {address: attempts.version(address) for address in addresses}
+                group.awaited = {address: attempts.version(address, after_commit=is_last) for address in addresses}
+            else:
+                is_last = False
         if any(outcome.messages for outcome in outcomes):
             await self._publish(groups, outcomes)
         return [outcome.replies for outcome in outcomes]
@@ -266,15 +291,17 @@ class Executor:
         if any(view.version(address) != version for address, version in group.watched.items()):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
         outcome = _Outcome([], {}, {**group.memory})  # a copy, because the view can be outdated
+        scripts = group.scripts
         for place, call in enumerate(group.calls):
             context = Context(
                 view, call.database, machine.random, self._subscribers, version=group.version, rights=group.rights
             )
-            context.is_last_attempt, context.memory = group.is_last_attempt, outcome.memory
+            context.is_last_attempt, context.memory, context.scripts = group.is_last_attempt, outcome.memory, scripts
             try:
                 outcome.replies.append(call.command.run(context, *call.arguments))
             except RedisError as error:
                 outcome.replies.append(error)
+            scripts = context.scripts
             if context.messages:
                 outcome.messages[place] = context.messages
         return outcome

@@ -33,6 +33,9 @@ SWEEP_KEYS_S = 2.0  # between two sweeps of the keys whose pages this gateway ex
 SWEEP_KEYS_MAX = 10_000  # of such keys; the next pass finds the pages of the others
 SWEEP_ROWS_MAX = 500  # deleted in one request
 
+SCRIPTS_KNOWN_S = 0.5  # how long scripts are used without a check; the same for all gateways of a cluster
+CLOCK_MARGIN = 1.1  # the clocks of two machines run at different rates
+
 MESSAGE_ROW_BYTES = 256 * 1024  # of the messages of different commands in one row
 MESSAGE_BYTES_MAX = 1_040_000  # of one row; larger messages are sent in parts
 GATEWAY_TTL_S = 60.0  # of the row by which a gateway asks for messages

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkv.gateway.redis.commands.registry import COMMANDS, Blocked, Context
+from zkv.gateway.redis.data.known_scripts import Script
 from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage
 from zkv.gateway.redis.lua_libraries.bit_library import BitLibrary
 from zkv.gateway.redis.lua_libraries.json_library import JsonLibrary
@@ -23,7 +24,7 @@ _FORBIDDEN: Final = frozenset(("eval", "evalsha", "eval_ro", "evalsha_ro", "fcal
 
 
 class LuaEngine:
-    """One Lua state. It keeps the compiled scripts by the SHA-1 of their text."""
+    """One Lua state. It keeps the functions of libraries by their text."""
 
     def __init__(self) -> None:
         try:
@@ -44,7 +45,6 @@ class LuaEngine:
         self._interruption: Exception | None = None
         self._deadline = 0.0
         self._functions: dict[bytes, Any] = {}  # of the library that is being loaded
-        self._scripts: dict[bytes, Any] = {}
         self._loaded: dict[bytes, dict[bytes, Any]] = {}
         state = LuaState(lupa, self._lua, self._lua.eval("newproxy()"))
         self._run, self._load = self._lua.execute(
@@ -85,27 +85,18 @@ class LuaEngine:
             raise RedisError("ERR Function already exists in the library")
         self._functions[name] = callback
 
-    def compile(self, source: bytes) -> bytes:
-        """Compile a script and return its SHA-1. Raises RedisError."""
-        digest = sha1(source).hexdigest().encode()
-        if digest not in self._scripts:
-            text = source.partition(b"\n")[2] if source.startswith(b"#!") else source
-            self._scripts[digest] = self._compiled(b"local KEYS, ARGV = ...; " + text)
-        return digest
-
-    def knows(self, digest: bytes) -> bool:
-        """Whether the script is compiled."""
-        return digest in self._scripts
-
-    def forget(self) -> None:
-        """Forget all scripts."""
-        self._scripts.clear()
+    def compile(self, script: Script) -> None:
+        """Compile a script, unless it is compiled. Raises RedisError."""
+        if script.compiled is None:
+            text = script.source.partition(b"\n")[2] if script.source.startswith(b"#!") else script.source
+            script.compiled = self._compiled(b"local KEYS, ARGV = ...; " + text)
 
     def run(
-        self, c: Context, digest: bytes, keys: Sequence[bytes], arguments: Sequence[bytes], *, read_only: bool
+        self, c: Context, script: Script, keys: Sequence[bytes], arguments: Sequence[bytes], *, read_only: bool
     ) -> Reply:
-        """Run a compiled script."""
-        return self._call(c, self._scripts[digest], keys, arguments, read_only=read_only)
+        """Run a script."""
+        self.compile(script)
+        return self._call(c, script.compiled, keys, arguments, read_only=read_only)
 
     def functions(self, source: bytes) -> dict[bytes, Any]:
         """Load a library and return its functions by name. Raises RedisError."""
@@ -172,7 +163,7 @@ class LuaEngine:
         command = COMMANDS.get(name)
         if command is None:
             raise RedisError("ERR Unknown command called from script")
-        if name in _FORBIDDEN:
+        if name in _FORBIDDEN or name.startswith("script|"):
             raise RedisError("ERR This command is not allowed from script")
         if command.writes and self._is_read_only:
             raise RedisError("ERR Write commands are not allowed from read-only scripts.")

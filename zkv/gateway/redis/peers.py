@@ -31,7 +31,6 @@ CHANNELS_TABLE: Final = "redis-channels"
 _GATEWAYS: Final = b"gateways/"
 _MESSAGES: Final = b"messages/"
 _KNOWS_MARKERS: Final = b"markers"  # in the row of a gateway; that of release 0.2.0 is empty
-_CLOCK_MARGIN: Final = 1.1  # the clocks of two machines run at different rates
 _RETRY_S: Final = 0.5
 _KEEP_S: Final = 60.0
 _TEMPORARY: Final = (Timeout, Unavailable, Overloaded)
@@ -182,7 +181,7 @@ class Peers:
             tasks.create_task(self._receive(feed))
             tasks.create_task(self._stay_registered())
             if await self._scan_gateways():
-                await asyncio.sleep(limits.GATEWAYS_KNOWN_S * _CLOCK_MARGIN)
+                await asyncio.sleep(limits.GATEWAYS_KNOWN_S * limits.CLOCK_MARGIN)
             self._has_joined = True
             self._notify()
 
@@ -211,7 +210,7 @@ class Peers:
         """Write the row of this gateway. Returns until when it certainly exists."""
         began_s, ttl_s = machine.monotonic_s(), limits.GATEWAY_TTL_S
         await self._client.put(self._row, _KNOWS_MARKERS, table=CHANNELS_TABLE, ttl_s=ttl_s, timeout_s=limits.REQUEST_S)
-        return began_s + ttl_s / _CLOCK_MARGIN
+        return began_s + ttl_s / limits.CLOCK_MARGIN
 
     async def _stay_registered(self) -> None:
         while True:

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
+from zkv.gateway.redis.data.known_scripts import Scripts
 from zkv.gateway.redis.data.view import Keys, View
 from zkv.gateway.redis.replies import RedisError, Reply
 
@@ -50,6 +51,7 @@ class Context(Keys):
         self.is_last_attempt = False  # of a blocking command: its time has passed
         self.memory: dict[object, Any] = {}  # what a blocking command keeps for its next attempt
         self.messages: list[Message] = []  # to publish after the commit
+        self.scripts: Scripts = {}  # see KnownScripts.current
 
     @property
     def now_ms(self) -> int:

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from functools import cache
+from hashlib import sha1
 
 import msgspec
 
@@ -10,6 +11,7 @@ from zkv.gateway.redis.commands.names import SYSTEM_DATABASE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys, no_keys
 from zkv.gateway.redis.data.dump import dump_functions, load_functions
+from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED, Script
 from zkv.gateway.redis.lua import LuaEngine
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, RedisError, Reply
@@ -36,14 +38,14 @@ def _split(words: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]]:
 def eval_(c: Context, source: bytes, *words: bytes) -> Reply:
     """EVAL script numkeys [key ...] [argument ...]"""
     keys, arguments = _split(words)
-    return _engine().run(c, _engine().compile(source), keys, arguments, read_only=False)
+    return _engine().run(c, c.scripts[_remember(c, source)], keys, arguments, read_only=False)
 
 
 @command("eval_ro", -3, counted_keys(1))
 def eval_ro(c: Context, source: bytes, *words: bytes) -> Reply:
     """EVAL_RO script numkeys [key ...] [argument ...]"""
     keys, arguments = _split(words)
-    return _engine().run(c, _engine().compile(source), keys, arguments, read_only=True)
+    return _engine().run(c, c.scripts[_remember(c, source)], keys, arguments, read_only=True)
 
 
 @command("evalsha", -3, counted_keys(1), writes=True)
@@ -59,34 +61,41 @@ def evalsha_ro(c: Context, digest: bytes, *words: bytes) -> Reply:
 
 
 def _run_stored(c: Context, digest: bytes, words: Sequence[bytes], *, read_only: bool) -> Reply:
-    if not _knows(c, digest):
+    if digest not in c.scripts:
         raise RedisError("NOSCRIPT No matching script. Please use EVAL.")
     keys, arguments = _split(words)
-    return _engine().run(c, digest, keys, arguments, read_only=read_only)
+    return _engine().run(c, c.scripts[digest], keys, arguments, read_only=read_only)
 
 
-def _knows(c: Context, digest: bytes) -> bool:
-    """Whether a script is known, here or from another gateway."""
-    if _engine().knows(digest):
-        return True
-    source = c.other_database(SYSTEM_DATABASE).string(b"script:" + digest)
-    if source is not None:
-        _engine().compile(source)
-    return source is not None
+def _remember(c: Context, source: bytes) -> bytes:
+    """Compile a script, add it to the known ones, and return its SHA-1."""
+    digest = sha1(source).hexdigest().encode()
+    script = c.scripts.get(digest) or Script(source)
+    _engine().compile(script)
+    c.scripts[digest] = script
+    return digest
+
+
+def named_scripts(name: str, arguments: Sequence[bytes]) -> Sequence[bytes] | None:
+    """The SHA-1s among the arguments of a command. None: it does not use `Context.scripts`."""
+    if not name.startswith(("eval", "script|")):
+        return None
+    count = len(arguments) if name == "script|exists" else name.startswith("evalsha")
+    return [digest.lower() for digest in arguments[:count]]
 
 
 @command("script|load", 3, no_keys, writes=True)
 def script_load(c: Context, source: bytes) -> Reply:
     """SCRIPT LOAD script"""
-    digest = _engine().compile(source)
-    c.other_database(SYSTEM_DATABASE).set(b"script:" + digest, source)
+    digest = _remember(c, source)
+    c.other_database(SYSTEM_DATABASE).set(STORED + digest, source)
     return digest
 
 
 @command("script|exists", -3, no_keys)
 def script_exists(c: Context, *digests: bytes) -> Reply:
     """SCRIPT EXISTS digest [digest ...]"""
-    return [int(_knows(c, digest.lower())) for digest in digests]
+    return [int(digest.lower() in c.scripts) for digest in digests]
 
 
 @command("script|flush", -2, no_keys, writes=True)
@@ -96,9 +105,10 @@ def script_flush(c: Context, *mode: bytes) -> Reply:
         raise RedisError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     system = c.other_database(SYSTEM_DATABASE)
     for key in c.view.names(SYSTEM_DATABASE):
-        if key.startswith(b"script:"):
+        if key.startswith(STORED):
             system.delete(key)
-    _engine().forget()
+    system.set(FLUSHED, b"")
+    c.scripts = {}  # for the following commands of this execution
     return OK
 
 

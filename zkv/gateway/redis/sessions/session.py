@@ -263,7 +263,7 @@ _WAITING: Final = (
 )
 _SCRIPTS: Final = ("eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro")
 _PUBLISHING: Final = ("publish", "spublish")
-_ALONE: Final = frozenset((*_WAITING, *_SCRIPTS, "keys", "randomkey"))
+_ALONE: Final = frozenset((*_WAITING, *_SCRIPTS, "keys", "randomkey", "script|flush"))
 _WHILE_SUBSCRIBED: Final = frozenset(
     ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "ping", "quit", "reset")
 )

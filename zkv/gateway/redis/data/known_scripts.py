@@ -1,0 +1,70 @@
+"""The scripts that a gateway knows: those of its clients, and those that SCRIPT LOAD has stored.
+
+SCRIPT FLUSH writes a row, and replies after SCRIPTS_KNOWN_S. A gateway uses its scripts for that long after it has read
+the row, and forgets them when the row has another version.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any, Final
+
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.store import RowAddress, Rows, version_of
+from zkv.net import machine
+
+STORED: Final = b"script:"  # the prefix of the key of a stored script; its SHA-1 follows
+FLUSHED: Final = b"scripts-flushed"  # the key that SCRIPT FLUSH writes
+_DIGEST_BYTES: Final = 40
+
+
+@dataclass(slots=True)
+class Script:
+    """`compiled`: the function of Lua; None before the first use."""
+
+    source: bytes
+    compiled: Any = None
+
+
+Scripts = dict[bytes, Script]  # by the SHA-1 of the source, in lower case
+
+
+class KnownScripts:
+    """`database`: has the stored scripts. The methods raise ZkvError."""
+
+    def __init__(self, rows: Rows, database: int) -> None:
+        self._rows = rows
+        self._database = database
+        self._scripts: Scripts = {}
+        self._version = 0
+        self._read_s = float("-inf")  # when the read of that version began
+
+    async def current(self, digests: Iterable[bytes]) -> Scripts:
+        """The scripts for a command that has begun before this call, with the stored ones among `digests`.
+
+        The command can add to them. After a flush, later commands get another dictionary.
+        """
+        began_s = machine.monotonic_s()
+        if began_s - self._read_s >= limits.SCRIPTS_KNOWN_S:
+            flushed = self._address(FLUSHED)
+            version = version_of((await self._rows.load([flushed])).rows[flushed])
+            if began_s >= self._read_s:
+                self._scripts = self._scripts if version == self._version else {}
+                self._version, self._read_s = version, began_s
+        scripts = self._scripts
+        unknown = {
+            self._address(STORED + one): one for one in digests if one not in scripts and len(one) == _DIGEST_BYTES
+        }
+        if unknown:
+            for address, row in (await self._rows.load([*unknown])).rows.items():
+                if row is not None:
+                    scripts[unknown[address]] = Script(row.value[r.HEADER_BYTES :])
+        return scripts
+
+    async def flushed(self) -> None:
+        """SCRIPT FLUSH was committed. Return when no gateway uses the earlier scripts."""
+        await asyncio.sleep(limits.SCRIPTS_KNOWN_S * limits.CLOCK_MARGIN)
+
+    def _address(self, key: bytes) -> RowAddress:
+        return RowAddress(self._database, r.head_key(key))

@@ -3,10 +3,15 @@
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.stepping import at_each_step, keep_house
 from zkv.core.client.request import KeyRequest, Request
+from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.documents.errors import Code
+from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import DOCUMENT_BYTES_MAX
+from zkv.documents.store.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES
 from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.transactions.transaction import commit_again
 from zkv.errors import Unavailable
 
 CONTENT = b"0123456789" * 250_000
@@ -74,3 +79,41 @@ def test_pieces_of_an_interrupted_write_end() -> None:
     shop.memory.before = lambda request: None
     shop.insert({"_id": 2, "photo": CONTENT})
     assert pieces(shop) == 2 * len(shop.memory.ends)
+
+
+def test_write_to_several_buckets_leaves_no_pieces_wherever_it_stops(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ROW_BYTES", 200)
+    monkeypatch.setattr(limits, "LEASE_MS", 0)
+    documents = [{"_id": number, "text": "x" * 300} for number in range(3)]
+
+    def make() -> Shop:
+        shop = Shop()
+        shop.run(shop.client.create_collection(USERS, is_sharded=True))
+        return shop
+
+    for fate in ("killed", "paused", "duplicate"):
+        for shop, running in at_each_step(make, lambda shop: shop.client.insert(USERS, documents)):
+            if fate == "duplicate":
+                shop.run(shop.new_client().insert(USERS, documents[:1]))
+            else:
+                keep_house(shop)
+            if fate != "killed":
+                running.finish()
+            keep_house(shop)
+            for key in [key for key in shop.memory.ends if b"/o" in key]:
+                shop.memory.store(key, None)
+            found = shop.find(sort={"_id": 1})
+            assert found == documents or (fate != "paused" and found == documents[: len(found)])
+            assert pieces(shop) == 2 * len(found)
+            assert not [key for key in shop.memory.keys if key.startswith((CATALOGUE_PIECES, CATALOGUE_GARBAGE))]
+
+
+def test_rows_of_sessions_get_their_ttl_with_the_commit() -> None:
+    shop = Shop()
+    shop.run(shop.client.create_collection(USERS, is_sharded=True))
+    shop.run(shop.client.insert(USERS, [{"_id": number} for number in range(9)], retry=RetryId(b"session", 1)))
+    transaction = shop.client.begin_transaction()
+    shop.run(transaction.commit(RetryId(b"session", 2)))
+    shop.run(commit_again(RetryId(b"session", 3)))
+    written = [one for batch in shop.memory.writes for one in batch if getattr(one, "key", b"").endswith(b"session")]
+    assert [type(one) for one in written] == [PutWithTtl] * 3

@@ -11,10 +11,10 @@ index rows new versions. So there are three ways to get a collection:
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from zkv.core.client.scan import ScanRow
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
@@ -27,6 +27,7 @@ from zkv.documents.store.collection import (
     Index,
     Namespace,
     decode_name_row,
+    encode_former,
     encode_indexes,
     encode_name_row,
     index_row_keys,
@@ -39,7 +40,9 @@ from zkv.documents.store.keys import (
     COUNT,
     DESCRIPTION,
     INDEXES,
+    SESSION_TTL_MS,
     bucket_prefixes,
+    former_key,
     name_key,
 )
 from zkv.documents.store.requests import Steps
@@ -191,6 +194,7 @@ class Catalogue:
             operations: list[AtomicOperation] = [
                 Delete(name_key(*source), collection.name_versions[-1]),
                 PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
+                *_loss_of_name(collection),
                 # The new versions show other clients that the collection has another name.
                 *index_rows(collection),
                 Put(collection.prefixes[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
@@ -237,13 +241,16 @@ class Catalogue:
             found[key.removeprefix(CATALOGUE_DROPPED)] = Namespace(*value.decode().split("\0"))
         return found
 
-    def _create(self, collection: Collection) -> Steps[bool]:
-        key = name_key(*collection.namespace)
-        operations = [PutIf(key, encode_name_row(collection), 0), *index_rows(collection)]
-        self.forget(collection.namespace)
+    def write(self, operations: Sequence[AtomicOperation]) -> Steps[bool]:
+        """Write rows of the catalogue. The result: whether the conditions held."""
         while (outcome := (yield from self._write_catalogue(operations))).failed == requests.LOCKED:
-            yield from _read_row(key)  # waits for the other transaction
+            yield from _read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
         return outcome.failed is None
+
+    def _create(self, collection: Collection) -> Steps[bool]:
+        self.forget(collection.namespace)
+        put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
+        return (yield from self.write([put, *index_rows(collection)]))
 
     def _change(self, namespace: Namespace, operations: Sequence[AtomicOperation]) -> Steps[bool]:
         """Write a change of the collection. The result: whether its conditions held."""
@@ -319,7 +326,15 @@ def _removal(collection: Collection) -> list[AtomicOperation]:
     keys = index_row_keys(collection.prefixes)
     removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
     name = "\0".join(collection.namespace).encode()
-    return [*removed, Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
+    marks = [Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
+    return [*removed, *marks, *_loss_of_name(collection)]
+
+
+def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
+    """Tell repetitions of retryable writes where the outcomes of their first attempts can be."""
+    if is_temporary(collection.namespace):
+        return []
+    return [PutWithTtl(former_key(*collection.namespace), encode_former(collection), SESSION_TTL_MS)]
 
 
 def read_rows(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
@@ -344,12 +359,14 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
             return None
         collection = decode_name_row(namespace, name_row.value, name_row.version)
         rows = [row for row in (yield from read_rows(index_row_keys(collection.prefixes))).values() if row is not None]
-        before, name_row = name_row, (yield from _read_row(key))
+        again = yield from read_rows([key, former_key(*namespace)])
+        before, name_row, former = name_row, again[key], again[former_key(*namespace)]
         if name_row != before:
             continue
         if len(rows) < len(collection.prefixes):
             raise incomplete(namespace)
         if len({row.value for row in rows}) == 1:
+            collection = collection._replace(former=former.value if former is not None else None)
             return with_indexes(collection, rows[0].value, [row.version for row in rows])
     raise DocumentError(f"other clients changed the collection {namespace} too often", Code.WriteConflict)
 

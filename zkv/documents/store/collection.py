@@ -11,6 +11,7 @@ from zkv.documents.store.keys import INDEXES, bucket_of, bucket_prefixes, index_
 
 ID_INDEX = "_id_"
 _EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
+_FORMER_MAX = 100  # a retryable write survives so many drops or replacements between two of its attempts
 
 
 class Namespace(NamedTuple):
@@ -78,7 +79,8 @@ class Collection(NamedTuple):
 
     A write requires these versions, so it keeps exactly the indexes that the collection has. `next_index` is the number
     of the next new index. `validation`: see `validation_of`. `name_versions`: the versions that its row of the
-    catalogue had before changes of the options, then the present one.
+    catalogue had before changes of the options, then the present one. `former`: the collections that had its name
+    lately, for `former_prefixes`; None: no attempt of a retryable write can have ended elsewhere.
     """
 
     namespace: Namespace
@@ -91,6 +93,7 @@ class Collection(NamedTuple):
     versions: tuple[int, ...] = ()
     validation: bytes = b""
     name_versions: tuple[int, ...] = ()
+    former: bytes | None = None
 
     @property
     def ready_indexes(self) -> list[Index]:
@@ -132,6 +135,17 @@ def decode_name_row(namespace: Namespace, value: bytes, version: int) -> Collect
     prefixes = bucket_prefixes(row["id"], is_sharded=row["sharded"])
     versions = (*map(int, row.get("earlier", ())), version)
     return Collection(namespace, row["id"], bytes(row["uuid"]), row["options"], prefixes, name_versions=versions)
+
+
+def encode_former(collection: Collection) -> bytes:
+    """The former collections of the name, after this one has lost it. A `*` follows the id of a sharded one."""
+    own = collection.id + (b"*" if collection.is_sharded else b"")
+    return b" ".join([own, *(one for one in (collection.former or b"").split() if one != own)][:_FORMER_MAX])
+
+
+def former_prefixes(former: bytes) -> list[bytes]:
+    """The prefixes of all buckets of the former collections."""
+    return [one for old in former.split() for one in bucket_prefixes(old.rstrip(b"*"), is_sharded=old.endswith(b"*"))]
 
 
 def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes) -> bytes:

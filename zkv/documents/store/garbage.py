@@ -11,6 +11,7 @@ from zkv.core.shard.commands import Delete
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import read_rows, rows_with_prefix
 from zkv.documents.store.keys import CATALOGUE_DROPPED, CATALOGUE_GARBAGE, KEEP_CHANGES_S, SLASH, TABLE
+from zkv.documents.store.large_values import is_of_session
 from zkv.documents.store.parallel import each
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
@@ -44,12 +45,15 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
     for count in range(requests_max):
         request: KeyRequest[Any] | None = progress.next_request()
         if request is None:
-            if SLASH not in prefix:  # a collection, not an index
+            if SLASH not in prefix:  # a collection, not an index or pieces
                 yield ops.expire(CATALOGUE_DROPPED + prefix, KEEP_CHANGES_S, table=TABLE)
             yield requests.write([Delete(key, mark.version)])  # a newer mark stands for newer rows
             return count
         # After a restore, the prefix can be in use again. So the mark must have outlasted the scan of these rows.
         if request.kind != SCAN and (yield from read_rows([key]))[key] != mark:
             return count
-        progress.add_result((yield request))
+        result = yield request
+        if request.kind == SCAN:  # the rows of sessions expire; until then, repetitions of their writes need them
+            result = result._replace(rows=tuple([row for row in result.rows if not is_of_session(row[0])]))
+        progress.add_result(result)
     return requests_max

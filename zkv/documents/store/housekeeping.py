@@ -13,6 +13,7 @@ from zkv.documents.store.database_drops import finish_database_drops
 from zkv.documents.store.indexes import builds
 from zkv.documents.store.outputs import drop_abandoned_outputs
 from zkv.documents.store.parallel import each
+from zkv.documents.store.pending_pieces import discard_abandoned_pieces
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 from zkv.errors import ZkvError
@@ -31,8 +32,9 @@ def finish_builds(state: StoreState) -> Steps[None]:
 
 
 def collect_garbage(state: StoreState) -> Steps[None]:
-    """Finish drops of databases, roll back abandoned `$out` stages, and delete the rows of all that was dropped."""
-    yield from each([finish_database_drops(state), drop_abandoned_outputs(state), garbage.collect_garbage()])
+    """Finish drops of databases, roll back abandoned `$out` stages and writes, and delete all that was dropped."""
+    abandoned = [finish_database_drops(state), drop_abandoned_outputs(state), discard_abandoned_pieces(state)]
+    yield from each([*abandoned, garbage.collect_garbage()])
 
 
 def _in_collections(

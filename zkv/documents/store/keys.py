@@ -19,6 +19,9 @@ are in one shard, and an atomic batch on them costs one log entry:
     catalogue/ f ID BUILD                  why another client has rolled a build back; it expires
     catalogue/ g ID                        a dropped collection or index with rows that must still be deleted
     catalogue/ l NAME                      the lease on a build or on a temporary collection; it expires
+    catalogue/ p DATABASE NUL COLLECTION   the collections that had this name before; it expires
+    catalogue/ p DATABASE NUL COLLECTION NUL s SESSION    the answers of a session while the name had no collection
+    catalogue/ w ID BUCKET / o NAME        since when these pieces have no TTL and wait for their commit
     catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
 """
 
@@ -36,6 +39,8 @@ CATALOGUE_DROPPED: Final = b"catalogue/d"
 CATALOGUE_GARBAGE: Final = b"catalogue/g"
 CATALOGUE_FAILURES: Final = b"catalogue/f"
 CATALOGUE_LEASES: Final = b"catalogue/l"
+CATALOGUE_FORMER: Final = b"catalogue/p"
+CATALOGUE_PIECES: Final = b"catalogue/w"
 CATALOGUE_DATABASE_DROPS: Final = b"catalogue/x"
 
 BUILD: Final = b"b"
@@ -53,12 +58,18 @@ INDEX_NUMBER_BYTES: Final = 2
 SLASH: Final = b"/"
 
 
+SESSION_TTL_MS: Final = 1_800_000  # drivers end a session that was not used for this time
 KEEP_CHANGES_S: Final = 86_400.0  # so long, a change stream can continue after an interruption
 
 
 def name_key(database: str, collection: str) -> bytes:
     """The catalogue's row of a collection."""
     return CATALOGUE_NAMES + f"{database}\0{collection}".encode()
+
+
+def former_key(database: str, collection: str) -> bytes:
+    """The catalogue's row with the collections that had this name."""
+    return CATALOGUE_FORMER + f"{database}\0{collection}".encode()
 
 
 def transaction_key(session: bytes) -> bytes:

@@ -18,7 +18,7 @@ from zkv.core.client.request import (
 )
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.transactions.transaction import operation_bytes
-from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
 from zkv.core.shard.key_layout import Row, unpack_row
 from zkv.documents.errors import DocumentError
@@ -68,9 +68,7 @@ def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     group = group_of(keys[0]) + SLASH
     if all(key.startswith(group) for key in keys):
         return AtomicRequest(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, size, single=False)
-    # A transaction over several shards cannot set a TTL.
-    plain = [_without_ttl(operation) for operation in operations]
-    return CommitRequest(tuple([(TABLE, operation) for operation in plain]), _outcome, size)
+    return CommitRequest(tuple([(TABLE, operation) for operation in operations]), _outcome, size)
 
 
 def if_table(steps: Callable[[], Steps[T]], nothing: T) -> Steps[T]:
@@ -95,12 +93,6 @@ def create_table(random: Callable[[], float]) -> Request[None]:
     """Create the table `documents`. Raises TableExists if another client was first."""
     nonce = int(random() * 2**31) << 31 | int(random() * 2**31)
     return admin.create_table(TABLE, nonce, partitioner="range", splits=SPLITS, delimiter=DELIMITER)
-
-
-def _without_ttl(operation: AtomicOperation) -> AtomicOperation:
-    if isinstance(operation, PutWithTtl):
-        return PutIf(operation.key, operation.value, operation.version)
-    return operation
 
 
 def _rows(raws: Sequence[bytes | None], reply: ReplyInfo) -> list[Row | None]:

@@ -6,24 +6,21 @@ writes its own on condition that the row still has that version. So one attempt 
 """
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from zkv.core.client import operations as ops
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document, decode, encode
-from zkv.documents.store.keys import SESSION, SLASH, TABLE, group_of
+from zkv.documents.store.collection import Collection
+from zkv.documents.store.keys import SESSION, SESSION_TTL_MS, SLASH, group_of
 from zkv.documents.store.large_values import is_header, read_pieces
 from zkv.documents.store.requests import Steps
-from zkv.errors import ZkvError
 
 Answer = Mapping[str, Any]
 Outcome = Answer | DocumentError  # of a statement
 
-TTL_S: Final = 1_800  # drivers end a session that was not used for this time
 _ERROR_BYTES_MAX: Final = 8 * 1024  # of a stored error; a larger one loses its details
 
 # Frequent answers have one byte, so that the answers to 1,000 statements stay small.
@@ -95,7 +92,7 @@ class SessionRow(NamedTuple):
             content["a"] = self.answers
         if self.errors:
             content["e"] = self.errors
-        return PutWithTtl(key, encode(content), TTL_S * 1_000, self.version)
+        return PutWithTtl(key, encode(content), SESSION_TTL_MS, self.version)
 
 
 _NO_ROW: Final = SessionRow()
@@ -107,6 +104,7 @@ class Sessions:
     def __init__(self) -> None:
         self._rows: dict[bytes, SessionRow] = {}
         self._numbers: dict[bytes, int] = {}
+        self.former_numbers: dict[bytes, int] = {}  # the highest in the former collections, by `_former_id`
 
     def begin(self, retry: RetryId) -> None:
         """Note that the session has come to this number. Raises OutdatedNumber."""
@@ -141,13 +139,15 @@ class RetryableWrite:
     It has its own view of the session's rows: the row in which it found no outcome is the condition of its commit.
     """
 
-    __slots__ = ("_rows", "_sessions", "id")
+    __slots__ = ("_former", "_former_of", "_rows", "_sessions", "id")
 
     def __init__(self, sessions: Sessions, retry: RetryId) -> None:
         sessions.begin(retry)
         self.id = retry
         self._sessions = sessions
         self._rows: dict[bytes, SessionRow] = {}
+        self._former: Sequence[SessionRow] = ()  # the rows with this number or a higher one in former collections
+        self._former_of = b""
 
     @property
     def is_newest(self) -> bool:
@@ -164,7 +164,24 @@ class RetryableWrite:
         row = self._rows.get(key)
         if row is None:
             row = self._rows[key] = self._sessions.known(key)
+        for former in self._former:
+            if (found := former.outcome(self.id.number, statement)) is not None:
+                return found
         return row.outcome(self.id.number, statement)
+
+    def knows_former(self, collection: Collection) -> bool:
+        """Whether `outcome` has all that attempts have stored before this collection got its name."""
+        if collection.former is None:
+            return True
+        name, number = self._former_id(collection), self.id.number
+        return name == self._former_of or self._sessions.former_numbers.get(name, number) < number
+
+    def learn_former(self, collection: Collection | None, rows: Sequence[SessionRow]) -> None:
+        """These are the session's rows in the collections that had the name before this one, or before now."""
+        self._former = [row for row in rows if row.number >= self.id.number]
+        self._former_of = self._former_id(collection) if collection is not None else b""
+        if collection is not None:
+            _keep(self._sessions.former_numbers, self._former_of, max(row.number for row in rows))
 
     def row_with(self, key: bytes, outcomes: Mapping[int, Outcome]) -> SessionRow:
         """The row in which `outcome` found nothing, with these outcomes."""
@@ -175,23 +192,25 @@ class RetryableWrite:
         self._rows[key] = row
         self._sessions.learn(key, row if size <= limits.CACHED_SESSION_BYTES else None)
 
+    def _former_id(self, collection: Collection) -> bytes:
+        return b"%b %d %b" % (collection.id, collection.name_versions[-1], self.id.session)
+
 
 def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]:
     """Read the rows with these keys, after a commit has found another version of one."""
     rows: dict[bytes, Row | None] = yield requests.read_rows([key for _, key in writes])
     for write, key in writes:
-        version, value = rows[key] or (0, b"")
-        if is_header(value):  # the pieces expire shortly before their header
-            value = (yield from read_pieces(group_of(key) + SLASH, value)) or b""
-        content: Document = decode(value) if value else {"n": -1, "c": b""}
-        row = SessionRow(content["n"], bytes(content["c"]), content.get("a", {}), content.get("e", {}), version)
-        write.learn(key, row, len(value))
+        write.learn(key, *(yield from session_row(key, rows[key])))
 
 
-def set_ttl(key: bytes) -> Steps[None]:
-    """Let the row of a session expire. The write before has taken effect, so an error here is not its error."""
-    with suppress(ZkvError):
-        yield ops.expire(key, TTL_S, table=TABLE)
+def session_row(key: bytes, row: Row | None) -> Steps[tuple[SessionRow, int]]:
+    """The content of the row with this key, and its size."""
+    version, value = row or (0, b"")
+    if is_header(value):  # the pieces expire shortly before their header
+        value = (yield from read_pieces(group_of(key) + SLASH, value)) or b""
+    content: Document = decode(value) if value else {"n": -1, "c": b""}
+    found = SessionRow(content["n"], bytes(content["c"]), content.get("a", {}), content.get("e", {}), version)
+    return found, len(value)
 
 
 def _keep(cache: dict[bytes, Any], key: bytes, value: object) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
-from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckRange, CheckVersion
+from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import (
     ConditionError,
     Delete,
@@ -37,6 +37,7 @@ class Overlay:
         self._read: Rows = {}  # as the store has them
         self._written: Rows = {}
         self._increments: dict[bytes, int] = {}
+        self._ttls: dict[bytes, int] = {}  # of the written rows that expire
         self._version = _OWN_VERSIONS
 
     def unknown(self, keys: Iterable[bytes]) -> list[bytes]:
@@ -103,6 +104,8 @@ class Overlay:
             written = self._written.get(key)
             if key not in self._written or (written is None and read is None):
                 checks.append(CheckVersion(key, version))
+            elif written is not None and key in self._ttls:
+                writes.append(PutWithTtl(key, written.value, self._ttls[key], version))
             else:
                 writes.append(Delete(key, version) if written is None else PutIf(key, written.value, version))
         for key, written in self._written.items():
@@ -122,10 +125,12 @@ class Overlay:
         if isinstance(operation, Increment):
             self._increments[operation.key] = self._increments.get(operation.key, 0) + operation.by
             return Incremented(0, _OWN_VERSIONS)
-        if not isinstance(operation, Put | PutIf | Delete | CheckVersion):
-            what = "documents above 960 KiB cannot be written in a transaction"
+        if not isinstance(operation, Put | PutIf | PutWithTtl | Delete | CheckVersion):
+            what = "the operation is not supported in a transaction"
             raise DocumentError(what, Code.OperationNotSupportedInTransaction)
         key = operation.key
+        if isinstance(operation, PutWithTtl):
+            self._ttls[key] = operation.ttl_ms
         expected = ANY_VERSION if isinstance(operation, Put) else operation.version
         if expected != ANY_VERSION:
             row = self.row(key)

@@ -12,15 +12,15 @@ from zkv import limits
 from zkv.core.client.request import READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.transactions.transaction import commit_request
-from zkv.core.shard.atomic_batch import AtomicOperation
-from zkv.core.shard.commands import Failed, Increment, Put, PutIf
+from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
+from zkv.core.shard.commands import Failed, Increment, Put
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import requests
-from zkv.documents.store.keys import TABLE, transaction_key
+from zkv.documents.store.keys import SESSION_TTL_MS, TABLE, transaction_key
 from zkv.documents.store.parallel import Together
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import OutdatedNumber, RetryId, Sessions, set_ttl
+from zkv.documents.store.sessions import OutdatedNumber, RetryId, Sessions
 from zkv.documents.store.state import attempts
 from zkv.documents.store.transactions.overlay import Overlay, range_check
 from zkv.documents.store.transactions.reads import Reads
@@ -94,7 +94,6 @@ class DocumentTransaction:
             raise DocumentError(f"Transaction {retry.number} has been aborted", Code.NoSuchTransaction)
         self._sessions.require_newest(retry)
         yield _commit_request([*operations, _put_outcome(retry, row, _COMMITTED)])
-        yield from set_ttl(transaction_key(retry.session))
 
     def _run(self, steps: Steps[T]) -> Steps[T]:
         answer: Any = None
@@ -183,7 +182,6 @@ def commit_again(retry: RetryId) -> Steps[bool]:
             if _has_ended(row, retry):
                 return _is_committed(row, retry)
             if (yield requests.write([_put_outcome(retry, row, _ABORTED)])).failed is None:
-                yield from set_ttl(transaction_key(retry.session))
                 break
     except NoSuchTable:  # a transaction that writes has created the table
         pass
@@ -211,10 +209,10 @@ def _read_outcome(retry: RetryId) -> Steps[Row | None]:
     return row
 
 
-def _put_outcome(retry: RetryId, row: Row | None, outcome: bytes) -> PutIf:
+def _put_outcome(retry: RetryId, row: Row | None, outcome: bytes) -> PutWithTtl:
     """The row with the outcome of the session's last transaction, on condition that there is no later one."""
     version = row.version if row is not None else 0
-    return PutIf(transaction_key(retry.session), b"%d %b" % (retry.number, outcome), version)
+    return PutWithTtl(transaction_key(retry.session), b"%d %b" % (retry.number, outcome), SESSION_TTL_MS, version)
 
 
 def _has_ended(row: Row | None, retry: RetryId) -> bool:

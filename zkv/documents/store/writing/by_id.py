@@ -7,6 +7,7 @@ trip.
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import takewhile
 
 from zkv.core.shard.key_layout import Row
@@ -29,6 +30,7 @@ from zkv.documents.store.writing.commits import (
     commit_changes,
     refuse,
     until_done,
+    without_match,
 )
 from zkv.documents.store.writing.effects import Effect, Modification, effect_of
 from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
@@ -142,10 +144,22 @@ class _Runner:
 
     def run(self, namespace: Namespace, first: Job) -> Steps[None]:
         """End the first job, at least."""
-        creates = first.modification.is_upsert
-        yield from until_done(self._state, namespace, self._attempt, creates=creates, retry=first.retry)
-        if first.outcome is None:  # there is no collection
-            first.outcome = first.modification.answer(Effect())
+        creates, missing = first.modification.is_upsert, partial(self._without_collection, namespace, first)
+        yield from until_done(
+            self._state, namespace, self._attempt, creates=creates, retry=first.retry, if_missing=missing
+        )
+
+    def _without_collection(self, namespace: Namespace, first: Job) -> Steps[None]:
+        """End the first job, and the statements of the same retryable write up to an upsert."""
+        jobs = [first]
+        if first.retry is not None:
+            jobs += takewhile(
+                lambda job: job.retry is first.retry and not job.modification.is_upsert, self._waiting()[1:]
+            )
+        answers = {job.statement: job.modification.answer(Effect()) for job in jobs}
+        outcomes = yield from without_match(self._state, namespace, first.retry, answers)
+        for job in jobs:
+            job.outcome = outcomes[job.statement]
 
     def _attempt(self, collection: Collection) -> Steps[None]:
         first, *others = self._waiting()[: self._most]
@@ -156,6 +170,8 @@ class _Runner:
             return
 
         def fits(job: Job) -> bool:
+            if job.retry is not None and not job.retry.knows_former(collection):
+                return False
             return collection.bucket(job.encoded_id) == bucket and job.stored_outcome(prefix) is None
 
         jobs = [first, *takewhile(fits, others)] if others else [first]

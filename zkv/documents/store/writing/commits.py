@@ -8,17 +8,19 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, PutWithTtl
-from zkv.core.shard.commands import PutIf
+from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import check, is_current
 from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.former_collections import read_former, without_collection
 from zkv.documents.store.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, group_of, kind_of
-from zkv.documents.store.large_values import WRITE_MS, piece_keys, write_pieces
+from zkv.documents.store.large_values import piece_keys, write_pieces
+from zkv.documents.store.pending_pieces import discard_pieces, keep_pieces
 from zkv.documents.store.reading.open_collection import ChangedCollection
 from zkv.documents.store.requests import LOCKED, Steps
-from zkv.documents.store.sessions import Outcome, RetryableWrite, SessionRow, read_sessions, set_ttl
+from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, SessionRow, read_sessions
 from zkv.documents.store.state import StoreState, attempts
 from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, shared_entries
 from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
@@ -53,6 +55,10 @@ class Recorded(NamedTuple):
     outcomes: Mapping[int, Outcome]
 
 
+def _nothing() -> Steps[None]:
+    yield from ()
+
+
 def until_done(
     state: StoreState,
     namespace: Namespace,
@@ -60,21 +66,26 @@ def until_done(
     *,
     creates: bool,
     retry: RetryableWrite | None = None,
+    if_missing: Callable[[], Steps[T | None]] = _nothing,
 ) -> Steps[T | None]:
-    """Repeat an attempt until nothing interferes, and return its result. None: there is no collection."""
+    """Repeat an attempt until nothing interferes, and return its result.
+
+    Without a collection, the attempt is `if_missing`.
+    """
     try:
         for _ in attempts():
             if creates:
                 collection: Collection | None = yield from state.catalogue.find_or_create(namespace)
             else:
                 collection = yield from state.catalogue.find(namespace)
-            if collection is None:
-                break
+            if collection is not None and retry is not None and not retry.knows_former(collection):
+                yield from read_former(state, collection, retry)
             try:
-                return (yield from attempt(collection))
+                return (yield from attempt(collection) if collection is not None else if_missing())
             except Interfered:
                 pass
             except NewMultikey as found:
+                assert collection is not None
                 yield from mark_multikey(state, collection, found)
             except (ChangedCollection, NoSuchTable):
                 state.catalogue.forget(namespace)
@@ -129,6 +140,16 @@ def refuse(
     return error
 
 
+def without_match(
+    state: StoreState, namespace: Namespace, retry: RetryableWrite | None, answers: Mapping[int, Answer]
+) -> Steps[Mapping[int, Outcome]]:
+    """The outcomes of statements that have found no collection, and then have these answers. Raises Interfered."""
+    outcomes = answers if retry is None else (yield from without_collection(state, namespace, retry, answers))
+    if outcomes is None:
+        raise Interfered
+    return outcomes
+
+
 def confirm(collection: Collection) -> Steps[None]:
     """Raise ChangedCollection unless the collection still has the indexes and the validator that refuse a write."""
     key = collection.prefixes[0] + INDEXES
@@ -154,10 +175,12 @@ def commit(
     rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
     puts = [row.put(one.key) for one, row in zip(recorded, rows, strict=True)]
     batch = [*conditions, *puts, *operations]
+    marks: list[Delete] = []
     try:
         if any(isinstance(one, _WITH_VALUE) and len(one.value) > limits.ROW_BYTES for one in batch):
-            batch = yield from _in_pieces(state, batch)
+            batch, marks = yield from _in_pieces(state, batch)
         if not all(one.write.is_newest for one in recorded):
+            yield from discard_pieces(state, marks)
             return AGAIN
         outcome: requests.Outcome = yield requests.write(batch)
     except NoSuchTable:  # it was dropped with all documents: begin again in a new one
@@ -168,11 +191,10 @@ def commit(
         if len(operations) <= limits.CACHED_WRITE_OPERATIONS:
             _remember(state, operations, versions[len(rows) :])
         for one, row, put, version in zip(recorded, rows, puts, versions, strict=False):
-            if isinstance(version, int) and version:
+            if isinstance(version, int) and version:  # a transaction over several shards returns none
                 one.write.learn(one.key, SessionRow(*row[:-1], version), len(put.value))
-            else:  # a transaction over several shards returns no version, and sets no TTL
-                yield from set_ttl(one.key)
         return None
+    yield from discard_pieces(state, marks)
     if outcome.failed == LOCKED:
         # A read waits until the outcome of the other transaction is known.
         yield requests.read_rows([cast(PutIf, operation).key for operation in batch[:_LOCKED_READ]])
@@ -201,26 +223,36 @@ def _prefix(key: bytes) -> bytes:
     return group_of(key) + SLASH
 
 
-def _in_pieces(state: StoreState, batch: Sequence[AtomicOperation]) -> Steps[list[AtomicOperation]]:
-    """Write the pieces of large values, and put headers in their place. The batch keeps the pieces of documents."""
-    groups = {group_of(cast(PutIf, operation).key) for operation in batch}
+def _in_pieces(
+    state: StoreState, batch: Sequence[AtomicOperation]
+) -> Steps[tuple[list[AtomicOperation], list[Delete]]]:
+    """Write the pieces of large values, and put headers in their place. Raises Interfered.
+
+    The new batch keeps the pieces of documents. The result also has its marks of pending pieces.
+    """
+    if state.is_in_transaction:
+        what = "documents above 960 KiB cannot be written in a transaction"
+        raise DocumentError(what, Code.OperationNotSupportedInTransaction)
     random = state.environment().random
     changed: list[AtomicOperation] = []
-    kept: list[AtomicOperation] = []
+    kept: list[list[bytes]] = []
     for operation in batch:
         is_large = isinstance(operation, _WITH_VALUE) and len(operation.value) > limits.ROW_BYTES
         if is_large and isinstance(operation, PutWithTtl):
-            header = yield from write_pieces(_prefix(operation.key), operation.value, random, operation.ttl_ms)
+            header = yield from write_pieces(_prefix(operation.key), operation.value, random, of_session=True)
             changed.append(PutWithTtl(operation.key, header, operation.ttl_ms, operation.version))
         elif is_large and isinstance(operation, PutIf) and kind_of(operation.key) == DOCUMENT:
-            # A transaction over several shards cannot change a TTL, so the pieces have none from the beginning.
-            prefix, has_ttl = _prefix(operation.key), len(groups) == 1
-            header = yield from write_pieces(prefix, operation.value, random, WRITE_MS if has_ttl else None)
+            header = yield from write_pieces(_prefix(operation.key), operation.value, random, of_session=False)
             changed.append(PutIf(operation.key, header, operation.version))
-            kept += [ExtendTtl(key, 0) for key in piece_keys(prefix, header)] if has_ttl else []
+            kept.append(piece_keys(_prefix(operation.key), header))
         else:
             changed.append(operation)
-    return [*changed, *kept]
+    if not kept or len({group_of(cast(PutIf, operation).key) for operation in batch}) == 1:
+        return [*changed, *[ExtendTtl(key, 0) for keys in kept for key in keys]], []
+    marks = yield from keep_pieces(state, kept)
+    if marks is None:
+        raise Interfered
+    return [*changed, *marks], marks
 
 
 def _remember(state: StoreState, operations: Sequence[AtomicOperation], results: Sequence[object]) -> None:

@@ -12,7 +12,15 @@ from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
 from zkv.documents.store.writing.by_id import Job, modify_by_id
 from zkv.documents.store.writing.changes import change_of
-from zkv.documents.store.writing.commits import Interfered, Recorded, Refused, commit_changes, refuse, until_done
+from zkv.documents.store.writing.commits import (
+    Interfered,
+    Recorded,
+    Refused,
+    commit_changes,
+    refuse,
+    until_done,
+    without_match,
+)
 from zkv.documents.store.writing.effects import Effect, Modification, effect_of
 
 _UPSERTS_MAX: Final = 3  # after so many duplicates without a matching document, the duplicate is the answer
@@ -64,10 +72,16 @@ def _search_and_modify(
             return (yield from refuse(state, collection, refused.error, retry, key, statement))
         return answer
 
-    outcome = yield from until_done(state, namespace, attempt, creates=modification.is_upsert, retry=retry)
+    def if_missing() -> Steps[Outcome]:
+        answers = {statement: modification.answer(Effect())}
+        return (yield from without_match(state, namespace, retry, answers))[statement]
+
+    creates = modification.is_upsert
+    outcome = yield from until_done(state, namespace, attempt, creates=creates, retry=retry, if_missing=if_missing)
+    assert outcome is not None
     if isinstance(outcome, DocumentError):
         raise outcome
-    return outcome if outcome is not None else modification.answer(Effect())
+    return outcome
 
 
 def _first_match(matches: Matches) -> Steps[Stored | None]:

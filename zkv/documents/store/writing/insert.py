@@ -1,6 +1,7 @@
 """Inserts documents, many in one log entry."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -42,10 +43,28 @@ def insert(
 ) -> Steps[tuple[int, Errors]]:
     """Insert documents. The result: the number of inserted documents, and the errors."""
     write = RetryableWrite(state.sessions, retry) if retry is not None else None
-    collection = yield from state.catalogue.find_or_create(namespace)
+    while True:
+        collection = yield from state.catalogue.find_or_create(namespace)
+        with suppress(_OtherBuckets):
+            return (yield from _insert(state, collection, documents, write, ordered=ordered))
+
+
+class _OtherBuckets(Exception):
+    """The documents were divided for a collection with other buckets. A retryable write begins again."""
+
+
+def _insert(
+    state: StoreState,
+    collection: Collection,
+    documents: Sequence[bytes | Mapping[str, Any]],
+    write: RetryableWrite | None,
+    *,
+    ordered: bool,
+) -> Steps[tuple[int, Errors]]:
+    namespace = collection.namespace
     new_id: Callable[[], object] = state.environment().new_object_id
-    if retry is not None and collection.is_sharded:
-        new_id = partial(_id_in_bucket, new_id, collection, collection.bucket(b"%b%d" % retry))
+    if write is not None and collection.is_sharded:
+        new_id = partial(_id_in_bucket, new_id, collection, collection.bucket(b"%b%d" % write.id))
     errors: Errors = {}
     prepared: list[NewDocument] = []
     for place, given in enumerate(documents):
@@ -57,7 +76,7 @@ def insert(
                 break
     inserted = 0
     for some in _batches(collection, prepared, ordered=ordered):
-        batch = _Batch(state, some, write, ordered=ordered)
+        batch = _Batch(state, some, write, ordered=ordered, is_sharded=collection.is_sharded)
         while batch.pending:
             try:
                 entry = yield from until_done(state, namespace, batch.attempt, creates=True, retry=write)
@@ -147,12 +166,19 @@ class _Entry:
 class _Batch:
     """Documents whose outcomes are stored in the bucket of the first one."""
 
-    __slots__ = ("_first", "_most", "_ordered", "_retry", "_state", "_taken", "pending")
+    __slots__ = ("_first", "_is_sharded", "_most", "_ordered", "_retry", "_state", "_taken", "pending")
 
     def __init__(
-        self, state: StoreState, documents: list[NewDocument], retry: RetryableWrite | None, *, ordered: bool
+        self,
+        state: StoreState,
+        documents: list[NewDocument],
+        retry: RetryableWrite | None,
+        *,
+        ordered: bool,
+        is_sharded: bool,
     ) -> None:
         self.pending = documents
+        self._is_sharded = is_sharded
         self._state = state
         self._retry = retry
         self._ordered = ordered
@@ -163,6 +189,8 @@ class _Batch:
     def attempt(self, collection: Collection) -> Steps[_Entry]:
         """Insert as many pending documents as fit into one log entry. Raises Interfered."""
         state, retry = self._state, self._retry
+        if retry is not None and collection.is_sharded != self._is_sharded:
+            raise _OtherBuckets
         key = retry.key(collection.prefixes[collection.bucket(self._first)]) if retry is not None else b""
         entry = self._decide(collection, key)
         recorded = [Recorded(retry, key, entry.new)] if retry is not None and entry.new else []

@@ -63,12 +63,12 @@ class CoordinatorPeers:
 
     def refuses(self, hello: CoordinatorHello, *, has_version_floor: bool) -> bool:
         """Whether the other coordinator's protocol version cannot work in this group. Logs the reason."""
-        who = f"refused coordinator {hello.name}: it"
+        peer = f"refused coordinator {hello.name}: it"
         if not versions.is_compatible(hello.protocol):
-            self._log(hello.name, versions.version_mismatch(who, hello.protocol, "this coordinator"))
+            self._log(hello.name, versions.version_mismatch(peer, hello.protocol, "this coordinator"))
             return True
         if has_version_floor and hello.protocol < versions.VERSION_FLOOR_SINCE:
-            self._log(hello.name, f"{who} speaks protocol {hello.protocol} and cannot read the map: upgrade it")
+            self._log(hello.name, f"{peer} speaks protocol {hello.protocol} and cannot read the map: upgrade it")
             return True
         return False
 

@@ -168,9 +168,12 @@ WAYS_OUT: dict[str, Callable[[Transaction], object]] = {
     "failed condition": lambda txn: txn.check("missing"),
     "too large": lambda txn: [txn.put(str(number), "") for number in range(1_001)],
 }
+QUICK_WAYS = ("error of zkv", "cancel", "failed condition")
 
 
-@pytest.mark.parametrize("way", WAYS_OUT)
+@pytest.mark.parametrize(
+    "way", [way if way in QUICK_WAYS else pytest.param(way, marks=pytest.mark.release) for way in WAYS_OUT]
+)
 def test_function_that_saw_half_of_a_transaction_is_repeated(client: zkv.Client, transact: Run, way: str) -> None:
     def audit(txn: Transaction) -> int:
         total = torn_sum(client, txn)
@@ -181,7 +184,7 @@ def test_function_that_saw_half_of_a_transaction_is_repeated(client: zkv.Client,
     assert transact(audit) == 200
 
 
-@pytest.mark.parametrize("way", ["exception", "cancel"])
+@pytest.mark.parametrize("way", ["exception", pytest.param("cancel", marks=pytest.mark.release)])
 def test_block_that_saw_half_of_a_transaction_raises_conflict(client: zkv.Client, way: str) -> None:
     def audit() -> None:
         with client.transaction() as txn:
@@ -192,7 +195,7 @@ def test_block_that_saw_half_of_a_transaction_raises_conflict(client: zkv.Client
         audit()
 
 
-@pytest.mark.parametrize("count", [2, 1_200])
+@pytest.mark.parametrize("count", [2, pytest.param(1_200, marks=pytest.mark.release)])
 def test_exception_after_consistent_reads_reaches_the_caller(client: zkv.Client, transact: Run, count: int) -> None:
     keys = [f"row/{number}" for number in range(count)]
     client.mput(dict.fromkeys(keys[:1_000], ""), table=TABLE)
@@ -260,3 +263,25 @@ def test_function_that_would_not_run_is_refused(client: zkv.Client, zkv_cluster:
     with pytest.raises(zkv.InvalidRequest, match="async def"):
         asyncio.run(with_plain_function())
     assert client.get("written", table=TABLE) is None
+
+
+@pytest.mark.parametrize("is_validated", [False, pytest.param(True, marks=pytest.mark.release)])
+def test_condition_that_failed_after_a_change_of_the_read_is_repeated(
+    client: zkv.Client, transact: Run, *, is_validated: bool
+) -> None:
+    """The shard of the order refuses the commit before that of the number is asked."""
+
+    def order(txn: Transaction, *, is_overtaken: bool = True) -> int:
+        number = int(txn.get("number") or 0)
+        if is_validated:
+            txn.get(ACCOUNTS[0], table=TABLE)
+            assert not txn.has_conflict()
+        if number == 1 and is_overtaken:
+            client.transact(lambda other: order(other, is_overtaken=False))
+            assert client.get("order/1", table=TABLE) == b""  # its row is not locked any more
+        txn.increment("number")
+        txn.put(f"order/{number}", "", table=TABLE, if_absent=True)
+        return number
+
+    client.put("number", "1")
+    assert transact(order) == 2

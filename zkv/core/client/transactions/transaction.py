@@ -30,7 +30,7 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.errors import Conflict, InvalidRequest, TooLarge, ZkvError
+from zkv.errors import ConditionFailed, Conflict, InvalidRequest, TooLarge, ZkvError
 
 RowKey = tuple[str, bytes]  # table, key
 
@@ -135,8 +135,13 @@ class TransactionBuffer:
         return request
 
     def commit_failed(self, error: ZkvError) -> None:
-        """The request of `commit` has ended with this error."""
+        """The request of `commit` has ended with this error.
+
+        A failed condition is a read of a later moment. Its shard can refuse before the others have checked their rows.
+        """
         self.may_have_effect = error.effect != "none"
+        if isinstance(error, ConditionFailed):
+            self._consistent = 0
 
     def needs_validation(self, error: BaseException | None) -> bool:
         """Whether `validation` must precede the end of the transaction: with this exception, or without one."""

@@ -4,7 +4,7 @@ import pytest
 from msgspec import structs
 
 from tests.core.client.fake_cluster import Call, FakeCluster
-from tests.core.client.fake_shards import REQUEST_LOST
+from tests.core.client.fake_shards import COORDINATOR, REQUEST_LOST
 from zkv.core.client.transactions.waiting import wait_for_range, wait_for_row
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
@@ -18,8 +18,9 @@ from zkv.errors import Timeout, Unavailable
 class LateLeaders(FakeCluster):
     """Two shards without rows. They answer a wait only if its condition does not hold."""
 
-    def __init__(self) -> None:
-        super().__init__(partitioner=Partitioner.RANGE, splits=(b"m",))
+    def __init__(self, *, direct: bool = True) -> None:
+        given = (COORDINATOR,) if direct else ("n1:1",)
+        super().__init__(partitioner=Partitioner.RANGE, splits=(b"m",), given=given, direct=direct)
         self.fault = self.reply_to_wait
 
     def reply_to(self, address: str, frame: Message) -> Message | None:
@@ -35,9 +36,10 @@ class LateLeaders(FakeCluster):
         return self.ask(wait_for_row("default", key, 0), timeout_ms=timeout_ms)
 
 
+@pytest.mark.parametrize("direct", [True, False])
 @pytest.mark.parametrize("timeout_ms", [200, 3_000, 10_200, 11_000])
-def test_waits_with_late_replies_return_false_at_their_deadline(timeout_ms: int) -> None:
-    cluster = LateLeaders()
+def test_waits_with_late_replies_return_false_at_their_deadline(timeout_ms: int, *, direct: bool) -> None:
+    cluster = LateLeaders(direct=direct)
     deadline_ms = cluster.now_ms + timeout_ms
     calls = [cluster.wait(b"%c%d" % (letter, number), timeout_ms) for letter in b"az" for number in range(20)]
     calls.append(cluster.ask(wait_for_range("default", b"", b"b", []), timeout_ms=timeout_ms))
@@ -62,6 +64,15 @@ def test_wait_at_a_silent_leader_is_an_error(silent_after_ms: int) -> None:
     cluster.run(failing, other)
     assert isinstance(failing.outcome, Timeout | Unavailable)
     assert other.outcome is False
+
+
+def test_forwarded_wait_finds_a_change_at_a_leader_that_the_map_does_not_show() -> None:
+    cluster = LateLeaders(direct=False)
+    call = cluster.wait(b"z", 9_000)
+    cluster.run(for_ms=1_000)  # the leader fails without a reply, and the row is written at the next one
+    cluster.fault = lambda address, group: Changed(group.id, True)
+    cluster.run(call)
+    assert call.outcome is True
 
 
 def test_wait_of_a_closed_client_is_an_error() -> None:

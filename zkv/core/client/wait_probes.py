@@ -3,6 +3,9 @@
 A leader replies to a wait shortly before its deadline. If thousands of waits end together, many replies are late. So
 the client sends a probe after the waits of a shard, near their deadline. If the leader answers the probe, it has no
 change to report for these waits. They then end with False at their deadline, also without a reply of their own.
+
+A node that forwards a wait does not report the failure of that leader, and another leader would answer the probe. So a
+forwarded wait is first sent again.
 """
 
 from collections.abc import Sequence
@@ -61,15 +64,21 @@ class WaitProbes:
         return timers[0][0] if timers else NEVER
 
     def due(self, now_ms: int) -> list[SubRequest]:
-        """The probes to send now: one for each shard with waits that need one."""
+        """What to send now: forwarded waits again, and one probe for each shard with waits that need one."""
         if not self._timers or self._timers[0][0] > now_ms:
             return []
         by_shard: dict[ShardId, _Unchanged] = {}
+        repeated: list[SubRequest] = []
         while self._timers and self._timers[0][0] <= now_ms:
             attempt = self._in_flight.attempts.get(heappop(self._timers)[1])
-            if attempt is not None and not attempt.superseded and now_ms < _deadline_ms(attempt):
+            if attempt is None or attempt.superseded or now_ms >= _deadline_ms(attempt):
+                continue
+            if attempt.forwarding and attempt.sent_ms < _deadline_ms(attempt) - _PROBE_MS:
+                attempt.superseded = True
+                repeated += attempt.live_parts()
+            else:
                 by_shard.setdefault(attempt.info.shard, _Unchanged(self._in_flight)).attempts.append(attempt)
-        return [_probe(waits, now_ms) for waits in by_shard.values()]
+        return repeated + [_probe(waits, now_ms) for waits in by_shard.values()]
 
 
 def is_unchanged(request: KeyRequest[object]) -> bool:

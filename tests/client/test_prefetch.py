@@ -41,6 +41,7 @@ def test_scan_asks_for_the_page_again(server: FakeServer) -> None:
         assert dict([first, *rows]) == ROWS
 
 
+@pytest.mark.release
 def test_asyncio_scan_asks_for_the_page_again(server: FakeServer) -> None:
     async def main() -> dict[bytes, bytes]:
         async with await zkv.connect_async(server.coordinator) as client:

@@ -9,7 +9,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.lock_rules import LockState, lock_timeout
 from zkv.core.client.operations import Bytes
 from zkv.errors import ZkvError
-from zkv.net import machine
+from zkv.net.clock import now_ms
 
 if TYPE_CHECKING:
     from zkv.client.aio import AsyncClient
@@ -19,7 +19,7 @@ class AsyncLock(LockAttributes):
     """See `zkv.client.locks.Lock`: `async with client.lock(name) as lock:`."""
 
     def __init__(self, client: "AsyncClient", name: Bytes, *, ttl_s: float, wait_s: float | None, table: str) -> None:
-        super().__init__(LockState(ops.key_bytes(name), table, ttl_s, _now_ms), wait_s)
+        super().__init__(LockState(ops.key_bytes(name), table, ttl_s, now_ms), wait_s)
         self._client = client
         self._renewal: RenewalTask | None = None
 
@@ -63,7 +63,3 @@ class AsyncLock(LockAttributes):
         except ZkvError:
             if error is None:
                 raise
-
-
-def _now_ms() -> int:
-    return int(machine.monotonic_s() * 1_000)

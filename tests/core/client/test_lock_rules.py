@@ -101,3 +101,15 @@ def test_lost_lock_has_no_time_left() -> None:
     assert lock.left_ms == 0
     with pytest.raises(ConditionFailed, match="was lost"):
         next(lock.renew())
+
+
+def test_second_late_reply_gives_no_lock_that_has_expired() -> None:
+    clock = Clock()
+    lock = new_lock(clock)
+    steps = lock.acquire(b"me", 60)
+    next(steps)
+    clock.ms += 5_000
+    steps.send([5])
+    clock.ms += 9_000
+    assert operations(steps.send([True])) == [ExtendTtl(b"job", 9_000, 5)]
+    assert (finish(steps, True), lock.left_ms) == (True, 9_000)

@@ -138,7 +138,7 @@ class LockState(Renewable):
             if entry is None or entry.value != owner:
                 return 0 if entry is None else entry.version
             token, is_recent = entry.version, False
-        if not is_recent:  # the entry may have expired, and another client may hold the lock
+        while not is_recent:  # the entry may have expired, and another client may hold the lock
             began_ms = self._clock()
             try:
                 yield from result_of(ops.expire(self.name, ttl_s, table=self._table, if_version=token))
@@ -146,6 +146,7 @@ class LockState(Renewable):
                 return lost.version or 0
             except ZkvError as error:
                 raise _perhaps_taken(error) from None
+            is_recent = self._clock() - began_ms < self.ttl_ms
         self.token, self._renewed_ms, self._expires_ms = token, began_ms, began_ms + self.ttl_ms
         return None
 

@@ -128,3 +128,8 @@ def test_wrong_requests_are_refused_before_anything_is_sent(method: str, target:
 
 def test_pages_of_the_gateway_itself_may_use_it() -> None:
     assert ask(FakeClient(), "PUT", KEY, "v", "Origin: http://h:7480")[0] == 200
+
+
+def test_list_of_tables_in_an_outage_names_the_missing_map() -> None:
+    status, _, body = ask(FakeClient(errors.Timeout("no snapshot could be taken")), "GET", "/v1/tables")
+    assert (status, json.loads(body)["detail"]) == (504, "no process of the cluster has sent the shard map in time")

@@ -14,7 +14,7 @@ from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.errors import InvalidRequest, NoSuchTable, ZkvError
+from zkv.errors import InvalidRequest, NoSuchTable, Timeout, ZkvError
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http.messages import Request, Response, to_json
 from zkv.gateway.http.problems import members, status_of
@@ -114,10 +114,14 @@ class Tables:
 async def current_map(client: AsyncClient) -> MapSnapshot:
     """The shard map as the cluster has it now. The client's own map can lack a change that another gateway has made.
 
-    A client reads the map again before it reports a missing table, and no table has the empty name.
+    A client reads the map again before it reports a missing table, and no table has the empty name. So only the
+    request for the map is sent, which needs no right.
     """
-    with suppress(NoSuchTable):
-        await client.ask(SnapshotRequest([""]))
+    try:
+        with suppress(NoSuchTable):
+            await client.ask(SnapshotRequest([""]))
+    except Timeout as error:
+        raise Timeout("no process of the cluster has sent the shard map in time", advice="try again") from error
     return await client.shard_map()
 
 

@@ -75,9 +75,17 @@ class Transactions:
 
     async def run(self, body: TransactionBody, once: Once | None = None) -> Result:
         """Execute the transaction; after a conflict with another write, again. Raises Conflict after the timeout."""
-        return await transact(self._client, lambda txn: self._attempt(txn, body, once), _TIMEOUT_S)
+        try:
+            return await transact(self._client, lambda txn: self._attempt(txn, body, once, KEPT_S), _TIMEOUT_S)
+        except InvalidRequest as error:
+            if once is None or isinstance(error, KeyReused) or error.effect != "none":
+                raise
+        # The shard of the response may have its maximum of rows with a TTL. Any other cause gives the same error again.
+        return await transact(self._client, lambda txn: self._attempt(txn, body, once, None), _TIMEOUT_S)
 
-    async def _attempt(self, txn: AsyncTransaction, body: TransactionBody, once: Once | None) -> Result:
+    async def _attempt(
+        self, txn: AsyncTransaction, body: TransactionBody, once: Once | None, kept_s: float | None
+    ) -> Result:
         if once is not None and (earlier := await self._earlier(txn, once)) is not None:
             txn.cancel()
             return earlier
@@ -91,7 +99,7 @@ class Transactions:
         result = Result(succeeded, [await _execute(txn, one) for one in operations])
         if once is not None:
             stored = msgspec.msgpack.encode(Stored(once.fingerprint, result))
-            txn.put(once.key, stored, table=REQUESTS_TABLE, ttl_s=KEPT_S)
+            txn.put(once.key, stored, table=REQUESTS_TABLE, ttl_s=kept_s)
         return result
 
     async def _earlier(self, txn: AsyncTransaction, once: Once) -> Result | None:

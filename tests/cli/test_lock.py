@@ -175,6 +175,16 @@ def test_command_has_the_terminal_and_gets_ctrl_c_once(cluster: Cluster, client:
                     os.close(descriptor)
 
 
+@release
+def test_command_inherits_the_descriptors_of_the_caller_and_no_others(cluster: Cluster) -> None:
+    def run(*command: str) -> bytes:
+        shell = ["bash", "-c", 'PYTHONDEVMODE=1 exec "$@" 2>&1 7< <(echo input)', "-", *command]
+        return subprocess.run(shell, stdout=subprocess.PIPE, timeout=WITHIN_S, check=True).stdout
+
+    command = ["sh", "-c", "cat <&7 && ls /dev/fd/"]
+    assert run(*words(cluster, "30s", *command)) == run(*command)
+
+
 @pytest.mark.skipif(not os.access("/bin/ps", os.X_OK), reason="needs ps")
 def test_processes_are_found_without_proc(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lock_supervisor, "_IS_LINUX", False)

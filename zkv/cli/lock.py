@@ -112,8 +112,9 @@ def _run(command: list[str], environment: dict[str, str], holding: _Holding) -> 
             arguments = map(str, [other_end.fileno(), round(holding.ttl_s * 1_000), holding.expires_ms(), *command])
             words = [sys.executable, "-P", "-S", "-c", _SUPERVISOR, *arguments]
             mask = signal.pthread_sigmask(signal.SIG_BLOCK, BLOCKED_SIGNALS)  # the supervisor inherits that
+            other_end.set_inheritable(True)  # of the other descriptors, only those of the caller are inheritable
             try:
-                supervisor = subprocess.Popen(words, env=environment, pass_fds=[other_end.fileno()])
+                supervisor = subprocess.Popen(words, env=environment, close_fds=False)
             finally:
                 signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         while channel.is_open:

@@ -20,7 +20,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -89,7 +89,7 @@ class Supervisor:
             self._report(self._status)
             return
         try:
-            process = subprocess.Popen(command, preexec_fn=_prepare_command)
+            process = subprocess.Popen(command, close_fds=False, preexec_fn=_prepare_command)
         except OSError as error:
             self._channel.send("failed", error.errno or 0)
             return
@@ -103,6 +103,12 @@ class Supervisor:
         if status is None or self._was_signalled:
             self._end_all()
         self._report(status)
+
+    def close(self) -> None:
+        """Close the sockets that report the end of a child."""
+        signal.set_wakeup_fd(-1)
+        self._wakeups.close()
+        self._wake_end.close()
 
     def _report(self, status: int | None) -> None:
         self._channel.send("ended" if status is None else "exited", status or 0)
@@ -219,4 +225,6 @@ def _prctl(option: int, value: int) -> None:
 def main(descriptor: str, ttl_ms: str, expires_ms: str, *command: str) -> None:
     """The entry point of the process."""
     with socket.socket(fileno=int(descriptor)) as end:
-        Supervisor(Channel(end), int(ttl_ms), int(expires_ms)).run(list(command))
+        end.set_inheritable(False)
+        with closing(Supervisor(Channel(end), int(ttl_ms), int(expires_ms))) as supervisor:
+            supervisor.run(list(command))

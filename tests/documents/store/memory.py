@@ -3,18 +3,29 @@
 import random
 from bisect import bisect_left, insort
 from collections.abc import Callable, Generator, Iterator, Sequence
+from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from zkv.core.client.changefeeds.changefeed import ChangeBatch, Changefeed, ChangePage, ChangesRequest
 from zkv.core.client.request import READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
+from zkv.core.client.transactions.snapshot_requests import (
+    CloseRequest,
+    EntryPage,
+    PageRequest,
+    SnapshotEntry,
+    SnapshotRequest,
+)
 from zkv.core.shard.atomic_batch import ANY_VERSION, CheckRange, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.commands import ConditionError, Delete, Deleted, Failed, Increment, Incremented, Put, PutIf
 from zkv.core.shard.key_layout import pack_row
 from zkv.core.shardmap.messages import Partitioner
+from zkv.documents.store import limits
+from zkv.documents.store.keys import TABLE
 from zkv.documents.store.parallel import TimeLimited, Together
-from zkv.errors import NoSuchTable, ZkvError
+from zkv.errors import NoSuchTable, SnapshotGone, ZkvError
 
 T = TypeVar("T")
 REPLY = ReplyInfo(1, "memory")
@@ -36,6 +47,7 @@ class MemoryStore:
         self.cuts: list[bytes] = []  # between the shards of changefeeds, which reply in any order
         self.random = random.Random(1)
         self.changes: list[tuple[bytes, int, bytes | None]] = []
+        self.snapshots: dict[int, list[SnapshotEntry]] = {}  # the open ones
         self.wait: Callable[[float], None] = lambda seconds: None  # a changefeed waits for changes, and there are none
         self.before: Callable[[Request[Any]], None] = lambda request: None
 
@@ -79,6 +91,12 @@ class MemoryStore:
             raise NoSuchTable("there is no table documents")
         if isinstance(request, ChangesRequest):
             return self.read_changes(request.feed, is_start=request.is_start)
+        if isinstance(request, SnapshotRequest | PageRequest | CloseRequest):
+            return self.snapshot(request)
+        return self.on_rows(request)
+
+    def on_rows(self, request: Request[Any]) -> Any:
+        """The result of a read or write."""
         if isinstance(request, CommitRequest):
             return request.convert(self.write([operation for _, operation in request.items]), REPLY)
         assert isinstance(request, KeyRequest)
@@ -94,6 +112,21 @@ class MemoryStore:
         if request.single:
             return request.convert(results[0], REPLY)
         return dict(zip([one.key for one in request.items], request.convert(results, REPLY), strict=True))
+
+    def snapshot(self, request: SnapshotRequest | PageRequest | CloseRequest) -> Any:
+        """Take, read or close a snapshot."""
+        if isinstance(request, SnapshotRequest):
+            rows = [SnapshotEntry(key, self.rows[key][1], self.rows[key][0], None) for key in self.keys]
+            self.snapshots[self.requests] = rows
+            pin = ShardPin(SimpleNamespace(owns=lambda key: True), "memory")
+            return OpenSnapshot(self.requests, {TABLE: (None, (pin,))}, self.version)
+        if isinstance(request, CloseRequest):
+            self.snapshots.pop(request.snapshot, None)
+            return None
+        if request.snapshot not in self.snapshots:
+            raise SnapshotGone("the snapshot is gone")
+        rows, end = self.snapshots[request.snapshot], request.number * limits.PAGE_ROWS
+        return EntryPage(tuple(rows[end - limits.PAGE_ROWS : end]), end <= len(rows))
 
     def write(self, operations: Sequence[Any]) -> list[object]:
         """Apply all operations or none."""

@@ -137,7 +137,8 @@ def test_a_document_that_moves_in_the_index_comes_once() -> None:
 
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_sorted_results_stay_in_order_beside_writes(monkeypatch: pytest.MonkeyPatch, *, is_sharded: bool) -> None:
-    monkeypatch.setattr(limits, "MOMENT_ATTEMPTS", 0)
+    for name, value in (("MOMENT_ATTEMPTS", 1), ("SNAPSHOT_ROWS", 0), ("SNAPSHOT_FACTOR", 0)):
+        monkeypatch.setattr(limits, name, value)
     make = partial(filled, is_sharded=is_sharded)
     for shop, running in at_each_step(make, lambda shop: all_of(shop.client.find(USERS, sort={"place": 1}))):
         shop.run(shop.new_client().update(USERS, [{"q": {"_id": 2}, "u": {"$set": {"place": 55}}}]))
@@ -166,7 +167,11 @@ SUMS: dict[str, Operation] = {
 
 @pytest.mark.parametrize("name", SUMS)
 @pytest.mark.parametrize("is_sharded", [False, True])
-def test_a_small_read_sees_a_transaction_whole_or_not_at_all(name: str, *, is_sharded: bool) -> None:
+@pytest.mark.parametrize("small_rows", [2, 900])
+def test_a_read_sees_a_transaction_whole_or_not_at_all(
+    name: str, small_rows: int, monkeypatch: pytest.MonkeyPatch, *, is_sharded: bool
+) -> None:
+    monkeypatch.setattr(limits, "MOMENT_ROWS", small_rows)
     for shop, running in at_each_step(partial(filled, is_sharded=is_sharded), lambda shop: SUMS[name](shop.client)):
         before = shop.run(SUMS[name](shop.new_client()))
         transact(
@@ -174,7 +179,11 @@ def test_a_small_read_sees_a_transaction_whole_or_not_at_all(name: str, *, is_sh
             {"q": {"_id": 0}, "u": {"$set": {"place": 60, "money": 5}}},
             {"q": {"_id": 6}, "u": {"$set": {"place": 0, "money": 15}}},
         )
-        assert running.finish() in (before, shop.run(SUMS[name](shop.new_client())))
+        found, after = running.finish(), shop.run(SUMS[name](shop.new_client()))
+        if is_sharded and name in ("scan", "index", "values"):  # they have no order
+            found, before, after = (sorted(some, key=lambda one: one["_id"]) for some in (found, before, after))
+        assert found in (before, after)
+        assert not shop.memory.snapshots
 
 
 @pytest.mark.parametrize("is_repeated", [False, True])

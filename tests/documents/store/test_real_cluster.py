@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -180,3 +181,32 @@ def test_failed_import_tells_how_many_documents_are_stored(
     monkeypatch.setattr(documents, "run", fail_later)
     assert cli_main.run(["import", str(people), "--documents", "shop.half", "--address", address]) == 4
     assert capsys.readouterr().err.startswith("1,000 documents imported, 0 lines rejected\nzkv: no leader")
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_a_large_sum_beside_transfers_is_right(address: str, is_sharded: bool) -> None:
+    stop, transfers, name = threading.Event(), [], f"accounts{is_sharded}"
+    with connect(address) as client, connect(address) as other:
+        accounts = client.documents("bank").create_collection(name, sharded=is_sharded)
+        accounts.create_index("money")
+        accounts.insert_many([{"_id": number, "money": 10} for number in range(5_000)])
+
+        def transfer(bank: Database) -> None:
+            bank[name].update_one({"_id": len(transfers) % 100}, {"$inc": {"money": -1}})
+            bank[name].update_one({"_id": 4_999 - len(transfers) % 100}, {"$inc": {"money": 1}})
+
+        def write() -> None:
+            while not stop.is_set():
+                transfers.append(other.documents("bank").transact(transfer))
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        group = {"$group": {"_id": None, "money": {"$sum": "$money"}}}
+        try:
+            for stages in [[group], [{"$match": {"money": {"$gt": -1_000}}}, group]] * 4:
+                assert list(accounts.aggregate(stages)) == [{"_id": None, "money": 50_000}]
+        finally:
+            stop.set()
+            writer.join()
+    assert transfers

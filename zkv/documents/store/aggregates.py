@@ -1,6 +1,7 @@
 """Runs pipelines: reads the documents that they need, and passes the results on."""
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 from zkv.documents.aggregation.pipeline import Pipeline, check_collated_stages, compile_pipeline
@@ -49,12 +50,18 @@ def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping
 
 def _run_by_pages(state: StoreState, namespace: Namespace, pipeline: Pipeline, matches: Matches) -> Steps[Cursor]:
     """Run a pipeline page by page. If it joins few documents, only what belongs to them is read."""
-    first: list[Stored] = []
-    while pipeline.foreign and not matches.is_finished and len(first) < limits.PAGE_ROWS:
-        first += yield from matches.next_page()
-    documents = [stored.document for stored in first] if matches.is_finished else None
+    few = (yield from matches.at_one_moment(partial(_few, matches))) if pipeline.foreign else None
+    documents = [stored.document for stored in few] if few is not None else None
     foreign = yield from _read_foreign(state, namespace, pipeline, documents)
-    return PipelineCursor(matches, pipeline.start(foreign, state.environment()), state.compute, first)
+    return PipelineCursor(matches, partial(pipeline.start, foreign, state.environment()), state.compute, few)
+
+
+def _few(matches: Matches) -> Steps[list[Stored] | None]:
+    """All documents; None: they are many."""
+    found: list[Stored] = []
+    while not matches.is_finished and len(found) < limits.PAGE_ROWS:
+        found += yield from matches.next_page()
+    return found if matches.is_finished else None
 
 
 def _read_foreign(
@@ -88,6 +95,10 @@ def _documents(state: StoreState, namespace: Namespace, pipeline: Pipeline, quer
 def _read(state: StoreState, namespace: Namespace, query: Query) -> Steps[Iterator[Document]]:
     """All documents that match. They are in memory as bytes, and decoded one after the other."""
     matches = Matches(state, namespace, query)
+    return matches.at_one_moment(partial(_all, namespace, matches))
+
+
+def _all(namespace: Namespace, matches: Matches) -> Steps[Iterator[Document]]:
     found: list[bytes] = []
     size = 0
     while not matches.is_finished:

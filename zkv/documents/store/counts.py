@@ -29,10 +29,7 @@ def count(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
         if entries is not None:
             return entries
     matches = Matches(state, namespace, query)
-    found = 0
-    while not matches.is_finished:
-        found += len((yield from matches.next_page()))
-    return found
+    return (yield from matches.at_one_moment(partial(_count_matches, matches)))
 
 
 def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]:
@@ -53,13 +50,20 @@ def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]
     }
 
 
+def _count_matches(matches: Matches) -> Steps[int]:
+    found = 0
+    while not matches.is_finished:
+        found += len((yield from matches.next_page()))
+    return found
+
+
 def _count_entries(state: StoreState, query: Query, opened: OpenCollection) -> Steps[int | None]:
     """Count by the entries of an index alone; None if none expresses the filter completely."""
     plan = query._replace(sort={}).plan(opened.collection)
     if plan.by_index is None or not plan.is_exact:
         return None
     opened.index = plan.by_index
-    found = yield from at_one_moment(state, partial(_entries_in, state, plan, opened))
+    found = yield from at_one_moment(state, opened, partial(_entries_in, state, plan, opened), ())
     yield from opened.check()
     return found
 
@@ -74,7 +78,7 @@ def _total(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
     def read(opened: OpenCollection) -> Steps[int]:
         if query.hint:
             query.plan(opened.collection)  # raises if there is no such index
-        return at_one_moment(state, partial(_sum_of_counts, state, opened))
+        return at_one_moment(state, opened, partial(_sum_of_counts, state, opened), (COUNT,))
 
     return read_checked(state.catalogue, namespace, read, 0)
 

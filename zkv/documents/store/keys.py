@@ -52,6 +52,7 @@ COUNT: Final = b"n"
 PIECE: Final = b"o"
 SESSION: Final = b"s"
 UNIQUE_ENTRY: Final = b"u"
+MARKERS: Final = (INDEXES, DESCRIPTION, COUNT)  # each write of documents or change of the collection changes one
 
 COLLECTION_ID_BYTES: Final = 16  # longer than the first part of all other keys
 INDEX_NUMBER_BYTES: Final = 2

@@ -1,7 +1,7 @@
 """The sizes of the store's pages, pieces, batches and caches.
 
 Read them at the time of use, as `limits.PAGE_ROWS`: tests and the simulator make them small. None of them changes a
-result, except the first three, which refuse a command.
+result, except the first three, which refuse a command, and those of snapshots.
 """
 
 from zkv import limits
@@ -20,9 +20,12 @@ RANGES_AT_ONCE = 16  # of an index, in one round trip
 RANGES_MAX = 2_000  # of an index, for one query
 SORT_TRIM_ROWS = 1_000  # a sort with a limit keeps this many documents more than it needs
 SAMPLE_ROWS = 100  # from which the size of a collection is estimated
-MOMENT_ROWS = 900  # a read that needs more documents or index entries does not check that they are of one moment
+MOMENT_ROWS = 900  # a read that needs more documents or index entries is large: see `at_one_moment`
 MOMENT_BYTES = 16 * 1024 * 1024  # the same for their size
-MOMENT_ATTEMPTS = 16  # of such a check
+MOMENT_ATTEMPTS = 16  # of a small read, before it takes a snapshot; at least 1
+SNAPSHOT_ROWS = 100_000  # that a read may take from a snapshot, with those that it skips
+SNAPSHOT_FACTOR = 20  # or so many times the rows that the read needs without a snapshot
+SNAPSHOT_BYTES = 100 * 1024 * 1024  # of the rows of a snapshot in memory
 CHANGES_AT_ONCE = 25  # of a change stream; between these, other operations of the process go on
 
 # Writing. A log entry also has conditions, counts and the rows of sessions.

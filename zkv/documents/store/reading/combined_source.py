@@ -13,9 +13,15 @@ SortKey = Callable[[Document], Any]
 
 
 class CombinedSource:
-    """The documents of several sources. With `sort_key`, all of them have this order, and the result has it, too."""
+    """The documents of several sources. With `sort_key`, all of them have this order, and the result has it, too.
 
-    def __init__(self, sources: Sequence[Source], sort_key: SortKey | None, run_all: RunAll) -> None:
+    `is_one_by_one`: a source is read only when those before it are finished.
+    """
+
+    def __init__(
+        self, sources: Sequence[Source], sort_key: SortKey | None, run_all: RunAll, *, is_one_by_one: bool
+    ) -> None:
+        self._at_once = 1 if is_one_by_one else len(sources)
         self.is_finished = False
         self._sources = sources
         self._sort_key = sort_key
@@ -24,7 +30,7 @@ class CombinedSource:
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """See Source."""
-        yield from self._read(limit if self._sort_key is not None else limit // len(self._sources) + 1)
+        yield from self._read(limit if self._sort_key is not None else limit // self._at_once + 1)
         found = self._merged(self._sort_key) if self._sort_key is not None else self._all()
         self.is_finished = all(source.is_finished for source in self._sources) and not any(self._pages)
         return found
@@ -34,7 +40,7 @@ class CombinedSource:
         while True:
             empty = [
                 place for place, source in enumerate(self._sources) if not self._pages[place] and not source.is_finished
-            ]
+            ][: self._at_once]
             if not empty:
                 return
             pages = yield from self._run_all([self._sources[place].next_page(limit) for place in empty])

@@ -43,7 +43,16 @@ class FindCursor:
         return self._matches.is_finished and not self._read
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """See Cursor."""
+        """See Cursor. The first batch shows one moment."""
+        if count and not self._matches.is_begun:
+            return self._matches.at_one_moment(partial(self._first_batch, count, byte_limit))
+        return self._batch(count, byte_limit)
+
+    def _first_batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
+        self._read.clear()
+        return self._batch(count, byte_limit)
+
+    def _batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
         batch: list[bytes] = []
         size = 0
         while len(batch) < count and not self.is_exhausted:

@@ -1,5 +1,6 @@
 """The different values of a field."""
 
+from functools import partial
 from typing import Any
 
 from zkv.documents.collation import Collation, fold
@@ -12,6 +13,10 @@ from zkv.documents.values.order import SortKey
 
 def distinct(matches: Matches, path: str, collation: Collation | None) -> Steps[list[Any]]:
     """The values at the path in all documents that match, each once, in their order."""
+    return matches.at_one_moment(partial(_values, matches, path, collation))
+
+
+def _values(matches: Matches, path: str, collation: Collation | None) -> Steps[list[Any]]:
     found: dict[SortKey, Any] = {}
     while not matches.is_finished:
         page = yield from matches.next_page()

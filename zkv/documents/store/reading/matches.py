@@ -1,12 +1,12 @@
 """The documents that a query finds, in the wanted order, page by page.
 
-Between two pages, no shard keeps anything for the cursor. The first page shows one moment: see `at_one_moment`. Later
-ones may have documents that were written meanwhile, as in MongoDB.
+Between two pages, no shard keeps anything for the cursor. What is read within `Matches.at_one_moment` shows one moment.
+Later pages may have documents that were written meanwhile, as in MongoDB.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from zkv.documents.collation import Collation, compile_collated_filter, fold
 from zkv.documents.errors import DocumentError
@@ -14,6 +14,7 @@ from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.keys import DOCUMENT, PIECE
 from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.moments import at_one_moment
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection, read_checked, read_on
@@ -23,7 +24,9 @@ from zkv.documents.store.reading.sources import Source
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
+from zkv.errors import ZkvError
 
+T = TypeVar("T")
 Matcher = Callable[[Mapping[str, Any]], bool]
 SortKey = Callable[[Mapping[str, Any]], Any]
 
@@ -68,7 +71,8 @@ class Matches:
         self._state = state
         self._namespace = namespace
         self._query = query
-        self._bytes = 0  # of the examined documents, while they are few
+        self._is_repeatable = False  # within `at_one_moment`
+        self._found = 0
         self._sort_key = query.compile_sort()
         self._skip = query.skip
         self._left = query.limit or None
@@ -99,17 +103,28 @@ class Matches:
         assert self._opened is not None
         return self._opened.gone()
 
+    @property
+    def is_begun(self) -> bool:
+        """Whether a page was asked for."""
+        return self.is_finished or self._opened is not None
+
+    def at_one_moment(self, consume: Callable[[], Steps[T]]) -> Steps[T]:
+        """Let `consume` take pages from the beginning. It is called again until they show one moment."""
+        return self._from_beginning(consume, (DOCUMENT, PIECE))
+
     def next_page(self, wanted: int | None = None) -> Steps[list[Stored]]:
-        """Further documents, about `wanted`; none if there are none yet, or no more. None: the caller reads all."""
-        page: list[Stored] | None
-        if self._opened is not None:
-            page = yield from read_on(self._opened, self._following_page(self._opened, wanted))
-        else:
-            read = partial(self._first_page, wanted)
-            page = yield from read_checked(self._state.catalogue, self._namespace, read, None)
-        if page is None:
-            self.is_finished, self.plan, self._opened = True, None, None
+        """Further documents, about `wanted`; none if there are none yet, or no more. None: the caller reads all.
+
+        Outside of `at_one_moment`, the first page shows one moment if it is small and rarely written.
+        """
+        if self.is_finished:
             return []
+        if self._opened is None:
+            return (yield from self._from_beginning(partial(self._first_page, wanted), None))
+        if self._is_repeatable:
+            page = yield from self._page(self._needed(wanted))
+        else:
+            page = yield from read_on(self._opened, self._following_page(self._opened, wanted))
         skipped = min(self._skip, len(page))
         self._skip -= skipped
         page = page[skipped:]
@@ -117,37 +132,63 @@ class Matches:
             page = page[: self._left]
             self._left -= len(page)
             self.is_finished = self.is_finished or not self._left
+        self._found += len(page)
         return page
 
-    def _first_page(self, wanted: int | None, opened: OpenCollection) -> Steps[list[Stored] | None]:
-        self.plan = self._query.plan(opened.collection)
-        self._opened = opened
-        return at_one_moment(self._state, partial(self._begin, opened, wanted), self._needs_moment)
+    def _from_beginning(self, consume: Callable[[], Steps[T]], kinds: Sequence[bytes] | None) -> Steps[T]:
+        def attempt(opened: OpenCollection) -> Steps[list[T]]:
+            self._begin(opened)
+            return [(yield from consume())]
 
-    def _begin(self, opened: OpenCollection, wanted: int | None) -> Steps[list[Stored] | None]:
-        """Read from the beginning until there are enough documents, or too many for one moment."""
+        def read(opened: OpenCollection) -> Steps[list[T]]:
+            self.plan = self._query.plan(opened.collection)
+            return at_one_moment(self._state, opened, partial(attempt, opened), kinds, self._needs_moment)
+
+        nothing: list[T] = []
+        self._is_repeatable = True
+        try:
+            results = yield from read_checked(self._state.catalogue, self._namespace, read, nothing)
+        except ZkvError:
+            self.is_finished, self._opened = False, None
+            raise
+        finally:
+            self._is_repeatable = False
+        if results:
+            return results[0]
+        self.is_finished, self.plan, self._opened = True, None, None
+        return (yield from consume())
+
+    def _begin(self, opened: OpenCollection) -> None:
         assert self.plan is not None
+        if self.plan.by_index is not None and self.plan.by_index not in opened.collection.indexes:
+            raise ChangedCollection  # during the attempt before
         recent = self._state.entries if self._wants_one else None
+        self._opened = opened
         self._source = self.plan.source(opened, self._sort_key, self._state.run_all, recent)
-        self.is_finished, self.examined, self._bytes, self._sorted = False, 0, 0, None
+        self.is_finished, self.examined, self._found, self._sorted = False, 0, 0, None
+        self._skip, self._left = self._query.skip, self._query.limit or None
         self._page_rows = limits.FIRST_PAGE_ROWS
-        goal = self._needed(wanted or limits.MOMENT_ROWS)
-        found = yield from self._page(self._needed(wanted))
-        while not self.is_finished and len(found) < goal and self._is_small:
-            found += yield from self._page(min(goal - len(found), limits.PAGE_ROWS))
+
+    def _first_page(self, wanted: int | None) -> Steps[list[Stored]]:
+        """Read until there are enough documents, or the read is large."""
+        goal = wanted or limits.MOMENT_ROWS
+        found = page = yield from self.next_page(wanted)
+        size = 0
+        while not self.is_finished and len(found) < goal and self.examined < limits.MOMENT_ROWS:
+            size += sum([len(one.row.value) for one in page])
+            if size > limits.MOMENT_BYTES:
+                break
+            page = yield from self.next_page(min(goal - len(found), limits.PAGE_ROWS))
+            found = found + page
         return found
 
     @property
     def _wants_one(self) -> bool:
-        return self._left == 1 and not self._skip
+        return self._query.limit == 1 and not self._query.skip
 
-    @property
-    def _is_small(self) -> bool:
-        return self.examined < limits.MOMENT_ROWS and self._bytes <= limits.MOMENT_BYTES
-
-    def _needs_moment(self, found: list[Stored] | None) -> bool:
+    def _needs_moment(self, _: object) -> bool:
         """Whether the requests must be of one moment. A single document that matches is right by itself."""
-        return self._is_small and not (found and self._wants_one and self._sorted is None)
+        return not (self._found and self._wants_one and self._sorted is None)
 
     def _needed(self, wanted: int | None) -> int:
         """How many documents to read for `wanted` results."""
@@ -178,8 +219,6 @@ class Matches:
             self._page_rows = min(2 * self._page_rows, limits.PAGE_ROWS)
         found = yield from self._source.next_page(wanted)
         self.examined += len(found)
-        if self._is_small:
-            self._bytes += sum([len(one.row.value) for one in found])
         if self.plan.needs_filter:
             matches = self.filter.matches
             found = [one for one in found if matches(one.document)]

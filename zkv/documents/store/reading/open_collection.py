@@ -27,15 +27,17 @@ class ChangedCollection(Exception):
 class OpenCollection:
     """A collection that is being read. `index`: the one that the read needs. Without a `catalogue`, nothing may change.
 
-    `is_confirmed`: the collection was current at some moment of the read.
+    `is_confirmed`: the collection was current at some moment of the read. `is_in_key_order`: the read is cheaper if it
+    takes one bucket after the other.
     """
 
-    __slots__ = ("_catalogue", "collection", "index", "is_confirmed")
+    __slots__ = ("_catalogue", "collection", "index", "is_confirmed", "is_in_key_order")
 
     def __init__(self, collection: Collection, catalogue: Catalogue | None = None) -> None:
         self.collection = collection
         self.index: Index | None = None
         self.is_confirmed = False
+        self.is_in_key_order = False
         self._catalogue = catalogue
 
     def confirm(self, bucket: int, row: Row | None) -> Steps[None]:

@@ -1,12 +1,13 @@
 """The results of a pipeline over the documents of a query, which is read page by page."""
 
 from collections import deque
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
 
 from zkv.documents.aggregation.stage import Chain
 from zkv.documents.store import limits
-from zkv.documents.store.bson_codec import encode
+from zkv.documents.store.bson_codec import Document, encode
 from zkv.documents.store.parallel import Compute
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.matches import Matches
@@ -17,16 +18,20 @@ from zkv.documents.store.stored_documents import Stored
 class PipelineCursor:
     """See Cursor. It has in memory what the stages keep, and the results of one page.
 
-    `first` are documents that were read from `matches` already.
+    `start` begins a run of the stages. `documents`: all of `matches`, if they were read already.
     """
 
-    def __init__(self, matches: Matches, run: Chain, compute: Compute, first: list[Stored]) -> None:
-        self._first = first
+    def __init__(
+        self, matches: Matches, start: Callable[[], Chain], compute: Compute, documents: list[Stored] | None
+    ) -> None:
+        self._first = documents or []
+        self._is_begun = documents is not None
         self._matches = matches
-        self._run = run
+        self._start = start
         self._compute = compute
         self._ready: deque[bytes] = deque()
-        self._last = run.finish()
+        self._run = start()
+        self._last: Iterator[Document] = self._run.finish()
         self._is_finished = False
 
     @property
@@ -36,6 +41,18 @@ class PipelineCursor:
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
         """See Cursor. One more result is computed, to know whether there are further ones."""
+        if self._is_begun:
+            return (yield from self._batch(count, byte_limit))
+        batch = yield from self._matches.at_one_moment(partial(self._first_batch, count, byte_limit))
+        self._is_begun = True
+        return batch
+
+    def _first_batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
+        self._run = self._start()
+        self._ready, self._last, self._is_finished = deque(), self._run.finish(), False
+        return self._batch(count, byte_limit)
+
+    def _batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
         batch: list[bytes] = []
         size = 0
         while True:

@@ -56,7 +56,8 @@ class Plan(NamedTuple):
         sources = [self._in_bucket(opened, bucket, run_all, recent) for bucket in buckets]
         if len(sources) == 1:
             return sources[0]
-        return CombinedSource(sources, sort_key if self.is_sorted else None, run_all)
+        order = sort_key if self.is_sorted else None
+        return CombinedSource(sources, order, run_all, is_one_by_one=opened.is_in_key_order and order is None)
 
     def _in_bucket(self, opened: OpenCollection, bucket: int, run_all: RunAll, recent: RecentEntries | None) -> Source:
         if self.by_index is None:

@@ -8,20 +8,17 @@ the count or the description of its bucket, and each change of the collection it
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
 
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store import limits, requests
-from zkv.documents.store.keys import COLLECTION_ID_BYTES, COUNT, DESCRIPTION, INDEXES, SLASH, TABLE, group_of
+from zkv.documents.store.keys import COLLECTION_ID_BYTES, INDEXES, MARKERS, SLASH, TABLE, group_of
 from zkv.documents.store.requests import Steps
 from zkv.errors import Conflict, NoSuchTable
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 Versions = dict[bytes, int]  # by key; 0: there is no row
-
-_MARKERS: Final = (INDEXES, DESCRIPTION, COUNT)
 
 
 class Reads:
@@ -91,7 +88,7 @@ def _is_in_bucket(key: bytes) -> bool:
 
 def _markers_of(keys: Iterable[bytes]) -> list[bytes]:
     groups = dict.fromkeys(group_of(key) for key in keys if _is_in_bucket(key))
-    return [group + SLASH + kind for group in groups for kind in _MARKERS]
+    return [group + SLASH + kind for group in groups for kind in MARKERS]
 
 
 def _versions(keys: Sequence[bytes]) -> Steps[Versions]:

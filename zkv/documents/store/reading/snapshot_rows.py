@@ -1,0 +1,119 @@
+"""Answers the requests of a read from a snapshot.
+
+A snapshot gives the rows of a shard only from its beginning, in order. So this keeps those of the collection in memory,
+as far as the requests need them, and forgets the documents that a forward scan has passed.
+"""
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import Final
+
+from zkv.core.client.scan import ScanPage, ScanWindow, bounds
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot
+from zkv.core.client.transactions.snapshot_requests import EntryPage, TableReader
+from zkv.core.shard.key_layout import Row
+from zkv.core.shardmap.messages import Partitioner
+from zkv.documents.store import limits
+from zkv.documents.store.catalogue import is_current
+from zkv.documents.store.collection import Collection, index_row_keys
+from zkv.documents.store.keys import DOCUMENT, INDEXES, SLASH, TABLE, group_of, kind_of
+from zkv.documents.store.reading.open_collection import ChangedCollection
+from zkv.documents.store.requests import Steps
+
+_ROW_OVERHEAD_BYTES: Final = 200  # of the Python objects
+_BYTES_PER_ROW: Final = 1024
+
+
+class TooCostly(Exception):
+    """The snapshot needs more rows or memory than the read may use."""
+
+
+def cost_of(rows: int, size: int) -> int:
+    """The cost of reading rows with so many bytes: each KiB counts as a further row."""
+    return rows + size // _BYTES_PER_ROW
+
+
+class _Shard:
+    """The rows that were kept of one shard. `last`: the last key that it has sent."""
+
+    def __init__(self, reader: TableReader) -> None:
+        self.reader = reader
+        self.keys: list[bytes] = []
+        self.rows: dict[bytes, Row] = {}
+        self.last = b""
+
+    def has_reached(self, key: bytes) -> bool:
+        """Whether all rows up to this key were sent."""
+        return self.last >= key or self.reader.next_request() is None
+
+    def places(self, low: bytes, high: bytes) -> range:
+        """The places in `keys` from `low` to below `high`."""
+        return range(bisect_left(self.keys, low), bisect_left(self.keys, high))
+
+
+class SnapshotRows:
+    """The rows of a collection that have one of `kinds` after their bucket. `cost_max`: see `cost_of`.
+
+    The methods raise TooCostly, and ChangedCollection if the snapshot has other index rows than `collection`.
+    """
+
+    def __init__(self, snapshot: OpenSnapshot, collection: Collection, kinds: Sequence[bytes], cost_max: int) -> None:
+        pins = snapshot.tables[TABLE][1]
+        shards = [_Shard(TableReader(snapshot, TABLE, place)) for place in range(len(pins))]
+        self._shards = {
+            group_of(prefix): next(shard for shard, pin in zip(shards, pins, strict=True) if pin.info.owns(prefix))
+            for prefix in collection.prefixes
+        }
+        self._collection = collection
+        self._buckets = {key: bucket for bucket, key in enumerate(index_row_keys(collection.prefixes))}
+        self._kept = tuple(prefix + kind for prefix in collection.prefixes for kind in (INDEXES, *kinds))
+        self._cost_left = cost_max
+        self._bytes = 0
+
+    def read(self, keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
+        """See `requests.read_rows`."""
+        found: dict[bytes, Row | None] = {}
+        for key in keys:
+            shard = self._shards[group_of(key)]
+            while shard.last < key and not shard.has_reached(key):
+                yield from self._load(shard)
+            found[key] = shard.rows.get(key)
+            if found[key] is None and key in self._buckets:
+                raise ChangedCollection
+        return found
+
+    def scan(self, window: ScanWindow) -> Steps[ScanPage]:
+        """See `requests.scan_page`."""
+        low, high = bounds(window, Partitioner.RANGE)
+        shard = self._shards[group_of(window.start)]
+        if window.position is not None and not window.reverse and kind_of(window.start) == DOCUMENT:
+            self._forget(shard, shard.places(group_of(window.start) + SLASH + DOCUMENT, low))
+        while not shard.has_reached(high) and (window.reverse or not shard.places(low, high)):
+            yield from self._load(shard)
+        inside = shard.places(low, high)
+        keys = [shard.keys[place] for place in (inside[::-1] if window.reverse else inside)[: window.limit]]
+        is_last = len(keys) == len(inside) and shard.has_reached(high)
+        position = None if is_last else keys[-1] if window.reverse else keys[-1] + b"\0"
+        return ScanPage(tuple([(key, *shard.rows[key]) for key in keys]), position, Partitioner.RANGE)
+
+    def _load(self, shard: _Shard) -> Steps[None]:
+        request = shard.reader.next_request()
+        assert request is not None
+        if self._cost_left <= 0 or self._bytes > limits.SNAPSHOT_BYTES:
+            raise TooCostly
+        page: EntryPage = yield request
+        shard.reader.add_page(page)
+        self._cost_left -= cost_of(len(page.entries), sum([len(entry.value) for entry in page.entries]))
+        for key, value, version, _ in page.entries:
+            shard.last = key
+            if key.startswith(self._kept):
+                shard.keys.append(key)
+                row = shard.rows[key] = Row(version, value)
+                self._bytes += len(key) + len(value) + _ROW_OVERHEAD_BYTES
+                if key in self._buckets and not is_current(self._collection, self._buckets[key], row):
+                    raise ChangedCollection
+
+    def _forget(self, shard: _Shard, places: range) -> None:
+        for key in shard.keys[places.start : places.stop]:
+            self._bytes -= len(key) + len(shard.rows.pop(key).value) + _ROW_OVERHEAD_BYTES
+        del shard.keys[places.start : places.stop]

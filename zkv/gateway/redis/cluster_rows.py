@@ -17,6 +17,7 @@ from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
 from zkv.core.shard.key_layout import unpack_row
 from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.absent_rows import AbsentRows
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.store import (
     Loaded,
@@ -61,6 +62,7 @@ class ClusterRows:
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
+        self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
         self.to_sweep: dict[PagesOfKey, int] = {}
 
     # Reads -----------------------------------------------------------------------------------------------------------
@@ -90,12 +92,12 @@ class ClusterRows:
         transaction checks the absent rows, and its moment is that of all rows.
         """
         present = [address for address, version in versions.items() if version]
-        absent = {address: 0 for address, version in versions.items() if not version}
+        absent = [address for address, version in versions.items() if not version]
         try:
-            if len(absent) == 1:
-                is_held = not any((await self.load([*absent])).rows.values())
-            else:
-                is_held = not absent or await self._commit(_checks(absent), []) is not None
+            if len(absent) > 1:
+                await self._absent.require(absent)
+            elif any((await self.load(absent)).rows.values()):
+                return False
         except Conflict:
             return False
         except NoSuchTable:
@@ -104,7 +106,7 @@ class ClusterRows:
         except ZkvError as error:
             error.effect = "none"
             raise
-        return is_held and all(version_of(row) == versions[one] for one, row in (await self.load(present)).rows.items())
+        return all(version_of(row) == versions[one] for one, row in (await self.load(present)).rows.items())
 
     async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
         """See Rows.snapshot. It reads the shards with these keys, each up to its last key."""

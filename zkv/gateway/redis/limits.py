@@ -12,10 +12,12 @@ CACHED_ROW_BYTES_MAX = 64 * 1024
 
 REQUEST_S = 4.0  # for a reply of the cluster; clients give up after 5 s and send the command again
 LOAD_ROWS_MAX = 1_000  # in one request
+CHECKED_ROWS_MAX = 1_000  # absent rows of different commands in one transaction
 SCAN_ROWS_MAX = 1_000  # in one request
 COMMANDS_OF_KEY_MAX = 200  # commands of different clients on one key, in one commit
 PIPELINE_COMMANDS_MAX = 100  # commands of a pipeline in one commit
 PIPELINE_BYTES_MAX = 256 * 1024
+READ_AHEAD_BYTES = 32 * 1024 * 1024  # of the commands of a client that does not read its replies yet
 PLAIN_COMMANDS_MAX = 1_000  # GETs or SETs of a pipeline in one request
 PLAIN_COMMANDS_MIN = 8  # fewer GETs before a SET, or SETs before a GET, are executed together with it
 

@@ -82,11 +82,11 @@ class PlainBatch:
 
 
 class PlainStrings:
-    """Starts the plain GET or SET commands at the front of a pipeline."""
+    """Starts the plain GET or SET commands at the front of a pipeline. `rows`: those of the gateway's executor."""
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(self, client: AsyncClient, rows: ClusterRows | None = None) -> None:
         self._client = client
-        self._rows = ClusterRows(client)
+        self._rows = rows or ClusterRows(client)
 
     def start(self, database: int, version: int, pipeline: Iterable[Words | RedisError]) -> PlainBatch | None:
         """Start GETs, or SETs. None: the first command needs an execution. `version`: of the protocol.

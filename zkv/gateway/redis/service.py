@@ -104,7 +104,7 @@ class RedisService:
         self._peers = Peers(client, channels)
         self._server = RedisServer(
             rows,
-            PlainStrings(client).start,
+            PlainStrings(client, rows).start,
             listeners[0].port,
             channels,
             relay=self._peers,

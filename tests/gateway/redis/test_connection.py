@@ -8,7 +8,7 @@ from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.core.access.rules import Right
 from zkv.errors import NoSuchTable, Unavailable
-from zkv.gateway.redis import connection, service
+from zkv.gateway.redis import connection, limits, service
 from zkv.gateway.redis.plain_strings import PlainBatch
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
@@ -216,3 +216,28 @@ def test_a_blocked_command_ends_when_the_client_closes_its_side():
 
 def test_a_connection_that_the_gateway_closes_executes_no_further_commands():
     assert ended(INCREMENTS, lambda connection, transport: connection.close()) == (b"", 0)
+
+
+@pytest.mark.parametrize(("bytes_max", "is_read"), [(100_000, True), (20_000, False)])
+def test_a_client_can_send_a_long_pipeline_before_it_reads_a_reply(monkeypatch, bytes_max, is_read):
+    monkeypatch.setattr(limits, "READ_AHEAD_BYTES", bytes_max)
+    reading = [True]
+
+    async def run():
+        connection, transport = RedisServer(MemoryRows(), lambda *_: None, 6379, Channels()).connection(), Transport()
+        transport.pause_reading = lambda: reading.append(False)
+        transport.resume_reading = lambda: reading.append(True)
+        connection.connection_made(transport)
+        connection.data_received(b"GET a\r\n" * 2_000)
+        assert not reading[-1]
+        connection.pause_writing()
+        assert reading[-1]
+        connection.data_received(b"GET a\r\n" * 3_000)
+        assert reading[-1] == is_read
+        connection.resume_writing()
+        while connection.is_busy:
+            await asyncio.sleep(0)
+        return transport.written
+
+    assert asyncio.run(run()) == b"$-1\r\n" * 5_000
+    assert reading[-1]

@@ -9,6 +9,7 @@ from typing import Any, Final, cast
 
 import hiredis
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.plain_strings import PlainBatch, outcome_of
 from zkv.gateway.redis.replies import RedisError, encode
 from zkv.gateway.redis.sessions.session import Session, Wire, command_names
@@ -18,7 +19,7 @@ from zkv.net import machine
 log = logging.getLogger("zkv")
 
 _UNPARSED_BYTES_MAX: Final = 8 * 1024 * 1024  # of one command
-_PENDING_MAX: Final = 1_000  # commands that wait; the client is not read while there are more
+_PENDING_MAX: Final = 1_000  # commands that wait; with more, see `_is_full`
 _INLINE_BYTES_MAX: Final = 64 * 1024
 LOGIN_S: Final = 30.0  # a connection without a login is closed, if there are users
 _BYTES: Final = {bytes}
@@ -50,6 +51,7 @@ class RedisConnection(asyncio.Protocol):
         self._line = b""  # the begin of an inline command
         self._pending: deque[Words | RedisError] = deque()
         self._is_paused = False
+        self._ahead_bytes = 0  # received while _PENDING_MAX commands were waiting
         self._task: asyncio.Task[None] | None = None
         self._login_timer: asyncio.TimerHandle | None = None
         self._is_waiting = False  # for commands without a task
@@ -118,6 +120,7 @@ class RedisConnection(asyncio.Protocol):
     def pause_writing(self) -> None:
         """The client reads too slowly: execute no further commands."""
         self._can_write.clear()
+        self._resume_reading()
 
     def resume_writing(self) -> None:
         """The client has read the replies."""
@@ -125,15 +128,24 @@ class RedisConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Parse commands, and execute them unless others are in progress."""
+        self._ahead_bytes = self._ahead_bytes + len(data) if len(self._pending) > _PENDING_MAX else 0
         try:
             self._parse(data)
         except (hiredis.ProtocolError, RedisError) as error:
             self._pending.append(RedisError(f"ERR Protocol error: {error}"))
         if self._task is None and not self._is_waiting and self._pending and not self._start_plain():
             self._start_task()
-        if (len(self._pending) > _PENDING_MAX or (self._pending and self._lacks_login)) and not self._is_paused:
+        if self._pending and not self._is_paused and self._is_full(_PENDING_MAX):
             self._is_paused = True
             self._transport.pause_reading()
+
+    def _is_full(self, commands_max: int) -> bool:
+        """Whether no further commands are to be read. Many clients read no reply until they have sent a pipeline."""
+        if self._lacks_login:
+            return bool(self._pending)
+        if len(self._pending) <= commands_max:
+            return False
+        return self._can_write.is_set() or self._ahead_bytes > limits.READ_AHEAD_BYTES
 
     def _start_plain(self) -> bool:
         """Start the pending commands that need no execution. They need no task either, which saves a third."""
@@ -174,11 +186,7 @@ class RedisConnection(asyncio.Protocol):
         self._task.add_done_callback(self._ended)
 
     def _resume_reading(self) -> None:
-        if (
-            self._is_paused
-            and not self._is_lost
-            and len(self._pending) < (1 if self._lacks_login else _PENDING_MAX // 2)
-        ):
+        if self._is_paused and not self._is_lost and not self._is_full(_PENDING_MAX // 2):
             self._is_paused = False
             self._transport.resume_reading()
 

@@ -21,6 +21,7 @@ from tests.documents.store.stepping import (
     tiny_pages,  # noqa: F401  a fixture
 )
 from zkv.core.shard.atomic_batch import CheckVersion
+from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code
 from zkv.documents.methods import CollectionMethods
 from zkv.documents.store.collection import Namespace
@@ -275,3 +276,21 @@ def test_a_paused_garbage_collection_deletes_nothing_that_was_restored() -> None
         restore(shop, backup.memory.rows)
         running.finish()
         assert checked_content(shop) == checked_content(backup)
+
+
+def test_a_build_survives_a_change_of_the_index_row_by_the_last_release() -> None:
+    for shop, running in at_each_step(filled, partial(build, GOOD)):
+        for key in [key for key in shop.memory.keys if key.endswith(b"/c")]:
+            row = bson.decode(shop.memory.rows[key][1])
+            row["indexes"] = [{name: one[name] for name in one if name != "build"} for one in row["indexes"]]
+            shop.memory.write([Put(key, bson.encode(row))])
+        assert running.finish() == {"numIndexesBefore": 1, "numIndexesAfter": 3}
+        assert checked_content(shop)["users"][0] == ["name_1", "tags_1"]
+
+
+def test_a_collection_without_free_index_numbers_stays_writable() -> None:
+    shop = filled()
+    catalogue = shop.client._state.catalogue
+    assert shop.run(catalogue.change_indexes(shop.run(catalogue.current(USERS)), [], 2**16 - 1))
+    assert Running(shop, build(GOOD, shop)).finish() == Code.CannotCreateIndex
+    assert shop.insert({"_id": 9, "name": 9}) == {"n": 1}

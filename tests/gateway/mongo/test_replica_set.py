@@ -1,5 +1,15 @@
+import asyncio
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from zkv.core.client.request import AdminRequest
 from zkv.core.client.scan import VersionedRow
-from zkv.gateway.mongo.replica_set import View, view_of
+from zkv.errors import NoSuchTable, Timeout
+from zkv.gateway.mongo import replica_set
+from zkv.gateway.mongo.replica_set import ReplicaSet, View, view_of
 
 
 def test_the_view_has_the_addresses_of_all_gateways_in_one_order():
@@ -15,3 +25,56 @@ def test_the_view_has_the_addresses_of_all_gateways_in_one_order():
 def test_a_later_primary_has_a_greater_election_id():
     elections = [View((), "a:1", version).election_id for version in (1, 255, 256, 2**40)]
     assert elections == sorted(elections)
+
+
+class LateCluster:
+    """After `answered` requests, the next three time out."""
+
+    def __init__(self, answered: int) -> None:
+        self.rows: dict[bytes, VersionedRow] | None = None
+        self._left = answered
+
+    def _table(self) -> dict[bytes, VersionedRow]:
+        self._count()
+        if self.rows is None:
+            raise NoSuchTable("there is no table")
+        return self.rows
+
+    def _count(self) -> None:
+        self._left -= 1
+        if -3 <= self._left < 0:
+            raise Timeout("the shard has no leader")
+
+    async def ask(self, request: object, **_: Any) -> None:
+        self._count()
+        if not isinstance(request, AdminRequest):
+            await asyncio.Event().wait()
+        self.rows = self.rows or {}
+
+    async def put(self, key: bytes, value: str, **_: Any) -> int:
+        self._table()[key] = VersionedRow(key, value.encode(), 1)
+        return 1
+
+    async def delete(self, key: bytes, **_: Any) -> None:
+        self._table().pop(key)
+
+    def scan(self, **_: Any) -> Any:
+        async def rows() -> AsyncIterator[VersionedRow]:
+            for row in list(self._table().values()):
+                yield row
+
+        return SimpleNamespace(with_versions=rows)
+
+
+@pytest.mark.parametrize("answered", range(5))
+def test_a_gateway_that_starts_without_a_leader_joins_later(answered: int, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(replica_set, "_RETRY_S", 0)
+
+    async def join() -> View:
+        member = ReplicaSet(LateCluster(answered), ["a:1"])
+        await member.start()
+        await member.wait_for_change(0, 10)
+        await member.stop()
+        return member.view
+
+    assert asyncio.run(join()) == View(("a:1",), "a:1", 1)

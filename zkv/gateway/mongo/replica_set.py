@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from bson import ObjectId
 
 from zkv.client.aio import AsyncClient
+from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import VersionedRow
 from zkv.core.client.transactions.transaction import scan_range
 from zkv.core.client.transactions.waiting import wait_for_range
@@ -79,7 +80,22 @@ class ReplicaSet:
         return bool(self._election)
 
     async def start(self) -> None:
-        """Join the set, and follow it until `stop`."""
+        """Join the set, and follow it until `stop`. If the cluster does not answer, it joins later."""
+        try:
+            await self._join()
+        except ZkvError as error:
+            if not is_temporary(error):
+                raise
+            log.warning("mongo: waiting for the cluster: %s", error.what)
+            self._tasks.append(asyncio.create_task(self._join_later()))
+
+    async def _join_later(self) -> None:
+        while True:
+            await asyncio.sleep(_RETRY_S)
+            with suppress(ZkvError):
+                return await self._join()
+
+    async def _join(self) -> None:
         with suppress(TableExists):
             await self._client.ask(create_table(machine.random))
         await self._announce()
@@ -89,7 +105,7 @@ class ReplicaSet:
             await self._take_over(view.election)
             rows = await self._read()
         await self._apply(rows)
-        self._tasks = [asyncio.create_task(self._follow()), asyncio.create_task(self._renew())]
+        self._tasks += [asyncio.create_task(self._follow()), asyncio.create_task(self._renew())]
 
     async def stop(self) -> None:
         """Leave the set, so that another gateway becomes the primary at once."""

@@ -100,6 +100,13 @@ class _Build:
         if error is not None:
             raise error
         collection = yield from self._state.catalogue.follow(self._collection)
+        # A gateway of release 0.2.0 stores the indexes without their build. Then each is a build of its own.
+        numbers = [index.number for index in wanted]
+        while collection and (
+            left := [one for one in collection.indexes if not one.is_ready and one.number in numbers]
+        ):
+            yield from _Build(self._state, collection, left[0].build).complete()
+            collection = yield from self._state.catalogue.follow(collection)
         ready = collection.ready_indexes if collection is not None else []
         if {index[:3] for index in wanted} <= {index[:3] for index in ready}:  # the number, the name and the fields
             return

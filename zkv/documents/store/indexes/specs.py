@@ -10,6 +10,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
 from zkv.documents.query.conditions import is_operators
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.keys import INDEX_NUMBER_MAX
 
 _IGNORED: Final = frozenset(("background", "v", "ns", "comment"))
 _KEPT: Final = frozenset(("unique", "sparse", "partialFilterExpression", "expireAfterSeconds", "hidden"))
@@ -28,6 +29,9 @@ def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> l
             raise DocumentError(what, Code.CannotCreateIndex)
         if index.fields != (("_id", False),) and not _exists(index, [*collection.ready_indexes, *added]):
             added.append(index)
+    if added and added[-1].number > INDEX_NUMBER_MAX:
+        what = f"{collection.namespace} has had {INDEX_NUMBER_MAX} indexes, with those that were dropped or not built"
+        raise DocumentError(f"{what}; copy its documents to a new collection", Code.CannotCreateIndex)
     return added
 
 

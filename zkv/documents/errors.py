@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from enum import IntEnum
 from types import MappingProxyType
 
-from zkv.errors import Effect, ZkvError
+from zkv.errors import Effect, TooLarge, ZkvError
 
 
 class Code(IntEnum):
@@ -54,6 +54,7 @@ class Code(IntEnum):
     ExceededMemoryLimit = 146
     CannotIndexParallelArrays = 171
     QueryPlanKilled = 175
+    IncompleteTransactionHistory = 217
     QueryFeatureNotAllowed = 224
     TransactionTooOld = 225
     NotImplemented = 238
@@ -96,3 +97,7 @@ class DocumentError(ZkvError):
     def code_name(self) -> str:
         """MongoDB's name of the code. Codes without a name are called `Location` and the number."""
         return Code(self.code).name if self.code in Code._value2member_map_ else f"Location{self.code}"
+
+
+class DocumentTooLarge(DocumentError, TooLarge):
+    """A document or its write exceeds a limit of size. The code is BSONObjectTooLarge."""

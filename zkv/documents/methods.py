@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.store.bson_codec import Document, decode
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
@@ -246,4 +246,5 @@ def _raise_write_error(answer: Document) -> None:
     for error in answer.get("writeErrors", ()):
         details = {name: value for name, value in error.items() if name not in ("code", "errmsg")}
         effect: Effect = "unknown" if answer["n"] else error.effect
-        raise DocumentError(error["errmsg"], error["code"], details={**details, "n": answer["n"]}, effect=effect)
+        kind = DocumentTooLarge if error["code"] == Code.BSONObjectTooLarge else DocumentError
+        raise kind(error["errmsg"], error["code"], details={**details, "n": answer["n"]}, effect=effect)

@@ -2,17 +2,19 @@
 
 import pytest
 
+import zkv.limits
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import at_each_step, keep_house
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.shard.atomic_batch import PutWithTtl
-from zkv.documents.errors import Code
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.methods import CollectionMethods
 from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import DOCUMENT_BYTES_MAX
 from zkv.documents.store.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
-from zkv.errors import Unavailable
+from zkv.errors import TooLarge, Unavailable
 
 CONTENT = b"0123456789" * 250_000
 
@@ -117,3 +119,22 @@ def test_rows_of_sessions_get_their_ttl_with_the_commit() -> None:
     shop.run(commit_again(RetryId(b"session", 3)))
     written = [one for batch in shop.memory.writes for one in batch if getattr(one, "key", b"").endswith(b"session")]
     assert [type(one) for one in written] == [PutWithTtl] * 3
+
+
+def test_write_that_exceeds_a_log_entry_raises_too_large() -> None:
+    shop = Shop()
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"tags": 1}}]))
+    methods, tags = CollectionMethods(shop.client, USERS), list(range(940))
+    shop.insert({"_id": 0})
+    change = {"$set": {"tags": tags}}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(zkv.limits, "BATCH_OPERATIONS_MAX", 900)
+        for steps in (
+            methods.insert_one({"_id": 1, "tags": tags}),
+            methods.update({"_id": 0}, change, multi=False, upsert=False, array_filters=()),
+            shop.client.find_and_modify(USERS, {"query": {}, "update": change}),
+        ):
+            with pytest.raises(TooLarge) as raised:
+                shop.run(steps)
+            assert isinstance(raised.value, DocumentError)
+            assert (raised.value.code, raised.value.effect) == (Code.BSONObjectTooLarge, "none")

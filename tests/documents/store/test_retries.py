@@ -8,6 +8,7 @@ import pytest
 
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
+from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Namespace
@@ -83,7 +84,8 @@ def contents(shop: Shop) -> list[str]:
 
 @pytest.fixture
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"WRITE_OPERATIONS": 4, "ROW_BYTES": 500, "GROUP_STATEMENTS": 3, "CACHED_SESSIONS": 1}.items():
+    sizes = {"WRITE_OPERATIONS": 4, "ROW_BYTES": 500, "GROUP_STATEMENTS": 3}
+    for name, value in {**sizes, "CACHED_SESSIONS": 1, "SESSION_OUTCOMES": 1}.items():
         monkeypatch.setattr(limits, name, value)
 
 
@@ -174,3 +176,22 @@ def test_changes_of_many_sessions_share_a_log_entry_without_a_cache(monkeypatch:
             write.advance()
         assert [write.result for write in writes] == [{"n": 1, "nModified": 1}] * 5
     assert shop.find({"_id": 1}) == [user(1, money=5)]
+
+
+@pytest.mark.parametrize("kind", ["upserts", "duplicates"])
+def test_stored_outcomes_of_a_long_command_are_not_written_again_and_again(
+    kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "WRITE_OPERATIONS", 10)
+    monkeypatch.setattr(limits, "SESSION_OUTCOMES", 10)
+
+    def written_bytes(statements: int) -> int:
+        shop = new_shop()
+        write = insert(*[user(1)] * statements, ordered=False)
+        if kind == "upserts":
+            write = update(*({**pay({"name": f"new{number}"}, -1), "upsert": True} for number in range(statements)))
+        first = shop.run(write(shop.client))
+        assert first == shop.run(write(shop.new_client())) == shop.run(write(shop.client))
+        return sum(len(one.value) for batch in shop.memory.writes for one in batch if isinstance(one, PutWithTtl))
+
+    assert written_bytes(200) < 6 * written_bytes(50)

@@ -47,6 +47,7 @@ def test_repetition_gets_the_answer_from_a_former_collection(
     change: Callable[[Shop, DocumentStore], None], is_sharded: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "ROW_BYTES", 500)
+    monkeypatch.setattr(limits, "SESSION_OUTCOMES", 1)
     for name, write in WRITES.items():
         if change is drop_in_transaction and name != "insert":
             continue

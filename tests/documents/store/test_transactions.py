@@ -135,3 +135,18 @@ def test_transaction_that_is_too_large_is_refused_before_the_commit() -> None:
     with pytest.raises(DocumentError, match="writes at most 1000 rows"):
         shop.run(transaction.within(transaction.store.insert(USERS, large)))
     assert len(shop.find()) == 4
+
+
+def test_write_above_the_size_of_a_transaction_leaves_nothing_in_it() -> None:
+    shop = Shop()
+    shop.insert({"_id": -1})
+    transaction = shop.client.begin_transaction()
+
+    def insert(identity: int) -> Any:
+        return shop.run(transaction.within(transaction.store.insert(USERS, [{"_id": identity, "x": "x" * 900_000}])))
+
+    assert [insert(identity) for identity in range(4)] == [{"n": 1}] * 4
+    with pytest.raises(DocumentError, match="a transaction writes at most"):
+        insert(4)
+    shop.run(transaction.commit())
+    assert shop.run(shop.client.count(USERS)) == 5

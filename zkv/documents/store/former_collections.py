@@ -24,7 +24,7 @@ def read_former(state: StoreState, collection: Collection, retry: RetryableWrite
     rows = yield from _read_all([key, *_session_keys(namespace, collection.former, retry)])
     if rows.pop(key) is None:  # it has expired, after the rows of the sessions
         state.catalogue.forget(namespace)
-    retry.learn_former(collection, list((yield from _session_rows(rows)).values()))
+    retry.learn_former(collection, list((yield from _session_rows(rows, retry)).values()))
 
 
 def without_collection(
@@ -37,17 +37,19 @@ def without_collection(
     key = former_key(*namespace)
     version, former = (yield from read_rows([key]))[key] or (0, b"")
     keys = _session_keys(namespace, former, retry)
-    rows = yield from _session_rows((yield from _read_all(keys)))
+    rows = yield from _session_rows((yield from _read_all(keys)), retry)
     own = keys[0]
     retry.learn_former(None, list(rows.values()))
     retry.learn(own, rows[own], 0)
     known = {statement: retry.outcome(own, statement) for statement in answers}
     new = {statement: answer for statement, answer in answers.items() if known[statement] is None}
     if new:
+        row = retry.row_with(own, new)
         operations: list[AtomicOperation] = [
             CheckVersion(name_key(*namespace), 0),
             ExtendTtl(key, SESSION_TTL_MS, version) if version else PutWithTtl(key, b"", SESSION_TTL_MS, 0),
-            retry.row_with(own, new).put(own),
+            row.put(own),
+            *retry.new_parts(own, row),
         ]
         if not (yield from state.catalogue.write(operations)):
             return None
@@ -66,8 +68,8 @@ def _read_all(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
     return rows
 
 
-def _session_rows(rows: Mapping[bytes, Row | None]) -> Steps[dict[bytes, SessionRow]]:
+def _session_rows(rows: Mapping[bytes, Row | None], retry: RetryableWrite) -> Steps[dict[bytes, SessionRow]]:
     found: dict[bytes, SessionRow] = {}
     for key, row in rows.items():
-        found[key], _ = yield from session_row(key, row)
+        found[key], _ = yield from session_row(key, row, retry)
     return found

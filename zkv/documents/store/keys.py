@@ -12,6 +12,7 @@ are in one shard, and an atomic batch on them costs one log entry:
     ID [BUCKET] / n                        the number of documents
     ID [BUCKET] / o NAME PLACE             a piece of a large document
     ID [BUCKET] / s SESSION                the answers of a client session to its last retryable write
+    ID [BUCKET] / s SESSION / PLACE        earlier answers to the same write, if it has many
     ID [BUCKET] / u INDEX VALUES           an entry of a unique index; the value is the encoded `_id`
     HASH transactions/ SESSION             the outcome of a session's last transaction
     catalogue/ n DATABASE NUL COLLECTION   the id and the buckets of a collection

@@ -33,6 +33,7 @@ WRITE_OPERATIONS = limits.BATCH_OPERATIONS_MAX - 40  # on documents and index en
 WRITE_BYTES = limits.BATCH_BYTES_MAX - 64 * 1024  # of these operations
 MODIFY_PAGE_ROWS = limits.BATCH_OPERATIONS_MAX - 10  # documents that `update_many` reads and writes together
 GROUP_STATEMENTS = 300  # of one command in one log entry
+SESSION_OUTCOMES = 100  # with so many answers and errors in the row of a session, they move to a further row
 QUEUE_JOBS = 100  # changes of one document by several callers in one log entry
 BUILD_PAGE_ROWS = 450  # documents whose index entries are built together
 GARBAGE_PAGE_ROWS = 100  # dropped collections and indexes that are listed at once

@@ -6,7 +6,7 @@ writes its own on condition that the row still has that version. So one attempt 
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.key_layout import Row
@@ -49,6 +49,7 @@ class SessionRow(NamedTuple):
     """What the session's row has in one bucket. `version` 0: there is no row.
 
     `codes`: one byte for each statement of the write; `answers`: those that have no code; `errors`: by statement.
+    `parts`: earlier answers and errors of a long command. Each part is a further row that is written once.
     """
 
     number: int = -1
@@ -56,6 +57,7 @@ class SessionRow(NamedTuple):
     answers: Mapping[str, Answer] = {}
     errors: Mapping[str, Document] = {}
     version: int = 0
+    parts: tuple[Document, ...] = ()
 
     def outcome(self, number: int, statement: int) -> Outcome | None:
         """The outcome of a statement, if an attempt has stored one. Raises OutdatedNumber."""
@@ -64,17 +66,26 @@ class SessionRow(NamedTuple):
         if self.number < number:
             return None
         code = self.codes[statement] if statement < len(self.codes) else _NO_ANSWER
-        if code != _NO_ANSWER:
-            return self.answers[str(statement)] if code == _OTHER else _CODES[code]
-        error = self.errors.get(str(statement))
-        return DocumentError(error["what"], error["code"], details=error["details"]) if error is not None else None
+        if code not in (_NO_ANSWER, _OTHER):
+            return _CODES[code]
+        name = str(statement)
+        for part in ({"a": self.answers, "e": self.errors}, *self.parts):
+            if name in part.get("a", ()):
+                return cast(Answer, part["a"][name])
+            if name in part.get("e", ()):
+                error = part["e"][name]
+                return DocumentError(error["what"], error["code"], details=error["details"])
+        if code == _OTHER:
+            what = f"the answer to txnNumber {number} has expired"
+            return DocumentError(what, Code.IncompleteTransactionHistory, effect="unknown")
+        return None
 
     def with_outcomes(self, number: int, new: Mapping[int, Outcome]) -> "SessionRow":
         """The row with further outcomes. Those of an older write are dropped."""
-        if self.number == number:
-            codes, answers, errors = bytearray(self.codes), dict(self.answers), dict(self.errors)
-        else:
-            codes, answers, errors = bytearray(), {}, {}
+        old = self if self.number == number else _NO_ROW
+        codes, answers, errors, parts = bytearray(old.codes), dict(old.answers), dict(old.errors), old.parts
+        if len(answers) + len(errors) >= limits.SESSION_OUTCOMES:
+            answers, errors, parts = {}, {}, (*parts, {"n": number, "a": answers, "e": errors})
         for statement, outcome in new.items():
             if isinstance(outcome, DocumentError):
                 errors[str(statement)] = _stored_error(outcome)
@@ -83,7 +94,7 @@ class SessionRow(NamedTuple):
             codes[statement] = _CODES.index(outcome) if outcome in _CODES else _OTHER
             if codes[statement] == _OTHER:
                 answers[str(statement)] = outcome
-        return SessionRow(number, bytes(codes), answers, errors, self.version)
+        return SessionRow(number, bytes(codes), answers, errors, self.version, parts)
 
     def put(self, key: bytes) -> PutWithTtl:
         """Store the row if the table still has the version that it is based on."""
@@ -92,6 +103,8 @@ class SessionRow(NamedTuple):
             content["a"] = self.answers
         if self.errors:
             content["e"] = self.errors
+        if self.parts:
+            content["p"] = len(self.parts)
         return PutWithTtl(key, encode(content), SESSION_TTL_MS, self.version)
 
 
@@ -187,10 +200,21 @@ class RetryableWrite:
         """The row in which `outcome` found nothing, with these outcomes."""
         return self._rows[key].with_outcomes(self.id.number, outcomes)
 
+    def parts(self, key: bytes) -> tuple[Document, ...]:
+        """The stored parts of this write that it knows."""
+        row = self._rows.get(key, _NO_ROW)
+        return row.parts if row.number == self.id.number else ()
+
+    def new_parts(self, key: bytes, row: SessionRow) -> list[PutWithTtl]:
+        """Store the part that `row_with` has added, if any."""
+        if len(row.parts) == len(self.parts(key)):
+            return []
+        return [PutWithTtl(_part_key(key, len(row.parts) - 1), encode(row.parts[-1]), SESSION_TTL_MS)]
+
     def learn(self, key: bytes, row: SessionRow, size: int) -> None:
         """The table has this row, of `size` bytes."""
         self._rows[key] = row
-        self._sessions.learn(key, row if size <= limits.CACHED_SESSION_BYTES else None)
+        self._sessions.learn(key, row if size <= limits.CACHED_SESSION_BYTES and not row.parts else None)
 
     def _former_id(self, collection: Collection) -> bytes:
         return b"%b %d %b" % (collection.id, collection.name_versions[-1], self.id.session)
@@ -200,17 +224,33 @@ def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]
     """Read the rows with these keys, after a commit has found another version of one."""
     rows: dict[bytes, Row | None] = yield requests.read_rows([key for _, key in writes])
     for write, key in writes:
-        write.learn(key, *(yield from session_row(key, rows[key])))
+        write.learn(key, *(yield from session_row(key, rows[key], write)))
 
 
-def session_row(key: bytes, row: Row | None) -> Steps[tuple[SessionRow, int]]:
-    """The content of the row with this key, and its size."""
-    version, value = row or (0, b"")
+def session_row(key: bytes, row: Row | None, write: RetryableWrite) -> Steps[tuple[SessionRow, int]]:
+    """The content of the row with this key, and its size. Only the write that has its parts reads them, once."""
+    content, size = yield from _content(key, row)
+    newest, number = content.get("n", -1), write.id.number
+    parts = list(write.parts(key)) if newest == number else []
+    for place in range(len(parts), content.get("p", 0)):
+        part_key = _part_key(key, place)
+        part_row = (yield requests.read_rows([part_key]))[part_key] if content["n"] == number else None
+        part, _ = yield from _content(part_key, part_row)
+        newest = max(newest, part.get("n", -1))  # a later write can have replaced it meanwhile
+        parts.append(part)
+    codes, version = bytes(content.get("c", b"")), row.version if row is not None else 0
+    return SessionRow(newest, codes, content.get("a", {}), content.get("e", {}), version, tuple(parts)), size
+
+
+def _content(key: bytes, row: Row | None) -> Steps[tuple[Document, int]]:
+    value = row.value if row is not None else b""
     if is_header(value):  # the pieces expire shortly before their header
         value = (yield from read_pieces(group_of(key) + SLASH, value)) or b""
-    content: Document = decode(value) if value else {"n": -1, "c": b""}
-    found = SessionRow(content["n"], bytes(content["c"]), content.get("a", {}), content.get("e", {}), version)
-    return found, len(value)
+    return decode(value) if value else {}, len(value)
+
+
+def _part_key(key: bytes, place: int) -> bytes:
+    return b"%b/%d" % (key, place)
 
 
 def _keep(cache: dict[bytes, Any], key: bytes, value: object) -> None:

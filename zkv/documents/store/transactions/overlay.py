@@ -83,15 +83,16 @@ class Overlay:
                 self._written, self._increments = before
                 return [result if other == place else _NOT_APPLIED for other in range(len(operations))]
             results.append(result)
-        self._check_size()
-        return results
-
-    def _check_size(self) -> None:
-        """Refuse what no commit can have, before it fills the memory."""
-        rows, size = len(self._written), sum([len(row.value) for row in self._written.values() if row is not None])
-        if rows > BATCH_OPERATIONS_MAX or size > BATCH_BYTES_MAX:
+        if self._is_too_large():
+            self._written, self._increments = before
             what = f"a transaction writes at most {BATCH_OPERATIONS_MAX} rows and {BATCH_BYTES_MAX} bytes"
             raise DocumentError(what, Code.OperationNotSupportedInTransaction)
+        return results
+
+    def _is_too_large(self) -> bool:
+        """Whether no commit can have the writes. They are refused before they fill the memory."""
+        size = sum([len(row.value) for row in self._written.values() if row is not None])
+        return len(self._written) > BATCH_OPERATIONS_MAX or size > BATCH_BYTES_MAX
 
     def commit_operations(self, ranges: Iterable[CheckRange]) -> list[AtomicOperation]:
         """The conditions on all that was read, then the writes. Without writes, the check of the reads was enough."""

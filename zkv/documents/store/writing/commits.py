@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, TypeVar, cast
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import check, is_current
 from zkv.documents.store.collection import Collection, Namespace
@@ -20,7 +20,7 @@ from zkv.documents.store.large_values import piece_keys, write_pieces
 from zkv.documents.store.pending_pieces import discard_pieces, keep_pieces
 from zkv.documents.store.reading.open_collection import ChangedCollection
 from zkv.documents.store.requests import LOCKED, Steps
-from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, SessionRow, read_sessions
+from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, read_sessions
 from zkv.documents.store.state import StoreState, attempts
 from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, shared_entries
 from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
@@ -115,7 +115,7 @@ def commit_changes(
         operations = [*conditions, *operations_of(collection, changes, owners)]
         failed = yield from commit(state, collection, buckets, operations, recorded)
     except TooLarge as error:
-        raise Refused(DocumentError(error.what, Code.BSONObjectTooLarge)) from error
+        raise Refused(DocumentTooLarge(error.what, Code.BSONObjectTooLarge)) from error
     if failed is None:
         return
     for change in changes:
@@ -174,7 +174,8 @@ def commit(
     conditions = [check(collection, bucket) for bucket in buckets]
     rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
     puts = [row.put(one.key) for one, row in zip(recorded, rows, strict=True)]
-    batch = [*conditions, *puts, *operations]
+    parts = [put for one, row in zip(recorded, rows, strict=True) for put in one.write.new_parts(one.key, row)]
+    batch = [*conditions, *puts, *operations, *parts]
     marks: list[Delete] = []
     try:
         if any(isinstance(one, _WITH_VALUE) and len(one.value) > limits.ROW_BYTES for one in batch):
@@ -192,7 +193,7 @@ def commit(
             _remember(state, operations, versions[len(rows) :])
         for one, row, put, version in zip(recorded, rows, puts, versions, strict=False):
             if isinstance(version, int) and version:  # a transaction over several shards returns none
-                one.write.learn(one.key, SessionRow(*row[:-1], version), len(put.value))
+                one.write.learn(one.key, row._replace(version=version), len(put.value))
         return None
     yield from discard_pieces(state, marks)
     if outcome.failed == LOCKED:

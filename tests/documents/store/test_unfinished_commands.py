@@ -282,7 +282,9 @@ def test_a_build_survives_a_change_of_the_index_row_by_the_last_release() -> Non
     for shop, running in at_each_step(filled, partial(build, GOOD)):
         for key in [key for key in shop.memory.keys if key.endswith(b"/c")]:
             row = bson.decode(shop.memory.rows[key][1])
-            row["indexes"] = [{name: one[name] for name in one if name != "build"} for one in row["indexes"]]
+            row["indexes"] = [
+                {name: one[name] for name in one.keys() - {"build", "progress"}} for one in row["indexes"]
+            ]
             shop.memory.write([Put(key, bson.encode(row))])
         assert running.finish() == {"numIndexesBefore": 1, "numIndexesAfter": 3}
         assert checked_content(shop)["users"][0] == ["name_1", "tags_1"]
@@ -294,3 +296,30 @@ def test_a_collection_without_free_index_numbers_stays_writable() -> None:
     assert shop.run(catalogue.change_indexes(shop.run(catalogue.current(USERS)), [], 2**16 - 1))
     assert Running(shop, build(GOOD, shop)).finish() == Code.CannotCreateIndex
     assert shop.insert({"_id": 9, "name": 9}) == {"n": 1}
+
+
+@pytest.mark.parametrize("specs", [GOOD, [{"key": {"half": 1}, "unique": True}]])
+def test_a_restored_build_waits_for_all_rows_of_its_collection(specs: list[dict[str, Any]]) -> None:
+    def make() -> Shop:
+        shop = filled()
+        shop.run(shop.client.update(USERS, [{"q": {"_id": 5}, "u": {"$set": {"half": 0}}}]))
+        return shop
+
+    finished = make()
+    Running(finished, build(specs, finished)).finish()
+    keep_house(finished)
+    expected = checked_content(finished)
+    for shop, _ in at_each_step(make, partial(build, specs), stride=4):
+        expire_leases(shop)
+        backup = dict(shop.memory.rows)
+        users = shop.run(shop.client._state.catalogue.current(USERS))
+        if users.ready_indexes == list(users.indexes):
+            continue
+        keys = sorted(key for key in backup if key.startswith(users.id))
+        for place in range(len(keys)):
+            restore(shop, {key: row for key, row in backup.items() if key not in keys[place:]})
+            Running(shop, shop.new_client().finish_builds()).finish()
+            shop.memory.write([Put(key, backup[key][1]) for key in keys[place:]])
+            expire_leases(shop)
+            keep_house(shop)
+            assert checked_content(shop) == expected

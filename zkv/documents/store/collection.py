@@ -29,7 +29,8 @@ class Index(NamedTuple):
 
     `fields`: (path, descending). `options`: what `createIndexes` was given beside the key and the name. `is_ready`: all
     documents have their entries. `is_multikey`: a document may have several entries. `build`: equal in the unready
-    indexes of one command, which become ready or are dropped together.
+    indexes of one command, which become ready or are dropped together. `has_progress_rows`: the build has had its row
+    in each bucket from its start, unlike one of release 0.2.0.
     """
 
     number: int
@@ -39,6 +40,7 @@ class Index(NamedTuple):
     is_ready: bool = True
     is_multikey: bool = False
     build: int = 0
+    has_progress_rows: bool = False
 
     @property
     def is_unique(self) -> bool:
@@ -162,7 +164,7 @@ def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes)
                     "options": dict(index.options),
                     "ready": index.is_ready,
                     "multikey": index.is_multikey,
-                    **({} if index.is_ready else {"build": index.build}),
+                    **({} if index.is_ready else {"build": index.build, "progress": index.has_progress_rows}),
                 }
                 for index in indexes
             ],
@@ -182,6 +184,7 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             row["ready"],
             row["multikey"],
             0 if row["ready"] else row.get("build", row["number"]),
+            not row["ready"] and row.get("progress", False),
         )
         for row in content["indexes"]
     )

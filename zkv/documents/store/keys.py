@@ -4,7 +4,6 @@ All keys of a collection begin with its random id. A sharded collection has 16 b
 follows the id. The delimiter then ends the part of the key that no split of the table can cut. So all rows of a bucket
 are in one shard, and an atomic batch on them costs one log entry:
 
-    ID [BUCKET] / b BUILD                  how far the build of new indexes has come
     ID [BUCKET] / c                        the indexes and the validator, equal in all buckets
     ID [BUCKET] / d ENCODED_ID             a document as BSON
     ID [BUCKET] / e                        what the last changes of documents were, for change streams
@@ -14,6 +13,7 @@ are in one shard, and an atomic batch on them costs one log entry:
     ID [BUCKET] / s SESSION                the answers of a client session to its last retryable write
     ID [BUCKET] / s SESSION / PLACE        earlier answers to the same write, if it has many
     ID [BUCKET] / u INDEX VALUES           an entry of a unique index; the value is the encoded `_id`
+    ID [BUCKET] / z BUILD                  how far the build of new indexes has come; a restore writes it last
     HASH transactions/ SESSION             the outcome of a session's last transaction
     catalogue/ n DATABASE NUL COLLECTION   the id and the buckets of a collection
     catalogue/ d ID                        the name of a dropped collection, while change streams can need it
@@ -44,7 +44,6 @@ CATALOGUE_FORMER: Final = b"catalogue/p"
 CATALOGUE_PIECES: Final = b"catalogue/w"
 CATALOGUE_DATABASE_DROPS: Final = b"catalogue/x"
 
-BUILD: Final = b"b"
 INDEXES: Final = b"c"
 DOCUMENT: Final = b"d"
 DESCRIPTION: Final = b"e"
@@ -53,6 +52,7 @@ COUNT: Final = b"n"
 PIECE: Final = b"o"
 SESSION: Final = b"s"
 UNIQUE_ENTRY: Final = b"u"
+BUILD: Final = b"z"
 MARKERS: Final = (INDEXES, DESCRIPTION, COUNT)  # each write of documents or change of the collection changes one
 
 COLLECTION_ID_BYTES: Final = 16  # longer than the first part of all other keys

@@ -59,10 +59,13 @@ class Backfill:
     def run(self, lease: Lease) -> Steps[None]:
         """Continue where any client has stopped. Raises ChangedCollection and CannotBuild."""
         yield from self._read_progress()
+        if self._index.has_progress_rows and not self._version:  # the build has ended, or a restore has not
+            yield from OpenCollection(self.collection).check([self._bucket])
+            raise incomplete(self.collection.namespace)
         is_counted = yield from self._is_counted()
         end = yield from self._end()
         if end and not is_counted:
-            # A restore writes the number of documents after them. Until then, the index would lack the later ones.
+            # For a build of release 0.2.0: a restore writes the number of documents after them.
             raise ChangedCollection if (yield from self._is_counted()) else incomplete(self.collection.namespace)
         while self._after is not None and self._after < end:
             yield from lease.renew()

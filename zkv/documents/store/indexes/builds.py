@@ -51,8 +51,10 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
         if collection.is_sharded and len(added) > _SHARDED_BUILD_MAX:
             what = f"one command creates at most {_SHARDED_BUILD_MAX} indexes of a sharded collection"
             raise DocumentError(what, Code.CannotCreateIndex)
-        indexes = (*collection.indexes, *added)
-        if (yield from state.catalogue.change_indexes(collection, indexes, collection.next_index + len(added))):
+        indexes = (*collection.indexes, *[index._replace(has_progress_rows=True) for index in added])
+        rows = [Put(progress_key(prefix, added[0].build), b"") for prefix in collection.prefixes]
+        next_index = collection.next_index + len(added)
+        if (yield from state.catalogue.change_indexes(collection, indexes, next_index, also=rows)):
             build = _Build(state, collection._replace(indexes=indexes), added[0].build)
             yield from unfinished(build.complete(), "a gateway finishes the build; repeat the command to wait for it")
             break
@@ -147,7 +149,8 @@ class _Build:
                 yield from self._report(failure.error)
             return failure.error if (yield from _remove(self._state, backfill.collection, unready)) else None
         indexes = [
-            index._replace(is_ready=True, build=0) if index in unready else index for index in self._collection.indexes
+            index._replace(is_ready=True, build=0, has_progress_rows=False) if index in unready else index
+            for index in self._collection.indexes
         ]
         deletes = _progress_deletes(self._collection, [self._number])
         yield from self._state.catalogue.change_indexes(self._collection, indexes, also=deletes)

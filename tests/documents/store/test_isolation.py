@@ -121,7 +121,7 @@ def test_check_of_earlier_reads_costs_one_request_and_no_log_entry() -> None:
     found(shop, transaction, filter={"money": 10})
     writes = len(shop.memory.writes)
     for number in range(100, 200, 2):
-        assert shop.requests_of(lambda: found(shop, transaction, filter={"_id": number})) == 2  # noqa: B023
+        assert shop.requests_of(lambda: found(shop, transaction, filter={"_id": number})) <= 2  # noqa: B023
         assert shop.requests_of(lambda: found(shop, transaction, filter={"money": number + 1})) <= 3  # noqa: B023
         insert = transaction.within(transaction.store.insert(USERS, [{"_id": -number}]))
         assert shop.requests_of(lambda: shop.run(insert)) == 1  # noqa: B023

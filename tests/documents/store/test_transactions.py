@@ -9,8 +9,9 @@ import bson
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
-from zkv.core.client.request import Request
+from zkv.core.client.request import READ, KeyRequest, Request
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction, commit_again
@@ -150,3 +151,22 @@ def test_write_above_the_size_of_a_transaction_leaves_nothing_in_it() -> None:
         insert(4)
     shop.run(transaction.commit())
     assert shop.run(shop.client.count(USERS)) == 5
+
+
+def test_long_transaction_checks_its_reads_only_after_a_newer_document(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "RECHECKED_BYTES", 100)
+    shop, keys = Shop(), []
+    shop.insert(*({"_id": number} for number in range(100)))
+    transaction = shop.client.begin_transaction()
+    shop.memory.before = lambda one: keys.extend(one.items if isinstance(one, KeyRequest) and one.kind == READ else ())
+
+    def change(*identities: int) -> list[dict[str, Any]]:
+        return [{"q": {"_id": identity}, "u": {"$inc": {"n": 1}}} for identity in identities]
+
+    for number in range(90):
+        shop.run(transaction.within(transaction.store.update(USERS, change(number))))
+        shop.run(shop.client.update(USERS, change(99)))
+    assert len(keys) < 5 * 90
+    shop.run(shop.client.update(USERS, change(0, 95)))
+    with pytest.raises(DocumentError, match="WriteConflict"):
+        shop.run(transaction.within(transaction.store.update(USERS, change(95))))

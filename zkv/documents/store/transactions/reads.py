@@ -4,6 +4,9 @@ A row gets each version only once. So rows that still have their versions all ha
 not hold for gaps, which are absent rows and scanned ranges: a row can come and go. They need an atomic check, which is
 a log entry, unless their buckets have not changed. Three rows, the markers, show that: each write of documents changes
 the count or the description of its bucket, and each change of the collection its index row.
+
+The versions in a bucket only rise. So a row that is no newer than the markers of the last check was there at the moment
+of that check, and needs no further one.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -29,6 +32,7 @@ class Reads:
         self._rows: Versions = {}
         self._markers: Versions = {}  # as they were before the reads that they cover, or before a full check of them
         self._loose: dict[bytes, int] = {}  # the sizes of the rows that no markers cover
+        self._checked_up_to: Versions = {}  # by bucket: the highest version of its markers at the last check
         self._is_checked = True
 
     def before_scan(self, start: bytes) -> Steps[None]:
@@ -47,7 +51,9 @@ class Reads:
         if not new:
             return
         is_one_document = len(new) <= 2 and group_of(new[0]) == group_of(new[-1])  # with its index row
-        self._is_checked = is_fresh and is_one_document and not self._rows and not self.ranges
+        is_first = is_one_document and not self._rows and not self.ranges
+        are_older = self._is_checked and all(self._is_older(key, rows[key]) for key in new)
+        self._is_checked = is_fresh and (is_first or are_older)
         for key in new:
             self._rows[key], value = rows[key] or (0, b"")
             if not is_fresh or not self._is_marked(key):
@@ -66,7 +72,12 @@ class Reads:
             yield from self._check_all()
             self._markers = {key: found[key] for key in (*self._markers, *wanted)}
             self._loose = {key: size for key, size in self._loose.items() if not self._is_marked(key)}
+        for key, version in self._markers.items():
+            self._checked_up_to[group_of(key)] = max(version, self._checked_up_to.get(group_of(key), 0))
         self._is_checked = True
+
+    def _is_older(self, key: bytes, row: Row | None) -> bool:
+        return row is not None and row.version <= self._checked_up_to.get(group_of(key), 0)
 
     def _check_all(self) -> Steps[None]:
         """Check the gaps at one moment, and then that the rows have not changed since before it."""

@@ -18,10 +18,12 @@ from zkv.cli.archive.users import archived_access, restore_access
 from zkv.cli.file_progress import ReportProgress, progress, writing
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import note, print_json
+from zkv.client import documents
 from zkv.client.callback_client import CallbackClient
 from zkv.client.snapshots.snapshot import Snapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
 from zkv.core.shardmap.creation_options import delimiter_of
+from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
 from zkv.errors import NoSuchTable, TableExists, ZkvError
 
 _TIMEOUT_S = 30.0
@@ -106,19 +108,28 @@ def restore(
             writer = RowWriter(driver, lambda: interruption.is_set)
             with progress("rows restored", file, size) as report:
                 _, pieces = read_archive(file)
-                _write_rows(writer, header, _reported(pieces, report))
+                last = _write_rows(writer, header, _reported(pieces, report))
+            if last and not writer.stops:
+                with o.connected(address, timeout) as client:
+                    documents.run(client, restore_catalogue(last, documents.environment))
     if interruption.is_set:
         note(f"zkv: interrupted; {_INCOMPLETE}")
         raise typer.Exit(o.INTERRUPTED)
     _report("restored", path, header, total, as_json=as_json)
 
 
-def _write_rows(writer: RowWriter, header: Header, pieces: Iterator[Rows]) -> None:
+def _write_rows(writer: RowWriter, header: Header, pieces: Iterator[Rows]) -> list[SavedRow]:
+    """Returns the rows of the catalogue of documents, which it does not write."""
+    last: list[SavedRow] = []
     for piece in pieces:
-        writer.write(header.tables[piece.table].name, piece.rows)
+        table = header.tables[piece.table]
+        kept = {row.key: row for row in piece.rows if table.delimiter and is_restored_last(table.name, row.key)}
+        last += [SavedRow(row.key, row.value, row.ttl_ms) for row in kept.values()]
+        writer.write(table.name, [row for row in piece.rows if row.key not in kept])
         if writer.stops:
             break
     writer.finish()
+    return last
 
 
 @contextmanager

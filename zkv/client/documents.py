@@ -1,6 +1,7 @@
 """Documents in Python, without a gateway: `client.documents("shop").users.insert_one({"name": "ada"})`."""
 
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
@@ -40,12 +41,13 @@ Document = dict[str, Any]
 BATCH_DOCUMENTS: Final = 1_000
 
 
+def environment() -> Environment:
+    """The outside world of an operation that begins now."""
+    return Environment(int(machine.wall_s() * 1_000), ObjectId, machine.random)
+
+
 def new_store(*, computes_apart: bool = False) -> DocumentStore:
     """The document store of one client. `computes_apart`: see DocumentStore."""
-
-    def environment() -> Environment:
-        return Environment(int(machine.wall_s() * 1_000), ObjectId, machine.random)
-
     return DocumentStore(environment, runs_together=True, computes_apart=computes_apart)
 
 
@@ -234,7 +236,7 @@ class Collection:
     def aggregate(self, pipeline: Sequence[Spec]) -> Iterator[Document]:
         """Iterate over the results of a pipeline."""
         cursor = run(self._client, self._methods.aggregate(pipeline))
-        return _results(self._client, cursor)
+        return _Results(self._client, cursor)
 
     def create_index(self, keys: SortSpec, **options: Any) -> str:
         """Create an index, such as "name" or [("name", 1), ("age", -1)], and wait until it is ready. Returns its name.
@@ -275,10 +277,31 @@ class FoundDocuments(QueryBuilder):
 
     def __next__(self) -> Document:
         if self._found is None:
-            self._found = _results(self._client, run(self._client, self.begin()))
+            self._found = _Results(self._client, run(self._client, self.begin()))
         return next(self._found)
 
 
-def _results(client: "Client | Within[Client]", cursor: Cursor) -> Iterator[Document]:
-    while not cursor.is_exhausted:
-        yield from map(decode, run(client, cursor.next_batch(BATCH_DOCUMENTS)))
+class _Results:
+    """The documents of a cursor. After an error it has lost its place, so each later use raises the error again."""
+
+    def __init__(self, client: "Client | Within[Client]", cursor: Cursor) -> None:
+        self._client = client
+        self._cursor = cursor
+        self._batch: deque[bytes] = deque()
+        self._error: BaseException | None = None
+
+    def __iter__(self) -> Iterator[Document]:
+        return self
+
+    def __next__(self) -> Document:
+        if self._error is not None:
+            raise self._error
+        try:
+            while not self._batch and not self._cursor.is_exhausted:
+                self._batch.extend(run(self._client, self._cursor.next_batch(BATCH_DOCUMENTS)))
+        except BaseException as error:
+            self._error = error
+            raise
+        if not self._batch:
+            raise StopIteration
+        return decode(self._batch.popleft())

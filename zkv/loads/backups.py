@@ -2,18 +2,13 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from math import ceil
 
 from zkv.client.aio import AsyncClient
+from zkv.client.async_documents import run
+from zkv.client.documents import environment
+from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
 from zkv.errors import NoSuchTable
-
-
-class SavedRow(NamedTuple):
-    """`ttl_s`: what remained of its TTL."""
-
-    key: bytes
-    value: bytes
-    ttl_s: float | None
 
 
 async def backup(client: AsyncClient, table: str) -> list[SavedRow]:
@@ -22,7 +17,7 @@ async def backup(client: AsyncClient, table: str) -> list[SavedRow]:
     with suppress(NoSuchTable):
         for key in [key async for key, _ in client.scan(table=table)]:
             if (entry := await client.get_entry(key, table=table)) is not None:
-                rows.append(SavedRow(key, entry.value, entry.ttl_s))
+                rows.append(SavedRow(key, entry.value, 0 if entry.ttl_s is None else max(ceil(entry.ttl_s * 1_000), 1)))
     return rows
 
 
@@ -32,4 +27,6 @@ async def restore(client: AsyncClient, table: str, rows: Sequence[SavedRow]) -> 
         await client.drop_table(table)
     await client.create_table(table, "range", delimiter=b"/", if_not_exists=True)
     for row in rows:
-        await client.put(row.key, row.value, table=table, ttl_s=row.ttl_s and max(row.ttl_s, 0.001))
+        if not is_restored_last(table, row.key):
+            await client.put(row.key, row.value, table=table, ttl_s=row.ttl_ms / 1_000 or None)
+    await run(client, restore_catalogue([row for row in rows if is_restored_last(table, row.key)], environment))

@@ -10,8 +10,8 @@ Words = Sequence[str | int]
 Document = dict[str, Any]
 DATABASE: Final = "load"  # of all collections
 
-# MongoDB's codes for a gateway or cluster that is not available, and for transactions that must be repeated.
-_PASSING_CODES: Final = frozenset({6, 43, 89, 91, 112, 189, 251, 262, 462, 10107, 11600, 11602})
+# MongoDB's codes for a gateway or cluster that is not available, and for a transaction or `$out` that was rolled back.
+_PASSING_CODES: Final = frozenset({6, 43, 89, 91, 112, 125, 189, 251, 262, 462, 10107, 11600, 11602})
 
 
 class ErrorReply(NamedTuple):

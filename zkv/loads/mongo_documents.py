@@ -9,13 +9,14 @@ from typing import Final
 from zkv.checkers import list_append
 from zkv.checkers.cleared_list import Span
 from zkv.checkers.list_append import Elements, ListTransaction
-from zkv.loads.driver import DATABASE, Document, Driver, MongoSession, Refused, Unanswered
+from zkv.loads.driver import Document, Driver, MongoSession, Refused, Unanswered
 from zkv.loads.load import Scale, Step, expect, persist, unpadded
 from zkv.loads.mongo_load import MongoLoad, all_of, count, create_indexes, update
 
 _CLIENTS: Final = 3
 _LISTS: Final = 3  # of one generation
 _SEATS: Final = 2
+_FUNDS: Final = 4
 
 
 class Appends(MongoLoad):
@@ -30,8 +31,7 @@ class Appends(MongoLoad):
 
     async def prepare(self) -> None:
         """See Load.prepare."""
-        with suppress(Refused):  # an earlier attempt has done it
-            await self.command({"shardCollection": f"{DATABASE}.spread", "key": {"_id": "hashed"}, "$db": "admin"})
+        await self.shard("spread")
         await self._create(0)
 
     async def _create(self, generation: int) -> None:
@@ -115,10 +115,16 @@ class Bank(MongoLoad):
         for collection, owner in self._accounts:
             await self.command(update(collection, {"_id": owner}, {"$setOnInsert": {"balance": 0}}, upsert=True))
         await self.command(create_indexes("seats", "guest"))
+        await self.shard("funds")
+        for number in range(_FUNDS):
+            await self.command(update("funds", {"_id": number}, {"$setOnInsert": {"balance": 0}}, upsert=True))
 
     def steps(self) -> Sequence[Step]:
         """See Load.steps."""
-        return [partial(self.transact, run) for run in (self._transfer, self._transfer, self._audit)] + [self._book]
+        return [partial(self.transact, run) for run in (self._transfer, self._transfer, self._audit)] + [
+            self._book,
+            self._audit_by_command,
+        ]
 
     async def _balance(self, session: MongoSession, collection: str, owner: str) -> int:
         [account] = await all_of(session, await session.command({"find": collection, "filter": {"_id": owner}}))
@@ -133,6 +139,22 @@ class Bank(MongoLoad):
     async def _audit(self, session: MongoSession) -> None:
         balances = [await self._balance(session, *account) for account in self._accounts]
         expect(sum(balances), 0, f"in a transaction, the sum of {balances}")
+
+    async def _audit_by_command(self) -> None:
+        """One read command sees one moment, also of a sharded collection beside a transfer."""
+        change = self.rng.randint(1, 9)
+
+        async def transfer(session: MongoSession) -> None:
+            for number, amount in zip(self.rng.sample(range(_FUNDS), 2), (change, -change), strict=True):
+                await session.command(update("funds", {"_id": number}, {"$inc": {"balance": amount}}))
+
+        async def audit() -> None:
+            total = {"$group": {"_id": 1, "balance": {"$sum": "$balance"}}}
+            commands: list[Document] = [{"find": "funds"}, {"aggregate": "funds", "pipeline": [total], "cursor": {}}]
+            found = await self.read(self.rng.choice(commands))
+            expect(sum(document["balance"] for document in found), 0, f"by one command, the sum of {found}")
+
+        await self.together([partial(self.transact, transfer), audit, audit])
 
     async def _book(self) -> None:
         """Three guests want the free seats at the same time."""

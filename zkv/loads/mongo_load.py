@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 
 from bson import Int64
 
-from zkv.loads.driver import Document, MongoSession, Refused, Unanswered
+from zkv.loads.driver import DATABASE, Document, MongoSession, Refused, Unanswered
 from zkv.loads.load import Load
 
 T = TypeVar("T")
@@ -15,6 +15,8 @@ _TOO_LARGE = 263  # a transaction cannot write a document that is stored in piec
 
 class MongoLoad(Load):
     """Methods raise Unanswered or Refused."""
+
+    hasty_share = 0.4  # of the writes are sent again while the first attempt runs
 
     @asynccontextmanager
     async def session(self, *, is_hasty: bool = False) -> AsyncIterator[MongoSession]:
@@ -30,9 +32,13 @@ class MongoLoad(Load):
         async with self.session() as session:
             return await session.command(command)
 
+    async def shard(self, collection: str) -> None:
+        """Create a sharded collection, unless it exists."""
+        await self.command({"shardCollection": f"{DATABASE}.{collection}", "key": {"_id": "hashed"}, "$db": "admin"})
+
     async def write(self, command: Document) -> Document:
-        """Send a retryable write. Some are sent again while the first attempt runs."""
-        async with self.session(is_hasty=self.rng.random() < 0.4) as session:
+        """Send a retryable write."""
+        async with self.session(is_hasty=self.rng.random() < self.hasty_share) as session:
             return await session.write(command)
 
     async def read(self, command: Document) -> list[Document]:
@@ -42,7 +48,7 @@ class MongoLoad(Load):
 
     async def transact(self, run: Callable[[MongoSession], Awaitable[T]]) -> T:
         """One attempt of a transaction."""
-        async with self.session(is_hasty=self.rng.random() < 0.2) as session:
+        async with self.session(is_hasty=self.rng.random() < self.hasty_share / 2) as session:
             await session.begin()
             try:
                 result = await run(session)

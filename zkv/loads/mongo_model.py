@@ -4,20 +4,25 @@ So every gateway keeps documents and catalogue entries that another one has chan
 command with an unknown effect, the client continues with a new collection.
 """
 
+import asyncio
 from collections.abc import Awaitable, Sequence
+from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from typing import Any, Final
 
 from zkv.documents.store.keys import TABLE
+from zkv.documents.store.restores import SavedRow
 from zkv.errors import ZkvError
-from zkv.loads.backups import SavedRow, backup, restore
+from zkv.loads.backups import backup, restore
 from zkv.loads.driver import Document, Driver, Refused, Unanswered
 from zkv.loads.load import Scale, Step, expect
 from zkv.loads.mongo_load import MongoLoad, all_of, count, create_indexes, update
 
 _IDS: Final = 6
+_RESTORE_S: Final = 0.4  # about the time that one takes
 _BAD_HINT, _NO_COLLECTION, _NO_INDEX, _KILLED, _DUPLICATE = 2, 26, 27, 175, 11000
 
 
@@ -42,6 +47,7 @@ class Model(MongoLoad):
     def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
         super().__init__(driver, rng, scale)
         self._may_restore = scale.may_restore
+        self.hasty_share *= not scale.may_restore  # after a restore, a late attempt is a new write
         self._begin()
 
     def _begin(self) -> None:
@@ -171,5 +177,13 @@ class Model(MongoLoad):
         if self._saved is None or self.rng.random() < 0.3:
             self._saved = deepcopy(self._model), await backup(self.driver.client, TABLE)
         else:
-            await restore(self.driver.client, TABLE, self._saved[1])
             self._model = deepcopy(self._saved[0])
+            await self.together([partial(restore, self.driver.client, TABLE, self._saved[1]), self._create_meanwhile])
+
+    async def _create_meanwhile(self) -> None:
+        """Create the collection during its restore, as the first insert of an application does."""
+        if self._model.exists:
+            await asyncio.sleep(self.rng.random() * _RESTORE_S)
+            with suppress(Refused):
+                await self.command({"create": self._collection})
+                await self.read({"find": self._collection})

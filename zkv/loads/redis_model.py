@@ -10,9 +10,10 @@ from copy import deepcopy
 from random import Random
 from typing import Any, Final
 
+from zkv.documents.store.restores import SavedRow
 from zkv.errors import ZkvError
 from zkv.gateway.redis.tables import table_name
-from zkv.loads.backups import SavedRow, backup, restore
+from zkv.loads.backups import backup, restore
 from zkv.loads.driver import Driver, ErrorReply, Unanswered, Words
 from zkv.loads.load import PATIENT_S, Scale, Step, expect
 from zkv.loads.redis_load import RedisLoad, result_of, success_of

@@ -5,6 +5,7 @@ import random
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ from zkv.client import documents
 from zkv.client.async_documents import AsyncDatabase
 from zkv.client.documents import Database, new_store
 from zkv.documents.errors import DocumentError
-from zkv.errors import Unavailable
+from zkv.errors import Unavailable, ZkvError
 from zkv.testing.cluster import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -210,3 +211,47 @@ def test_a_large_sum_beside_transfers_is_right(address: str, is_sharded: bool) -
             stop.set()
             writer.join()
     assert transfers
+
+
+def test_cursor_does_not_end_in_silence_after_an_error(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*arguments: object) -> None:
+        raise Unavailable("the shard has no leader")
+
+    monkeypatch.setattr(documents, "BATCH_DOCUMENTS", 2)
+    with connect(address) as client:
+        users = client.documents("interrupted").users
+        users.insert_many([{"_id": number} for number in range(5)])
+        found = users.find()
+        assert [next(found), next(found)] == [{"_id": 0}, {"_id": 1}]
+        with monkeypatch.context() as outage:
+            outage.setattr(documents, "_answer", fail)
+            with pytest.raises(Unavailable):
+                next(found)
+        with pytest.raises(Unavailable):
+            found.to_list()
+
+
+@pytest.mark.release
+def test_inserts_after_a_restore_beside_a_writer_reach_the_restored_collection(address: str, tmp_path: Path) -> None:
+    path, restored = str(tmp_path / "backup.zkv"), threading.Event()
+    with connect(address) as client, connect(address) as other, ThreadPoolExecutor(1) as pool:
+        users = client.documents("restored").users
+        users.insert_many([{"_id": number, "saved": True} for number in range(5_000)])
+        assert cli_main.run(["backup", path, "--address", address]) == 0
+
+        def insert() -> None:
+            while not restored.is_set():
+                with suppress(ZkvError):
+                    users.insert_one({})
+
+        writing = pool.submit(insert)
+        status = cli_main.run(["restore", path, "--replace", "--address", address])
+        restored.set()
+        writing.result()
+        assert status == 0
+        users.insert_one({"_id": "later"})
+        for reader in (users, other.documents("restored").users):
+            assert (reader.count_documents({"saved": True}), reader.find_one({"_id": "later"})) == (
+                5_000,
+                {"_id": "later"},
+            )

@@ -49,6 +49,8 @@ _SOMETIMES: Final[dict[str, tuple[float, ...]]] = {
     _REDIS + "MESSAGE_ROW_BYTES": (20,),
     _STORE + "PAGE_ROWS": (2, 5),
     _STORE + "FIRST_PAGE_ROWS": (1, 3),
+    _STORE + "MOMENT_ROWS": (2, 5),
+    _STORE + "MOMENT_ATTEMPTS": (1, 2),
     _STORE + "READ_ROWS": (2, 5),
     _STORE + "MODIFY_PAGE_ROWS": (2, 3),
     _STORE + "WRITE_OPERATIONS": (20, 40),
@@ -60,6 +62,7 @@ _SOMETIMES: Final[dict[str, tuple[float, ...]]] = {
     _STORE + "ROW_BYTES": (200, 400),
     _STORE + "PIECES_AT_ONCE": (1, 2),
     _STORE + "CACHED_DOCUMENT_BYTES": (1_000,),
+    _STORE + "SESSION_OUTCOMES": (1, 2),
     _STORE + "CACHED_LOOKUPS": (2,),
     _STORE + "CACHED_SESSIONS": (1, 3),
 }

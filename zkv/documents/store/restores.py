@@ -1,0 +1,42 @@
+"""The end of a restore of the table `documents`: its catalogue, after all other rows.
+
+So a restored collection appears with all its documents and index entries. Clients can have created a collection of the
+same name meanwhile. That one is dropped: if only its name were overwritten, they would go on writing to it.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple
+
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.commands import Put, PutIf
+from zkv.documents.environment import Environment
+from zkv.documents.store.catalogue import Catalogue
+from zkv.documents.store.collection import Namespace
+from zkv.documents.store.keys import CATALOGUE_NAMES, SLASH, TABLE, group_of
+from zkv.documents.store.requests import Steps
+
+_CATALOGUE: Final = group_of(CATALOGUE_NAMES) + SLASH
+
+
+class SavedRow(NamedTuple):
+    """A row of a backup. `ttl_ms` 0: it does not expire."""
+
+    key: bytes
+    value: bytes
+    ttl_ms: int = 0
+
+
+def is_restored_last(table: str, key: bytes) -> bool:
+    """Whether the row is for `restore_catalogue`."""
+    return table == TABLE and key.startswith(_CATALOGUE)
+
+
+def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
+    """Write these rows, the names of the collections last."""
+    catalogue = Catalogue(environment)
+    for key, value, ttl_ms in sorted(rows, key=lambda row: row.key.startswith(CATALOGUE_NAMES)):
+        if key.startswith(CATALOGUE_NAMES):
+            while not (yield from catalogue.write([PutIf(key, value, 0)])):
+                yield from catalogue.drop(Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
+        else:
+            yield from catalogue.write([PutWithTtl(key, value, ttl_ms) if ttl_ms else Put(key, value)])

@@ -62,6 +62,7 @@ def test_other_stores_get_the_same_mix_of_operations() -> None:
     assert len({key for _, key in operations}) > 40
 
 
+@pytest.mark.release
 @pytest.mark.timing
 @pytest.mark.parametrize("name", [StoreName.etcd, StoreName.durable_redis, StoreName.sharded_redis])
 def test_store_is_measured(name: StoreName) -> None:
@@ -74,6 +75,7 @@ def test_store_is_measured(name: StoreName) -> None:
     assert all(result.cpu_us_per_op >= result.load_cpu_us_per_op > 0 for result in found)
 
 
+@pytest.mark.release
 @pytest.mark.cluster
 def test_own_build_is_measured() -> None:
     plan = Plan(workload=Workload.transaction, shards=0, **SHORT)

@@ -46,6 +46,7 @@ def test_edit_of_missing_or_repeated_text_is_rejected(tmp_path: Path) -> None:
         Edit("other.py", "a", "b").apply(tmp_path)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", QUICK)
 def test_quick_mutant_is_caught(name: str) -> None:
     assert Hunter(0).hunt(mutant_named(name)).by

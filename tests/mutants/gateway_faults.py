@@ -117,9 +117,9 @@ FAULTS = (
         "other clients see the SETs of a pipeline in another order",
         (
             Edit(
-                _REDIS + "plain_strings.py",
-                "return self._client.ask(commit_request((), puts), timeout_s=limits.REQUEST_S)",
-                "return asyncio.gather(*[self._client.ask(commit_request((), [put])) for put in puts])",
+                _REDIS + "write_groups.py",
+                "commit = self._client.ask(request, timeout_s=limits.REQUEST_S)",
+                "commit = asyncio.gather(*[self._client.ask(commit_request((), [put])) for put in request.items])",
             ),
         ),
         include=("redis pipelines", "resharding", "quiet"),

@@ -205,7 +205,7 @@ class LuaEngine:
         if value is True:
             return 1
         if isinstance(value, int | float):
-            return int(value)
+            return int(value) if -(2**63) <= value < 2**63 else -(2**63)  # as Redis on x86
         if isinstance(value, bytes):
             return value
         if self._lupa.lua_type(value) != "table" or depth > _DEPTH_MAX:

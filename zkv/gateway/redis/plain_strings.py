@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, ReplyInfo
-from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, unpack_row
 from zkv.errors import Conflict, NoSuchTable, NotPossible, ZkvError
@@ -23,6 +22,7 @@ from zkv.gateway.redis.data.view import VALUE_BYTES_MAX
 from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.replies import OK, WRONG_TYPE, RedisError, bulk, encode
 from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.write_groups import WriteGroups
 from zkv.limits import BATCH_BYTES_MAX
 
 _GET: Final = frozenset((b"GET", b"get"))  # in other letters, it is executed like all commands
@@ -87,6 +87,7 @@ class PlainStrings:
     def __init__(self, client: AsyncClient, rows: ClusterRows | None = None) -> None:
         self._client = client
         self._rows = rows or ClusterRows(client)
+        self._groups: dict[str, WriteGroups] = {}  # by table
 
     def start(self, database: int, version: int, pipeline: Iterable[Words | RedisError]) -> PlainBatch | None:
         """Start GETs, or SETs. None: the first command needs an execution. `version`: of the protocol.
@@ -135,10 +136,12 @@ class PlainStrings:
         return PlainBatch(self._client.ask(read, timeout_s=limits.REQUEST_S), count, null)
 
     def _write(self, table: str, writes: Mapping[bytes, bytes], size: int) -> asyncio.Future[Any]:
-        puts = [(table, Put(key, encode_string(value))) for key, value in writes.items()]
-        if len(puts) > 1:
-            return self._client.ask(commit_request((), puts), timeout_s=limits.REQUEST_S)
-        write: KeyRequest[object] = KeyRequest(WRITE, table, MAJORITY, (puts[0][1],), _written, size)
+        rows = {key: encode_string(value) for key, value in writes.items()}
+        if len(rows) > 1:
+            if table not in self._groups:
+                self._groups[table] = WriteGroups(self._client, table)
+            return self._groups[table].write(rows, size + r.HEADER_BYTES * len(rows))
+        write: KeyRequest[object] = KeyRequest(WRITE, table, MAJORITY, (Put(*rows.popitem()),), _written, size)
         return self._client.ask(write, timeout_s=limits.REQUEST_S)
 
     async def _read(self, database: int, keys: Sequence[bytes], null: bytes) -> list[bytes] | None:

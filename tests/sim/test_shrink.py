@@ -10,6 +10,7 @@ from zkv.sim.shrink import Shrinking
 PLAN = Plan(burst_ms=300)
 
 
+@pytest.mark.release
 @pytest.mark.interpreted
 def test_failed_run_shrinks_to_smaller_plan(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Session, "results", lambda session, first, count: {})  # every retry is applied again

@@ -110,8 +110,7 @@ def restore(
                 _, pieces = read_archive(file)
                 last = _write_rows(writer, header, _reported(pieces, report))
             if last and not writer.stops:
-                with o.connected(address, timeout) as client:
-                    documents.run(client, restore_catalogue(last, documents.environment))
+                _write_catalogue(address, timeout, last)
     if interruption.is_set:
         note(f"zkv: interrupted; {_INCOMPLETE}")
         raise typer.Exit(o.INTERRUPTED)
@@ -130,6 +129,11 @@ def _write_rows(writer: RowWriter, header: Header, pieces: Iterator[Rows]) -> li
             break
     writer.finish()
     return last
+
+
+def _write_catalogue(address: str, timeout_s: float, rows: Sequence[SavedRow]) -> None:
+    with o.connected(address, timeout_s) as client:
+        documents.run(client, restore_catalogue(rows, documents.environment))
 
 
 @contextmanager

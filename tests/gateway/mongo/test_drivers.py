@@ -133,6 +133,7 @@ def test_a_transaction_writes_everything_or_nothing(client, people):
     assert people.find_one({"_id": 2})["age"] == 2
 
 
+@pytest.mark.release  # pymongo waits 30 s for the gateway that has its cursor
 def test_writes_and_change_streams_go_on_when_the_primary_gateway_ends(zkv_cluster, first_gateway, client):
     """The last test: the gateway of the others ends."""
     visits = client.shop.visits

@@ -87,7 +87,7 @@ class Swarm:
     disk: DiskSpeed
     drift: float  # clocks run at 1 - drift to 1 + drift
     timing: Timing  # of every replica
-    limits: dict[str, float]  # lower values, so that runs reach them: see `small_limits`
+    limits: dict[str, int]  # lower values, so that runs reach them: see `small_limits`
     every_us: dict[str, int]
 
     @property
@@ -125,9 +125,7 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
         every_us["ploys"] = int(0.2 * SECOND)  # one scenario after the other
     kinds = tuple(kind for kind in kinds if kind not in without)
     squeeze = rng("squeeze")
-    reduced: dict[str, float] = {
-        name: squeeze.choice(values) for name, values in _SMALL_LIMITS.items() if squeeze.random() < 0.4
-    }
+    reduced = {name: squeeze.choice(values) for name, values in _SMALL_LIMITS.items() if squeeze.random() < 0.4}
     return Swarm(
         kinds,
         _draw_weather(rng("weather"), kinds),
@@ -160,7 +158,7 @@ def _draw_weather(rng: Random, kinds: tuple[str, ...]) -> NetworkConditions:
 
 
 @contextmanager
-def small_limits(lower: Mapping[str, float]) -> Iterator[None]:
+def small_limits(lower: Mapping[str, int]) -> Iterator[None]:
     """Lower these limits within the block. A name without a module is one of `zkv.limits`."""
     previous = {name: getattr(*_place_of(name)) for name in lower}
     for name, value in lower.items():

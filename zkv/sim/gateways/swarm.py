@@ -24,13 +24,13 @@ _SQUEEZED: Final = (
     "SESSIONS_PER_SHARD_MAX",
 )
 _REDIS, _STORE = "zkv.gateway.redis.limits.", "zkv.documents.store.limits."
-_ALWAYS: Final[dict[str, tuple[float, ...]]] = {
+_ALWAYS: Final[dict[str, tuple[int, ...]]] = {
     _REDIS + "PAGE_BYTES": (30, 100, 300),
-    _REDIS + "SWEEP_INTERVAL_S": (3.0,),
+    _REDIS + "SWEEP_INTERVAL_S": (3,),
     _STORE + "LEASE_MS": (2_000, 6_000),
-    "zkv.gateway.mongo.limits.HOUSEKEEPING_S": (1.0, 4.0),
+    "zkv.gateway.mongo.limits.HOUSEKEEPING_S": (1, 4),
 }
-_SOMETIMES: Final[dict[str, tuple[float, ...]]] = {
+_SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _REDIS + "PAGES_AHEAD": (1, 2),
     _REDIS + "DELETED_PAGES_MAX": (1, 3),
     _REDIS + "CACHE_BYTES": (1_000, 5_000),
@@ -40,7 +40,7 @@ _SOMETIMES: Final[dict[str, tuple[float, ...]]] = {
     _REDIS + "READ_CONFLICTS_MAX": (1,),
     _REDIS + "FLUSH_CONFLICTS_MAX": (1,),
     _REDIS + "MESSAGE_BYTES_MAX": (60,),
-    _REDIS + "GATEWAY_TTL_S": (3.0,),
+    _REDIS + "GATEWAY_TTL_S": (3,),
     _REDIS + "COMMANDS_OF_KEY_MAX": (2,),
     _REDIS + "PIPELINE_COMMANDS_MAX": (2,),
     _REDIS + "PLAIN_COMMANDS_MAX": (1, 2),

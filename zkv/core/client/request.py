@@ -11,6 +11,7 @@ from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import InvalidRequest
+from zkv.ids import TableId
 
 T_co = TypeVar("T_co", covariant=True)  # a Request[int] is also a Request[object]
 
@@ -106,15 +107,17 @@ class InnerToken:
     """The token of a request that is a step of another one. Its result does not go to the caller.
 
     `must_restart`: the step had no effect, and can succeed only with other shards or sequence numbers. `is_poll`: it is
-    a request of a changefeed, otherwise of a transaction.
+    a request of a changefeed, otherwise of a transaction. `table_id`: the only table that may get it; 0: any table of
+    the name.
     """
 
     is_poll: ClassVar[bool] = False
 
-    __slots__ = ("must_restart",)
+    __slots__ = ("must_restart", "table_id")
 
     def __init__(self) -> None:
         self.must_restart = False
+        self.table_id = TableId(0)
 
 
 class BatchRole(IntEnum):

@@ -60,6 +60,11 @@ class ShardRouting:
             # The new table has no session of this client, so a retry could apply the write twice (rule 12).
             what = f"table {request.table!r} was dropped and recreated during this write"
             self._results.part_done(part, NoSuchTable(what, effect="unknown", advice="read the key to check"))
+        elif isinstance(request.token, InnerToken) and request.token.table_id not in (0, table.table):
+            # Other parts may be prepared in the dropped table, so the new one would get half of the transaction.
+            restart(part)
+            what = f"table {request.table!r} was dropped and recreated during this transaction"
+            self._results.part_done(part, NoSuchTable(what, effect=effect_of(part)))
         elif request.kind == SCAN:
             self._place_scan(part, shard_map, table)
         elif request.kind == WATCH:

@@ -40,7 +40,6 @@ class Part(InnerToken):
         "sequences",
         "start",
         "table",
-        "table_id",
     )
 
     def __init__(

@@ -144,14 +144,19 @@ class Pipelines(RedisLoad):
         return [self._step]
 
     async def _step(self) -> None:
-        """Both writers send a pipeline at the same time."""
-        pipelines = [self._pipeline_of(writer) for writer in range(len(self._keys))]
+        """Both writers send a pipeline at the same time. Often one only writes, and the other reads its keys."""
+        if self.rng.random() < 0.5:
+            written = [*self._keys[0]]
+            pipelines = [self._pipeline_of(0, written), self._pipeline_of(1, written[::-1] * 2)]
+        else:
+            keys = [key for own in self._keys for key in own]
+            pipelines = [self._pipeline_of(one, self.rng.sample(keys, self.rng.randint(2, 4))) for one in range(2)]
         await self.together([partial(self._send, writer, commands) for writer, commands in enumerate(pipelines)])
 
-    def _pipeline_of(self, writer: int) -> list[Words]:
+    def _pipeline_of(self, writer: int, keys: Sequence[str]) -> list[Words]:
         commands: list[Words] = []
         own = self._keys[writer]
-        for key in self.rng.sample([key for keys in self._keys for key in keys], self.rng.randint(2, 4)):
+        for key in keys:
             if key in own:
                 own[key] += 1
             commands.append(("SET", key, own[key]) if key in own else ("GET", key))

@@ -1,5 +1,6 @@
 """A small file system that a test can fill."""
 
+import errno
 import os
 import shutil
 import subprocess
@@ -26,9 +27,14 @@ class SmallDisk:
     def fill(self, *, left: int) -> None:
         """Allocate space until only `left` bytes are free."""
         with self._filler.open("ab") as file:
-            size = shutil.disk_usage(self.path).free - left
-            if size > 0:
-                os.posix_fallocate(file.fileno(), self._filler.stat().st_size, size)
+            while (size := shutil.disk_usage(self.path).free - left) > 0:
+                try:
+                    os.posix_fallocate(file.fileno(), self._filler.stat().st_size, size)
+                except OSError as error:
+                    if error.errno != errno.ENOSPC:  # a node has used some of the space meanwhile
+                        raise
+                else:
+                    return
 
     def make_room(self) -> None:
         """Free the space that `fill` has allocated."""

@@ -20,6 +20,7 @@ NODES = {"node1", "node2", "node3", "node4"}
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     with Cluster(nodes=4) as running:
+        assert run(["tune", "--balance", "off", "--address", running.address]) == 0  # it would move replicas too
         yield running
 
 

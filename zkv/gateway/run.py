@@ -19,6 +19,7 @@ from zkv.core.access.rules import AccessRules
 from zkv.errors import AccessDeniedError, ClusterReplaced, StartError, Timeout, Unavailable
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.access.tls_connections import Accept, accept_plain
+from zkv.gateway.client_log import RateLimit
 from zkv.gateway.service import Listener, Service, load_service
 from zkv.server.exposure import is_loopback
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc
@@ -30,6 +31,7 @@ T = TypeVar("T")
 def run(serving: Coroutine[Any, Any, None]) -> None:
     """Run `serve`. If uvloop is installed, it saves CPU time for each connection."""
     raise_open_files_limit()  # each connection needs one
+    log.addFilter(RateLimit())
     if find_spec("uvloop") is None:
         asyncio.run(serving)
     else:

@@ -5,13 +5,13 @@ used only after a commit that required the version of that row.
 """
 
 import asyncio
-import logging
 from collections.abc import Callable, Sequence
 from typing import Final, Generic, TypeVar
 
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import NotPossible, TooLarge, ZkvError
+from zkv.gateway import client_log
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.recent_rows import RecentRows
 from zkv.gateway.redis.data.rows import now_ms
@@ -20,8 +20,6 @@ from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage, View
 from zkv.gateway.redis.replies import RedisError
 from zkv.net import machine
-
-log = logging.getLogger("zkv")
 
 T = TypeVar("T")
 _PAUSE_S: Final = 0.002  # after a conflict
@@ -172,7 +170,7 @@ def _refusal(error: Exception) -> RedisError:
         return RedisError(
             f"ERR zkv: the key '{name}' is damaged: a page is missing; delete the key or restore a backup"
         )
-    log.error("a Redis command failed", exc_info=error)
+    client_log.unexpected("redis", error)
     return RedisError(
         f"ERR zkv: the command failed with {type(error).__name__} and wrote nothing; see the gateway's log"
     )

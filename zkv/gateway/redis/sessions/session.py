@@ -23,12 +23,17 @@ _QUEUE_MAX: Final = 10_000  # commands of one transaction
 
 
 class Wire(NamedTuple):
-    """What a session can do with its connection. `address`: of the client."""
+    """What a session can do with its connection. `address`: of the client.
+
+    `write` closes a connection that exceeds its budget. `hold` adds bytes to the budget, or releases them if they are
+    negative. It returns False, and adds nothing, if they do not fit. The end of the connection releases all.
+    """
 
     write: Callable[[bytes], None]
     is_open: Callable[[], bool]
     close: Callable[[], None]
     address: str
+    hold: Callable[[int], bool] = lambda size: True
 
 
 class Sessions:

@@ -1,0 +1,56 @@
+"""Log lines that clients can cause. A gateway writes one line of a kind each minute, so clients cannot fill a disk."""
+
+import logging
+from pathlib import Path
+from typing import Final
+
+from zkv.gateway import limits
+from zkv.net import machine
+
+log = logging.getLogger("zkv")
+
+_TEXT_CHARACTERS_MAX: Final = 400
+
+
+def warn(kind: str, text: str) -> None:
+    """Log what a client has caused. `kind` has few different values, and nothing that a client sent."""
+    log.warning("%s", _one_line(text), extra={"kind": kind})
+
+
+def unexpected(protocol: str, error: BaseException) -> str:
+    """Log an exception that is a bug of the gateway. Returns the text for the client's error reply."""
+    place, trace = "an unknown place", error.__traceback__
+    while trace is not None:
+        place = f"{'/'.join(Path(trace.tb_frame.f_code.co_filename).parts[-2:])}:{trace.tb_lineno}"
+        trace = trace.tb_next
+    name = type(error).__name__
+    text = f"{protocol}: unexpected error at {place}: {name}: {error}"
+    log.error("%s", _one_line(text), extra={"kind": f"{protocol} {name} {place}"})
+    return f"the gateway had an unexpected error ({name}), see its log"
+
+
+def _one_line(text: str) -> str:
+    return "".join([one if one.isprintable() else ascii(one)[1:-1] for one in text[:_TEXT_CHARACTERS_MAX]])
+
+
+class RateLimit(logging.Filter):
+    """Drops the lines of this module that follow one of their kind too soon. The next line has their number."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._kinds: dict[str, tuple[float, int]] = {}  # the time of the next line, and the number of dropped ones
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        """Whether the line is written."""
+        kind = getattr(record, "kind", None)
+        if kind is None:
+            return True
+        now_s = machine.monotonic_s()
+        next_s, dropped = self._kinds.get(kind, (now_s, 0))
+        if now_s < next_s:
+            self._kinds[kind] = (next_s, dropped + 1)
+            return False
+        self._kinds[kind] = (now_s + limits.LOG_PAUSE_S, 0)
+        if dropped:
+            record.msg = f"{record.msg} ({dropped} more of this kind since the last such line)"
+        return True

@@ -10,7 +10,6 @@ import redis_script
 from tests.differential import real_servers
 from tests.differential.redis_servers import OnPorts
 from zkv.gateway.redis.commands.all import COMMANDS
-from zkv.gateway.redis.sessions.registry import SESSION_COMMANDS
 
 
 @pytest.fixture(scope="module")
@@ -35,4 +34,4 @@ def test_each_command_has_a_scenario() -> None:
         words = [word.decode("latin-1").lower() for word in redis_script.words_of(step)[1]]
         if "wrong number of arguments" not in step.replies.get("", ""):
             names |= {"|".join(words[:1]), "|".join(words[:2])}
-    assert sorted({*COMMANDS, *SESSION_COMMANDS} - names) == []
+    assert sorted({*COMMANDS} - names) == []

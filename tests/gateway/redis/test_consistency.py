@@ -10,6 +10,7 @@ import pytest
 from tests.gateway.redis.conftest import RedisClient
 from zkv.errors import Timeout, Unavailable
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.commands.needs import WRITE
 from zkv.gateway.redis.commands.registry import COMMANDS, Command, first_key
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.execution import Call, Group
@@ -68,7 +69,7 @@ def test_a_commit_is_not_too_large_because_of_a_cached_row(redis, remote):
 
 
 def test_an_exception_is_a_reply_only_if_the_rows_are_current(redis, remote, monkeypatch, caplog):
-    command = Command("divide", lambda c, key: 6 // int(c.string(key)), 2, first_key, True)
+    command = Command("divide", 2, first_key, "Divide", WRITE, 0, lambda c, key: 6 // int(c.string(key)))
     monkeypatch.setitem(COMMANDS, "divide", command)
     redis("INCRBY", "n", 0)
     assert redis("DIVIDE", "n").startswith("ERR zkv: the command failed with ZeroDivisionError")

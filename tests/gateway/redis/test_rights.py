@@ -13,9 +13,8 @@ from zkv.gateway.access import logins
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.replies import RedisError
-from zkv.gateway.redis.rights import BEFORE_LOGIN, RULES, Rights
+from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.service import COMMAND_MODULES, RedisServer
-from zkv.gateway.redis.sessions.registry import SESSION_COMMANDS
 
 REAL_COMMANDS = SHARED / "gateways" / "commands.json"
 assert COMMAND_MODULES  # the table is complete
@@ -39,21 +38,20 @@ def refusal(name: str, user: str) -> str:
     rights = Rights(access_of(POLICY), "10.0.0.1")
     rights.login = login_of(user, POLICY) if user else None
     try:
-        rights.require(name, 0, writes=name in COMMANDS and COMMANDS[name].writes)
+        rights.require(COMMANDS[name], 0)
     except RedisError as error:
         return str(error).partition(" ")[0]
     return ""
 
 
-@pytest.mark.parametrize("name", sorted({*COMMANDS, *SESSION_COMMANDS}))
+@pytest.mark.parametrize("name", sorted(COMMANDS))
 def test_each_command_needs_a_right(name: str) -> None:
-    assert name in COMMANDS or name in RULES, "add the command to the table in rights.py"
-    assert refusal(name, "") == ("" if name in BEFORE_LOGIN else "NOAUTH")
+    assert refusal(name, "") == ("" if name in ("auth", "hello", "quit", "reset") else "NOAUTH")
     assert refusal(name, "admin") == ""
     assert refusal(name, "app") == ("NOPERM" if name in FOR_ADMIN else "")
     assert refusal(name, "writer") == ("NOPERM" if name in FOR_ADMIN | FOR_APP else "")
-    is_for_all = name in RULES and RULES[name].tables == ()
-    writes = (name in COMMANDS and COMMANDS[name].writes) or name in ("flushdb",)
+    is_for_all = COMMANDS[name].right.tables == ()
+    writes = COMMANDS[name].writes
     assert refusal(name, "reader") == ("NOPERM" if name in FOR_ADMIN | FOR_APP or (writes and not is_for_all) else "")
     assert refusal(name, "other") == ("" if is_for_all else "NOPERM")
 

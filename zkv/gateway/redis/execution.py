@@ -14,7 +14,7 @@ from zlib import crc32
 from zkv.errors import Overloaded, StorageError, Timeout, Unavailable, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.attempts import Attempts
-from zkv.gateway.redis.commands.names import SYSTEM_DATABASE
+from zkv.gateway.redis.commands.flags import BLIND
 from zkv.gateway.redis.commands.registry import Blocked, Command, Context, Message, Rights
 from zkv.gateway.redis.commands.scripting import named_scripts
 from zkv.gateway.redis.data.known_scripts import KnownScripts, Scripts
@@ -25,6 +25,7 @@ from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.data.view import View
 from zkv.gateway.redis.pubsub import Relay
 from zkv.gateway.redis.replies import NULL_ARRAY, RedisError, Reply
+from zkv.gateway.redis.tables import SYSTEM_DATABASE
 from zkv.net import machine
 
 QUEUED_S: Final = 0.5  # a command that has waited longer for one that got no reply of the cluster fails too
@@ -143,20 +144,21 @@ class Executor:
         """Return the replies. An error of the store is a reply, too. Raises RedisError if a key is too long."""
         named = [one for call in group.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
         if not named:
-            return await self._execute(group)
+            return await self._wait_for_keys(group)
         try:
             group.scripts = await self._scripts.current(chain.from_iterable(named))
         except ZkvError as error:
             return group.refuse(error_reply(error))
-        replies = await self._execute(group)
+        replies = await self._wait_for_keys(group)
         if any(call.command.name == "script|flush" for call in group.calls):
             await self._scripts.flushed()
         return replies
 
-    async def _execute(self, group: Group) -> list[Reply]:
+    async def _wait_for_keys(self, group: Group) -> list[Reply]:
+        """Commit the group when no other command of this gateway changes its keys."""
         keys = sorted({key for call in group.calls for key in call.keys})
         if not any(call.command.writes for call in group.calls):
-            return (await self._run([group]))[0]
+            return (await self._commit([group]))[0]
         locked: list[RowAddress] = []
         try:
             if len(keys) == 1 and not group.is_transaction and keys[0] in self._waiting:
@@ -164,7 +166,7 @@ class Executor:
             for key in keys:
                 await self._lock(key)
                 locked.append(key)
-            return (await self._run([group]))[0]
+            return (await self._commit([group]))[0]
         except Unavailable as error:  # of the commands that had the key before
             group.outage = error
             return group.refuse(error_reply(error))
@@ -209,14 +211,14 @@ class Executor:
         if not together:
             del self._waiting[key]
             return
-        task = asyncio.get_running_loop().create_task(self._run_together(key, together))
+        task = asyncio.get_running_loop().create_task(self._commit_together(key, together))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _run_together(self, key: RowAddress, waiting: Sequence[_Waiter]) -> None:
+    async def _commit_together(self, key: RowAddress, waiting: Sequence[_Waiter]) -> None:
         groups = [waiter.group for waiter in waiting if waiter.group is not None]
         try:
-            for waiter, replies in zip(waiting, await self._run(groups), strict=True):
+            for waiter, replies in zip(waiting, await self._commit(groups), strict=True):
                 if not waiter.result.done():
                     waiter.result.set_result(replies)
         finally:
@@ -224,7 +226,7 @@ class Executor:
                 waiter.result.cancel()
             self._next(key, groups[-1].outage)
 
-    async def _run(self, groups: Sequence[Group]) -> list[list[Reply]]:
+    async def _commit(self, groups: Sequence[Group]) -> list[list[Reply]]:
         """Execute groups with one commit. If that is refused, execute parts of them, one after the other."""
         attempts = Attempts(
             self.rows,
@@ -238,10 +240,10 @@ class Executor:
         except RedisError as error:
             if len(groups) > 1:
                 middle = len(groups) // 2
-                return [*await self._run(groups[:middle]), *await self._run(groups[middle:])]
+                return [*await self._commit(groups[:middle]), *await self._commit(groups[middle:])]
             if not groups[0].is_divisible:
                 return [groups[0].refuse(error)]
-            return [[reply for half in groups[0].halves() for reply in (await self._run([half]))[0]]]
+            return [[reply for half in groups[0].halves() for reply in (await self._commit([half]))[0]]]
         except ZkvError as error:
             for group in groups:
                 group.outage = error if isinstance(error, Unavailable | Timeout) else None
@@ -309,7 +311,7 @@ class Executor:
 
 def _is_blind(calls: Sequence[Call]) -> bool:
     """Whether the only command replaces its keys, so that nothing has to be read before."""
-    return len(calls) == 1 and calls[0].command.name in ("set", "setex", "psetex", "mset")
+    return len(calls) == 1 and bool(calls[0].command.flags & BLIND)
 
 
 def error_reply(error: ZkvError) -> RedisError:

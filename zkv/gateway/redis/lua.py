@@ -6,7 +6,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
-from zkv.gateway.redis.commands.registry import COMMANDS, Blocked, Context
+from zkv.gateway.redis.commands.flags import NOT_IN_SCRIPTS, RUNS_SCRIPT
+from zkv.gateway.redis.commands.registry import Blocked, Context, find_command
 from zkv.gateway.redis.data.known_scripts import Script
 from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage
 from zkv.gateway.redis.lua_libraries.bit_library import BitLibrary
@@ -20,7 +21,6 @@ from zkv.net import machine
 _LIMIT_S: Final = 2.0
 _MEMORY_BYTES: Final = 256 * 1024 * 1024
 _DEPTH_MAX: Final = 100
-_FORBIDDEN: Final = frozenset(("eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"))
 
 
 class LuaEngine:
@@ -157,19 +157,16 @@ class LuaEngine:
             raise RedisError("ERR redis.call can only be called inside a script invocation")
         if not words:
             raise RedisError("ERR Please specify at least one argument for this redis.call")
-        name, arguments = words[0].decode("latin-1").lower(), words[1:]
-        if arguments and f"{name}|{arguments[0].decode('latin-1').lower()}" in COMMANDS:
-            name, arguments = f"{name}|{arguments[0].decode('latin-1').lower()}", arguments[1:]
-        command = COMMANDS.get(name)
+        command, arguments = find_command(words)
         if command is None:
             raise RedisError("ERR Unknown command called from script")
-        if name in _FORBIDDEN or name.startswith("script|"):
+        if command.needs_session or command.flags & (RUNS_SCRIPT | NOT_IN_SCRIPTS):
             raise RedisError("ERR This command is not allowed from script")
         if command.writes and self._is_read_only:
             raise RedisError("ERR Write commands are not allowed from read-only scripts.")
         command.check_arity(arguments)
         if self._context.rights is not None:
-            self._context.rights.require(name, self._context.database, writes=command.writes)
+            self._context.rights.require(command, self._context.database)
         self._context.is_last_attempt = True
         reply = command.run(self._context, *arguments)
         return None if isinstance(reply, Blocked) else reply

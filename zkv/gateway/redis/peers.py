@@ -22,12 +22,11 @@ from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.execution import QUEUED_S
 from zkv.gateway.redis.message_rows import MessageReader, message_rows
 from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.tables import create_table, scan_pages
+from zkv.gateway.redis.tables import CHANNELS_TABLE, create_table, scan_pages
 from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
-CHANNELS_TABLE: Final = "redis-channels"
 _GATEWAYS: Final = b"gateways/"
 _MESSAGES: Final = b"messages/"
 _KNOWS_MARKERS: Final = b"markers"  # in the row of a gateway; that of release 0.2.0 is empty

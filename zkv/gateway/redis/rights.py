@@ -1,62 +1,18 @@
-"""Which right each Redis command needs, on which table.
+"""The user of a connection, and what that user may do."""
 
-A data command needs the right to read or write the table of its database, unless the table here says otherwise. Each
-command of a connection is in the table.
-"""
-
-from typing import Final, NamedTuple
+from typing import Final
 
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import LoginRefused
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login, TooManyFailures
-from zkv.gateway.redis.commands.keys import DATABASES
-from zkv.gateway.redis.commands.names import SYSTEM_DATABASE
-from zkv.gateway.redis.peers import CHANNELS_TABLE
+from zkv.gateway.redis.commands.needs import INSPECT, LISTEN
+from zkv.gateway.redis.commands.registry import Command
 from zkv.gateway.redis.replies import RedisError
-from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, table_name
 
 WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is disabled."
-
-
-class Rule(NamedTuple):
-    """`tables`: those on which the command needs the right; None: the one of the connection's database."""
-
-    right: Right
-    tables: tuple[str, ...] | None = None
-
-
 _TABLES: Final = tuple(map(table_name, range(DATABASES)))
-_FUNCTIONS: Final = table_name(SYSTEM_DATABASE)
-BEFORE_LOGIN: Final = frozenset(("auth", "hello", "quit", "reset"))
-_READ, _WRITE = Rule(Right.READ), Rule(Right.WRITE)
-_LISTEN, _PUBLISH = Rule(Right.READ, (CHANNELS_TABLE,)), Rule(Right.WRITE, (CHANNELS_TABLE,))
-_ALL_DATABASES: Final = Rule(Right.WRITE, _TABLES)
-_CHANGE_FUNCTIONS: Final = Rule(Right.WRITE, (_FUNCTIONS,))  # they run with the rights of the users that call them
-_LOOK, _MANAGE = Rule(Right.READ, (CLUSTER,)), Rule(Right.ADMIN, (CLUSTER,))
-_EACH_USER: Final = Rule(Right.READ, ())
-
-RULES: Final[dict[str, Rule]] = {
-    **dict.fromkeys(BEFORE_LOGIN, _EACH_USER),
-    **dict.fromkeys(("acl|whoami", "asking", "bgsave", "cluster", "echo", "lastsave", "ping", "role"), _EACH_USER),
-    **dict.fromkeys(("readonly", "readwrite", "save", "select", "time", "wait", "info"), _EACH_USER),
-    **dict.fromkeys(("client|getname", "client|id", "client|info", "client|no-evict", "client|no-touch"), _EACH_USER),
-    **dict.fromkeys(("client|reply", "client|setinfo", "client|setname"), _EACH_USER),
-    **dict.fromkeys(("command", "command|count", "command|docs", "command|getkeys", "command|info"), _EACH_USER),
-    **dict.fromkeys(("config|get", "config|resetstat", "config|set", "module|list"), _EACH_USER),
-    **dict.fromkeys(("multi", "exec", "discard", "unwatch"), _EACH_USER),  # each command is checked by itself
-    **dict.fromkeys(("unsubscribe", "punsubscribe", "sunsubscribe"), _EACH_USER),
-    **dict.fromkeys(("dbsize", "scan", "watch"), _READ),
-    **dict.fromkeys(("flushdb",), _WRITE),
-    **dict.fromkeys(("flushall", "swapdb"), _ALL_DATABASES),
-    **dict.fromkeys(("function|delete", "function|flush", "function|load", "function|restore"), _CHANGE_FUNCTIONS),
-    **dict.fromkeys(("publish", "spublish"), _PUBLISH),
-    **dict.fromkeys(("subscribe", "psubscribe", "ssubscribe"), _LISTEN),
-    **dict.fromkeys(("pubsub|channels", "pubsub|numpat", "pubsub|numsub"), _LISTEN),
-    **dict.fromkeys(("pubsub|shardchannels", "pubsub|shardnumsub"), _LISTEN),
-    **dict.fromkeys(("client|list", "monitor"), _LOOK),
-    **dict.fromkeys(("client|kill",), _MANAGE),
-}
 
 
 class Rights:
@@ -92,14 +48,14 @@ class Rights:
         except LoginRefused as error:
             raise RedisError(WRONG_PASSWORD) from error
 
-    def require(self, name: str, database: int, *, writes: bool = False) -> None:
-        """Check that the client may run a command. Raises RedisError."""
-        if not self.access.has_users or name in BEFORE_LOGIN:
+    def require(self, command: Command, database: int) -> None:
+        """Check that the client has the right that a command declares. Raises RedisError."""
+        need = command.right
+        if not self.access.has_users or not need.needs_login:
             return
         if not self.is_admitted:
             raise RedisError("NOAUTH Authentication required.")
-        rule = RULES.get(name) or (_WRITE if writes else _READ)
-        self._require(rule.right, (_TABLES[database],) if rule.tables is None else rule.tables, name)
+        self._require(need.right, (_TABLES[database],) if need.tables is None else need.tables, command.name)
 
     def require_database(self, database: int) -> None:
         """Check that a command may write to a database that one of its arguments names. Raises RedisError."""
@@ -112,11 +68,11 @@ class Rights:
 
     def may_listen(self) -> bool:
         """Whether the client may get messages of channels."""
-        return self.access.permits(self.login, _LISTEN.right, CHANNELS_TABLE)
+        return self.access.permits(self.login, LISTEN.right, CHANNELS_TABLE)
 
     def may_monitor(self) -> bool:
         """Whether the client may see the commands of all others."""
-        return self.access.permits(self.login, _LOOK.right, CLUSTER)
+        return self.access.permits(self.login, INSPECT.right, CLUSTER)
 
     def _require(self, right: Right, tables: tuple[str, ...], name: str) -> None:
         for table in tables:

@@ -14,10 +14,9 @@ from zkv.client.aio import AsyncClient
 from zkv.errors import ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import ClusterRows
-from zkv.gateway.redis.commands.keys import DATABASES
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.store import PagesOfKey, RowAddress
-from zkv.gateway.redis.tables import scan_pages, table_name
+from zkv.gateway.redis.tables import DATABASES, scan_pages, table_name
 from zkv.net import machine
 
 log = logging.getLogger("zkv")

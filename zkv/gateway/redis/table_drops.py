@@ -16,8 +16,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.shard.descriptor import ShardState
 from zkv.errors import ConditionFailed, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.gateway.redis import limits
-from zkv.gateway.redis.commands.names import SYSTEM_DATABASE
-from zkv.gateway.redis.tables import create_table, has_table, scan_pages, table_name
+from zkv.gateway.redis.tables import SYSTEM_DATABASE, create_table, has_table, scan_pages, table_name
 from zkv.net import machine
 
 _TABLE: Final = table_name(SYSTEM_DATABASE)

@@ -1,11 +1,16 @@
 """The tables of the Redis databases: their names, and how they are created and scanned."""
 
 from collections.abc import AsyncIterator
+from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client.scan import Scan, ScanPage
 from zkv.errors import NoSuchTable, ZkvError
 from zkv.gateway.redis import limits
+
+DATABASES: Final = 16
+SYSTEM_DATABASE: Final = 16  # has the scripts and functions; clients cannot select it
+CHANNELS_TABLE: Final = "redis-channels"
 
 
 def table_name(database: int) -> str:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
 from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply
@@ -13,14 +14,14 @@ _NOT_OFFSET: Final = "ERR bit offset is not an integer or out of range"
 _NOT_TYPE: Final = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
 
 
-@command("getbit", 3, first_key)
+@command("getbit", 3, first_key, "Read one bit of a string", right=READ)
 def getbit(c: Context, key: bytes, offset: bytes) -> Reply:
     """GETBIT key offset"""
     place, value = _offset(offset), c.string(key) or b""
     return value[place // 8] >> (7 - place % 8) & 1 if place // 8 < len(value) else 0
 
 
-@command("setbit", 4, first_key, writes=True)
+@command("setbit", 4, first_key, "Set or clear one bit of a string", right=WRITE)
 def setbit(c: Context, key: bytes, offset: bytes, bit: bytes) -> Reply:
     """SETBIT key offset bit"""
     place = _offset(offset)
@@ -41,7 +42,7 @@ def _offset(text: bytes) -> int:
     return place
 
 
-@command("bitcount", -2, first_key)
+@command("bitcount", -2, first_key, "Count the bits that are set", right=READ)
 def bitcount(c: Context, key: bytes, *words: bytes) -> Reply:
     """BITCOUNT key [start end [BYTE | BIT]]"""
     if words and len(words) not in (2, 3):
@@ -54,7 +55,7 @@ def bitcount(c: Context, key: bytes, *words: bytes) -> Reply:
     return (int.from_bytes(value, "big") >> (len(value) * 8 - 1 - last) & ((1 << (last - first + 1)) - 1)).bit_count()
 
 
-@command("bitpos", -3, first_key)
+@command("bitpos", -3, first_key, "Find the first bit that is set or clear", right=READ)
 def bitpos(c: Context, key: bytes, bit: bytes, *words: bytes) -> Reply:
     """BITPOS key bit [start [end [BYTE | BIT]]]"""
     if bit not in (b"0", b"1"):
@@ -94,7 +95,7 @@ def _bitop_keys(arguments: Sequence[bytes]) -> Sequence[bytes]:
     return arguments[1:]
 
 
-@command("bitop", -4, _bitop_keys, writes=True)
+@command("bitop", -4, _bitop_keys, "Combine strings bit by bit and store the result", right=WRITE)
 def bitop(c: Context, name: bytes, target: bytes, *keys: bytes) -> Reply:
     """BITOP AND | OR | XOR | NOT target key [key ...]"""
     operations: dict[bytes, Callable[[int, int], int]] = {
@@ -132,7 +133,7 @@ class _Field(NamedTuple):
     overflow: str
 
 
-@command("bitfield", -2, first_key, writes=True)
+@command("bitfield", -2, first_key, "Read and change integers inside a string", right=WRITE)
 def bitfield(c: Context, key: bytes, *words: bytes) -> Reply:
     """BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET | INCRBY type offset value ...]"""
     fields, stored = _fields(words), c.string(key) or b""
@@ -156,7 +157,7 @@ def bitfield(c: Context, key: bytes, *words: bytes) -> Reply:
     return results
 
 
-@command("bitfield_ro", -2, first_key)
+@command("bitfield_ro", -2, first_key, "Read integers inside a string", right=READ)
 def bitfield_ro(c: Context, key: bytes, *words: bytes) -> Reply:
     """BITFIELD_RO key [GET type offset ...]"""
     if any(one.operation != "GET" for one in _fields(words)):

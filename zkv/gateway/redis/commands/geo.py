@@ -6,6 +6,7 @@ from math import asin, cos, isfinite, radians, sin, sqrt
 from typing import Final, NamedTuple
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, two_keys
 from zkv.gateway.redis.commands.sorted_set_ranges import store
@@ -68,7 +69,7 @@ def _unit(text: bytes) -> float:
     return _UNITS_M[text.lower()]
 
 
-@command("geoadd", -5, first_key, writes=True)
+@command("geoadd", -5, first_key, "Add members with their positions", right=WRITE)
 def geoadd(c: Context, key: bytes, *words: bytes) -> Reply:
     """GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]"""
     at = 0
@@ -89,7 +90,7 @@ def _places(c: Context, key: bytes, members: Sequence[bytes]) -> list[Place | No
     return [None if score is None else _decode(score) for score in scores]
 
 
-@command("geopos", -2, first_key)
+@command("geopos", -2, first_key, "Read the positions of members", right=READ)
 def geopos(c: Context, key: bytes, *members: bytes) -> Reply:
     """GEOPOS key [member ...]"""
     return [NULL_ARRAY if place is None else _coordinates(place) for place in _places(c, key, members)]
@@ -99,7 +100,7 @@ def _coordinates(place: Place) -> Reply:
     return list(place)
 
 
-@command("geodist", -4, first_key)
+@command("geodist", -4, first_key, "Measure the distance between two members", right=READ)
 def geodist(c: Context, key: bytes, one: bytes, other: bytes, *unit: bytes) -> Reply:
     """GEODIST key member member [M | KM | FT | MI]"""
     if len(unit) > 1:
@@ -109,7 +110,7 @@ def geodist(c: Context, key: bytes, one: bytes, other: bytes, *unit: bytes) -> R
     return None if first is None or second is None else b"%.4f" % (_distance_m(first, second) / unit_m)
 
 
-@command("geohash", -2, first_key)
+@command("geohash", -2, first_key, "Read positions as geohash strings", right=READ)
 def geohash(c: Context, key: bytes, *members: bytes) -> Reply:
     """GEOHASH key [member ...]"""
     return [None if place is None else _standard_hash(place) for place in _places(c, key, members)]
@@ -252,14 +253,14 @@ def _run(c: Context, key: bytes, search: Search) -> Reply:
     return store(c, search.target, [(member, score) for _, score, member in found])
 
 
-@command("geosearch", -7, first_key)
+@command("geosearch", -7, first_key, "Find the members in a circle or a box", right=READ)
 def geosearch(c: Context, key: bytes, *words: bytes) -> Reply:
     """GEOSEARCH key FROMMEMBER member | FROMLONLAT x y BYRADIUS radius unit | BYBOX width height unit [options]"""
     c.read(key, SortedSet)
     return _run(c, key, _parse(c, "GEOSEARCH", key, Options(words)))
 
 
-@command("geosearchstore", -8, two_keys, writes=True)
+@command("geosearchstore", -8, two_keys, "Store the members in a circle or a box", right=WRITE)
 def geosearchstore(c: Context, target: bytes, key: bytes, *words: bytes) -> Reply:
     """GEOSEARCHSTORE target source, and then as GEOSEARCH [STOREDIST]"""
     c.read(key, SortedSet)
@@ -271,27 +272,27 @@ def _radius_keys(arguments: Sequence[bytes]) -> Sequence[bytes]:
     return [*arguments[:1], *stores[-1:]]
 
 
-@command("georadius", -6, _radius_keys, writes=True)
+@command("georadius", -6, _radius_keys, "Find or store the members near a position", right=WRITE)
 def georadius(c: Context, key: bytes, longitude: bytes, latitude: bytes, *words: bytes) -> Reply:
     """GEORADIUS key longitude latitude radius unit [options] [STORE key | STOREDIST key]"""
     c.read(key, SortedSet)
     return _run(c, key, _parse(c, "GEORADIUS", key, Options(words), _place(longitude, latitude)))
 
 
-@command("georadius_ro", -6, first_key)
+@command("georadius_ro", -6, first_key, "Find the members near a position", right=READ)
 def georadius_ro(c: Context, key: bytes, longitude: bytes, latitude: bytes, *words: bytes) -> Reply:
     """GEORADIUS_RO key longitude latitude radius unit [options]"""
     c.read(key, SortedSet)
     return _run(c, key, _parse(c, "GEORADIUS_RO", key, Options(words), _place(longitude, latitude)))
 
 
-@command("georadiusbymember", -5, _radius_keys, writes=True)
+@command("georadiusbymember", -5, _radius_keys, "Find or store the members near a member", right=WRITE)
 def georadiusbymember(c: Context, key: bytes, member: bytes, *words: bytes) -> Reply:
     """GEORADIUSBYMEMBER key member radius unit [options] [STORE key | STOREDIST key]"""
     return _run(c, key, _parse(c, "GEORADIUS", key, Options(words), _member_place(c, key, member)))
 
 
-@command("georadiusbymember_ro", -5, first_key)
+@command("georadiusbymember_ro", -5, first_key, "Find the members near a member", right=READ)
 def georadiusbymember_ro(c: Context, key: bytes, member: bytes, *words: bytes) -> Reply:
     """GEORADIUSBYMEMBER_RO key member radius unit [options]"""
     return _run(c, key, _parse(c, "GEORADIUS_RO", key, Options(words), _member_place(c, key, member)))

@@ -3,13 +3,14 @@
 from collections.abc import Sequence
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, command, first_key, wrong_arity
 from zkv.gateway.redis.commands.sampling import sample, scan_page
 from zkv.gateway.redis.data.collections import HashValue
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
 
-@command("hset", -4, first_key, writes=True)
+@command("hset", -4, first_key, "Set fields of a hash", right=WRITE)
 def hset(c: Context, key: bytes, *pairs: bytes) -> Reply:
     """HSET key field value [field value ...]"""
     if len(pairs) % 2:
@@ -18,7 +19,7 @@ def hset(c: Context, key: bytes, *pairs: bytes) -> Reply:
     return sum([value.put(field, text) for field, text in zip(pairs[::2], pairs[1::2], strict=True)])
 
 
-@command("hmset", -4, first_key, writes=True)
+@command("hmset", -4, first_key, "Set fields of a hash, as HSET does", right=WRITE)
 def hmset(c: Context, key: bytes, *pairs: bytes) -> Reply:
     """HMSET key field value [field value ...]"""
     if len(pairs) % 2:
@@ -27,7 +28,7 @@ def hmset(c: Context, key: bytes, *pairs: bytes) -> Reply:
     return OK
 
 
-@command("hsetnx", 4, first_key, writes=True)
+@command("hsetnx", 4, first_key, "Set a field unless it exists", right=WRITE)
 def hsetnx(c: Context, key: bytes, field: bytes, text: bytes) -> Reply:
     """HSETNX key field value"""
     value = c.read(key, HashValue)
@@ -36,34 +37,34 @@ def hsetnx(c: Context, key: bytes, field: bytes, text: bytes) -> Reply:
     return hset(c, key, field, text)
 
 
-@command("hget", 3, first_key)
+@command("hget", 3, first_key, "Read one field of a hash", right=READ)
 def hget(c: Context, key: bytes, field: bytes) -> Reply:
     """HGET key field"""
     value = c.read(key, HashValue)
     return None if value is None else value.get(field)
 
 
-@command("hmget", -3, first_key)
+@command("hmget", -3, first_key, "Read several fields of a hash", right=READ)
 def hmget(c: Context, key: bytes, *fields: bytes) -> Reply:
     """HMGET key field [field ...]"""
     value = c.read(key, HashValue)
     return [None if value is None else value.get(field) for field in fields]
 
 
-@command("hgetall", 2, first_key)
+@command("hgetall", 2, first_key, "Read all fields with their values", right=READ)
 def hgetall(c: Context, key: bytes) -> Reply:
     """HGETALL key"""
     value = c.read(key, HashValue)
     return {} if value is None else dict(value.items())
 
 
-@command("hkeys", 2, first_key)
+@command("hkeys", 2, first_key, "List the fields of a hash", right=READ)
 def hkeys(c: Context, key: bytes) -> Reply:
     """HKEYS key"""
     return [field for field, _ in _items(c, key)]
 
 
-@command("hvals", 2, first_key)
+@command("hvals", 2, first_key, "List the values of a hash", right=READ)
 def hvals(c: Context, key: bytes) -> Reply:
     """HVALS key"""
     return [text for _, text in _items(c, key)]
@@ -74,33 +75,33 @@ def _items(c: Context, key: bytes) -> Sequence[tuple[bytes, bytes]]:
     return [] if value is None else list(value.items())
 
 
-@command("hdel", -3, first_key, writes=True)
+@command("hdel", -3, first_key, "Delete fields of a hash", right=WRITE)
 def hdel(c: Context, key: bytes, *fields: bytes) -> Reply:
     """HDEL key field [field ...]"""
     value = c.read(key, HashValue)
     return 0 if value is None else sum([value.remove(field) for field in fields])
 
 
-@command("hexists", 3, first_key)
+@command("hexists", 3, first_key, "Tell whether a field exists", right=READ)
 def hexists(c: Context, key: bytes, field: bytes) -> Reply:
     """HEXISTS key field"""
     return int(hget(c, key, field) is not None)
 
 
-@command("hlen", 2, first_key)
+@command("hlen", 2, first_key, "Count the fields of a hash", right=READ)
 def hlen(c: Context, key: bytes) -> Reply:
     """HLEN key"""
     return len(c.read(key, HashValue) or ())
 
 
-@command("hstrlen", 3, first_key)
+@command("hstrlen", 3, first_key, "Measure the value of a field", right=READ)
 def hstrlen(c: Context, key: bytes, field: bytes) -> Reply:
     """HSTRLEN key field"""
     value = c.read(key, HashValue)
     return 0 if value is None else len(value.get(field) or b"")
 
 
-@command("hincrby", 4, first_key, writes=True)
+@command("hincrby", 4, first_key, "Add an integer to a field", right=WRITE)
 def hincrby(c: Context, key: bytes, field: bytes, by: bytes) -> Reply:
     """HINCRBY key field by"""
     number = n.integer(by)
@@ -111,7 +112,7 @@ def hincrby(c: Context, key: bytes, field: bytes, by: bytes) -> Reply:
     return total
 
 
-@command("hincrbyfloat", 4, first_key, writes=True)
+@command("hincrbyfloat", 4, first_key, "Add a decimal number to a field", right=WRITE)
 def hincrbyfloat(c: Context, key: bytes, field: bytes, by: bytes) -> Reply:
     """HINCRBYFLOAT key field by"""
     number = n.counter(by)
@@ -128,7 +129,7 @@ def _counter(c: Context, key: bytes, field: bytes) -> bytes:
     return b"0" if text is None else text
 
 
-@command("hrandfield", -2, first_key)
+@command("hrandfield", -2, first_key, "Pick random fields of a hash", right=READ)
 def hrandfield(c: Context, key: bytes, *words: bytes) -> Reply:
     """HRANDFIELD key [count [WITHVALUES]]"""
     if len(words) > 2 or (len(words) == 2 and words[1].upper() != b"WITHVALUES"):
@@ -143,7 +144,7 @@ def hrandfield(c: Context, key: bytes, *words: bytes) -> Reply:
     return [list(pair) for pair in chosen] if c.version == 3 else [one for pair in chosen for one in pair]
 
 
-@command("hscan", -3, first_key)
+@command("hscan", -3, first_key, "Iterate over the fields of a hash", right=READ)
 def hscan(c: Context, key: bytes, cursor: bytes, *words: bytes) -> Reply:
     """HSCAN key cursor [MATCH pattern] [COUNT count]"""
     return scan_page(_items(c, key), cursor, words, lambda item: item[0], lambda item: item)

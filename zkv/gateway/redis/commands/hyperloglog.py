@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from math import log
 from typing import Final
 
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key
 from zkv.gateway.redis.replies import OK, RedisError, Reply
 
@@ -49,7 +50,7 @@ def _store(c: Context, key: bytes, registers: Sequence[int]) -> None:
     c.update(key, _HEADER + b"".join(groups))
 
 
-@command("pfadd", -2, first_key, writes=True)
+@command("pfadd", -2, first_key, "Add elements to a HyperLogLog", right=WRITE)
 def pfadd(c: Context, key: bytes, *elements: bytes) -> Reply:
     """PFADD key [element ...]"""
     stored = _registers(c, key)
@@ -67,13 +68,13 @@ def pfadd(c: Context, key: bytes, *elements: bytes) -> Reply:
     return int(is_changed)
 
 
-@command("pfcount", -2, all_keys)
+@command("pfcount", -2, all_keys, "Estimate the number of distinct elements", right=READ)
 def pfcount(c: Context, *keys: bytes) -> Reply:
     """PFCOUNT key [key ...]"""
     return _estimate(_merged(c, keys))
 
 
-@command("pfmerge", -2, all_keys, writes=True)
+@command("pfmerge", -2, all_keys, "Store the union of HyperLogLogs", right=WRITE)
 def pfmerge(c: Context, target: bytes, *sources: bytes) -> Reply:
     """PFMERGE target [source ...]"""
     _store(c, target, _merged(c, (target, *sources)))

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 from copy import deepcopy
-from typing import Final
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key, two_keys
 from zkv.gateway.redis.data.collections import Collection, Value
@@ -12,25 +12,24 @@ from zkv.gateway.redis.data.dump import dump_value, load_value
 from zkv.gateway.redis.data.paged_list import PagedList
 from zkv.gateway.redis.data.view import Keys
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
+from zkv.gateway.redis.tables import DATABASES
 
-DATABASES: Final = 16
 
-
-@command("del", -2, all_keys, writes=True)
-@command("unlink", -2, all_keys, writes=True)
+@command("del", -2, all_keys, "Delete keys", right=WRITE)
+@command("unlink", -2, all_keys, "Delete keys, as DEL does", right=WRITE)
 def delete(c: Context, *keys: bytes) -> Reply:
     """DEL key [key ...]"""
     return sum([c.delete(key) for key in keys])
 
 
-@command("exists", -2, all_keys)
-@command("touch", -2, all_keys)
+@command("exists", -2, all_keys, "Count the given keys that exist", right=READ)
+@command("touch", -2, all_keys, "Count the given keys that exist", right=READ)
 def exists(c: Context, *keys: bytes) -> Reply:
     """EXISTS key [key ...]"""
     return sum([c.find(key) is not None for key in keys])
 
 
-@command("type", 2, first_key)
+@command("type", 2, first_key, "Name the type of a key", right=READ)
 def type_(c: Context, key: bytes) -> Reply:
     """TYPE key"""
     value = c.find(key)
@@ -39,14 +38,14 @@ def type_(c: Context, key: bytes) -> Reply:
     return "string" if isinstance(value, bytes) else value.name
 
 
-@command("ttl", 2, first_key)
+@command("ttl", 2, first_key, "Read the TTL in seconds", right=READ)
 def ttl(c: Context, key: bytes) -> Reply:
     """TTL key"""
     left_ms = _left(c, key)
     return left_ms if left_ms < 0 else (left_ms + 500) // 1_000
 
 
-@command("pttl", 2, first_key)
+@command("pttl", 2, first_key, "Read the TTL in milliseconds", right=READ)
 def pttl(c: Context, key: bytes) -> Reply:
     """PTTL key"""
     return _left(c, key)
@@ -57,14 +56,14 @@ def _left(c: Context, key: bytes) -> int:
     return expires_ms if expires_ms < 0 else max(expires_ms - c.now_ms, 0)
 
 
-@command("expiretime", 2, first_key)
+@command("expiretime", 2, first_key, "Read when a key expires, in Unix seconds", right=READ)
 def expiretime(c: Context, key: bytes) -> Reply:
     """EXPIRETIME key"""
     expires_ms = _expires(c, key)
     return expires_ms if expires_ms < 0 else (expires_ms + 500) // 1_000
 
 
-@command("pexpiretime", 2, first_key)
+@command("pexpiretime", 2, first_key, "Read when a key expires, in Unix milliseconds", right=READ)
 def pexpiretime(c: Context, key: bytes) -> Reply:
     """PEXPIRETIME key"""
     return _expires(c, key)
@@ -77,7 +76,7 @@ def _expires(c: Context, key: bytes) -> int:
     return c.view.entry(c.database, key).expires_ms or -1
 
 
-@command("persist", 2, first_key, writes=True)
+@command("persist", 2, first_key, "Remove the TTL of a key", right=WRITE)
 def persist(c: Context, key: bytes) -> Reply:
     """PERSIST key"""
     if _expires(c, key) < 0:
@@ -92,25 +91,25 @@ def _set_expiry(c: Context, key: bytes, expires_ms: int) -> None:
     c.view.set(entry, entry.value, expires_ms)
 
 
-@command("expire", -3, first_key, writes=True)
+@command("expire", -3, first_key, "Set the TTL in seconds", right=WRITE)
 def expire(c: Context, key: bytes, seconds: bytes, *words: bytes) -> Reply:
     """EXPIRE key seconds [NX | XX | GT | LT]"""
     return _expire(c, "expire", key, n.integer(seconds), 1_000, c.now_ms, words)
 
 
-@command("pexpire", -3, first_key, writes=True)
+@command("pexpire", -3, first_key, "Set the TTL in milliseconds", right=WRITE)
 def pexpire(c: Context, key: bytes, milliseconds: bytes, *words: bytes) -> Reply:
     """PEXPIRE key milliseconds [NX | XX | GT | LT]"""
     return _expire(c, "pexpire", key, n.integer(milliseconds), 1, c.now_ms, words)
 
 
-@command("expireat", -3, first_key, writes=True)
+@command("expireat", -3, first_key, "Set when a key expires, in Unix seconds", right=WRITE)
 def expireat(c: Context, key: bytes, seconds: bytes, *words: bytes) -> Reply:
     """EXPIREAT key seconds [NX | XX | GT | LT]"""
     return _expire(c, "expireat", key, n.integer(seconds), 1_000, 0, words)
 
 
-@command("pexpireat", -3, first_key, writes=True)
+@command("pexpireat", -3, first_key, "Set when a key expires, in Unix milliseconds", right=WRITE)
 def pexpireat(c: Context, key: bytes, milliseconds: bytes, *words: bytes) -> Reply:
     """PEXPIREAT key milliseconds [NX | XX | GT | LT]"""
     return _expire(c, "pexpireat", key, n.integer(milliseconds), 1, 0, words)
@@ -137,7 +136,7 @@ def _expire(c: Context, name: str, key: bytes, time: int, unit: int, base_ms: in
     return 1
 
 
-@command("rename", 3, two_keys, writes=True)
+@command("rename", 3, two_keys, "Give a key another name", right=WRITE)
 def rename(c: Context, key: bytes, target: bytes) -> Reply:
     """RENAME key name"""
     if c.find(key) is None:
@@ -148,7 +147,7 @@ def rename(c: Context, key: bytes, target: bytes) -> Reply:
     return OK
 
 
-@command("renamenx", 3, two_keys, writes=True)
+@command("renamenx", 3, two_keys, "Rename a key unless the new name exists", right=WRITE)
 def renamenx(c: Context, key: bytes, target: bytes) -> Reply:
     """RENAMENX key name"""
     if c.find(key) is None:
@@ -180,7 +179,7 @@ def copied(value: Value) -> Value:
     return result
 
 
-@command("copy", -3, two_keys, writes=True)
+@command("copy", -3, two_keys, "Copy a key, also to another database", right=WRITE)
 def copy(c: Context, key: bytes, target: bytes, *words: bytes) -> Reply:
     """COPY source target [DB database] [REPLACE]"""
     options, database, replaces = Options(words), c.database, False
@@ -201,7 +200,7 @@ def copy(c: Context, key: bytes, target: bytes, *words: bytes) -> Reply:
     return 1
 
 
-@command("move", 3, first_key, writes=True)
+@command("move", 3, first_key, "Move a key to another database", right=WRITE)
 def move(c: Context, key: bytes, database: bytes) -> Reply:
     """MOVE key database"""
     other = c.other_database(database_number(database))
@@ -222,7 +221,7 @@ def database_number(text: bytes) -> int:
     return number
 
 
-@command("object|encoding", 3, first_key)
+@command("object|encoding", 3, first_key, "Name the encoding that Redis would use", right=READ)
 def object_encoding(c: Context, key: bytes) -> Reply:
     """OBJECT ENCODING key"""
     value = c.find(key)
@@ -241,20 +240,20 @@ def object_encoding(c: Context, key: bytes) -> Reply:
     return small if is_small else large
 
 
-@command("object|refcount", 3, first_key)
+@command("object|refcount", 3, first_key, "Return 1 for a key that exists", right=READ)
 def object_refcount(c: Context, key: bytes) -> Reply:
     """OBJECT REFCOUNT key"""
     return None if c.find(key) is None else 1
 
 
-@command("object|idletime", 3, first_key)
-@command("object|freq", 3, first_key)
+@command("object|idletime", 3, first_key, "Return 0 for a key that exists", right=READ)
+@command("object|freq", 3, first_key, "Return 0 for a key that exists", right=READ)
 def object_idletime(c: Context, key: bytes) -> Reply:
     """OBJECT IDLETIME key"""
     return None if c.find(key) is None else 0
 
 
-@command("memory|usage", -3, first_key)
+@command("memory|usage", -3, first_key, "Estimate the bytes of a key", right=READ)
 def memory_usage(c: Context, key: bytes, *words: bytes) -> Reply:
     """MEMORY USAGE key [SAMPLES count]"""
     value = c.find(key)
@@ -264,14 +263,14 @@ def memory_usage(c: Context, key: bytes, *words: bytes) -> Reply:
     return len(key) + (len(value) if isinstance(value, bytes) else sum([page.size for page in pages]))
 
 
-@command("dump", 2, first_key)
+@command("dump", 2, first_key, "Serialize a value for RESTORE", right=READ)
 def dump(c: Context, key: bytes) -> Reply:
     """DUMP key"""
     value = c.find(key)
     return None if value is None else dump_value(value)
 
 
-@command("restore", -4, first_key, writes=True)
+@command("restore", -4, first_key, "Create a key from the result of DUMP", right=WRITE)
 def restore(c: Context, key: bytes, ttl_ms: bytes, payload: bytes, *words: bytes) -> Reply:
     """RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"""
     options, replaces, is_absolute = Options(words), False, False

@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.flags import BLOCKS
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import (
     Blocked,
@@ -17,7 +19,7 @@ from zkv.gateway.redis.data.collections import ListValue
 from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply
 
 
-@command("lpush", -3, first_key, writes=True)
+@command("lpush", -3, first_key, "Add elements at the head of a list", right=WRITE)
 def lpush(c: Context, key: bytes, *elements: bytes) -> Reply:
     """LPUSH key element [element ...]"""
     value = c.open(key, ListValue)
@@ -26,7 +28,7 @@ def lpush(c: Context, key: bytes, *elements: bytes) -> Reply:
     return len(value)
 
 
-@command("rpush", -3, first_key, writes=True)
+@command("rpush", -3, first_key, "Add elements at the tail of a list", right=WRITE)
 def rpush(c: Context, key: bytes, *elements: bytes) -> Reply:
     """RPUSH key element [element ...]"""
     value = c.open(key, ListValue)
@@ -34,25 +36,25 @@ def rpush(c: Context, key: bytes, *elements: bytes) -> Reply:
     return len(value)
 
 
-@command("lpushx", -3, first_key, writes=True)
+@command("lpushx", -3, first_key, "Add at the head of a list that exists", right=WRITE)
 def lpushx(c: Context, key: bytes, *elements: bytes) -> Reply:
     """LPUSHX key element [element ...]"""
     return lpush(c, key, *elements) if c.read(key, ListValue) is not None else 0
 
 
-@command("rpushx", -3, first_key, writes=True)
+@command("rpushx", -3, first_key, "Add at the tail of a list that exists", right=WRITE)
 def rpushx(c: Context, key: bytes, *elements: bytes) -> Reply:
     """RPUSHX key element [element ...]"""
     return rpush(c, key, *elements) if c.read(key, ListValue) is not None else 0
 
 
-@command("lpop", -2, first_key, writes=True)
+@command("lpop", -2, first_key, "Take elements from the head of a list", right=WRITE)
 def lpop(c: Context, key: bytes, *count: bytes) -> Reply:
     """LPOP key [count]"""
     return _pop_command(c, "lpop", key, count)
 
 
-@command("rpop", -2, first_key, writes=True)
+@command("rpop", -2, first_key, "Take elements from the tail of a list", right=WRITE)
 def rpop(c: Context, key: bytes, *count: bytes) -> Reply:
     """RPOP key [count]"""
     return _pop_command(c, "rpop", key, count)
@@ -73,13 +75,13 @@ def _pop(value: ListValue, count: int, *, is_left: bool) -> list[bytes]:
     return [value.elements.pop(0 if is_left else len(value) - 1) for _ in range(min(count, len(value)))]
 
 
-@command("llen", 2, first_key)
+@command("llen", 2, first_key, "Count the elements of a list", right=READ)
 def llen(c: Context, key: bytes) -> Reply:
     """LLEN key"""
     return len(c.read(key, ListValue) or ())
 
 
-@command("lindex", 3, first_key)
+@command("lindex", 3, first_key, "Read the element at an index", right=READ)
 def lindex(c: Context, key: bytes, index: bytes) -> Reply:
     """LINDEX key index"""
     value = c.read(key, ListValue)
@@ -89,7 +91,7 @@ def lindex(c: Context, key: bytes, index: bytes) -> Reply:
     return value.elements[place % len(value)] if -len(value) <= place < len(value) else None
 
 
-@command("lrange", 4, first_key)
+@command("lrange", 4, first_key, "Read a range of a list", right=READ)
 def lrange(c: Context, key: bytes, start: bytes, stop: bytes) -> Reply:
     """LRANGE key start stop"""
     first, last = n.integer(start), n.integer(stop)
@@ -104,7 +106,7 @@ def bounds(first: int, last: int, length: int) -> tuple[int, int]:
     return first, max(min(last + 1, length), 0)
 
 
-@command("lset", 4, first_key, writes=True)
+@command("lset", 4, first_key, "Replace the element at an index", right=WRITE)
 def lset(c: Context, key: bytes, index: bytes, element: bytes) -> Reply:
     """LSET key index element"""
     value = c.read(key, ListValue)
@@ -118,7 +120,7 @@ def lset(c: Context, key: bytes, index: bytes, element: bytes) -> Reply:
     return OK
 
 
-@command("linsert", 5, first_key, writes=True)
+@command("linsert", 5, first_key, "Insert an element next to another", right=WRITE)
 def linsert(c: Context, key: bytes, where: bytes, pivot: bytes, element: bytes) -> Reply:
     """LINSERT key BEFORE | AFTER pivot element"""
     if where.upper() not in (b"BEFORE", b"AFTER"):
@@ -133,7 +135,7 @@ def linsert(c: Context, key: bytes, where: bytes, pivot: bytes, element: bytes) 
     return -1
 
 
-@command("lrem", 4, first_key, writes=True)
+@command("lrem", 4, first_key, "Remove the elements that equal a value", right=WRITE)
 def lrem(c: Context, key: bytes, count: bytes, element: bytes) -> Reply:
     """LREM key count element"""
     wanted, value = n.integer(count), c.read(key, ListValue)
@@ -146,7 +148,7 @@ def lrem(c: Context, key: bytes, count: bytes, element: bytes) -> Reply:
     return len(chosen)
 
 
-@command("ltrim", 4, first_key, writes=True)
+@command("ltrim", 4, first_key, "Keep only a range of a list", right=WRITE)
 def ltrim(c: Context, key: bytes, start: bytes, stop: bytes) -> Reply:
     """LTRIM key start stop"""
     first, last = n.integer(start), n.integer(stop)
@@ -163,7 +165,7 @@ def ltrim(c: Context, key: bytes, start: bytes, stop: bytes) -> Reply:
     return OK
 
 
-@command("lpos", -3, first_key)
+@command("lpos", -3, first_key, "Find the indexes of an element", right=READ)
 def lpos(c: Context, key: bytes, element: bytes, *words: bytes) -> Reply:
     """LPOS key element [RANK rank] [COUNT matches] [MAXLEN length]"""
     options, rank, count, longest = Options(words), 1, None, 0
@@ -196,13 +198,13 @@ def lpos(c: Context, key: bytes, element: bytes, *words: bytes) -> Reply:
     return found[: count or None]
 
 
-@command("lmove", 5, two_keys, writes=True)
+@command("lmove", 5, two_keys, "Move an element between lists", right=WRITE)
 def lmove(c: Context, source: bytes, target: bytes, origin: bytes, end: bytes) -> Reply:
     """LMOVE source target LEFT | RIGHT LEFT | RIGHT"""
     return _move(c, source, target, _is_left(origin), _is_left(end))
 
 
-@command("rpoplpush", 3, two_keys, writes=True)
+@command("rpoplpush", 3, two_keys, "Move the tail of a list to the head of another", right=WRITE)
 def rpoplpush(c: Context, source: bytes, target: bytes) -> Reply:
     """RPOPLPUSH source target"""
     return _move(c, source, target, False, True)
@@ -259,13 +261,13 @@ def numbered_keys(words: Sequence[bytes], too_few: str = SYNTAX_ERROR) -> tuple[
     return words[1 : count + 1], Options(words[count + 1 :])
 
 
-@command("lmpop", -4, counted_keys(0), writes=True)
+@command("lmpop", -4, counted_keys(0), "Take elements from the first list that has any", right=WRITE)
 def lmpop(c: Context, *words: bytes) -> Reply:
     """LMPOP numkeys key [key ...] LEFT | RIGHT [COUNT count]"""
     return _lmpop(c, words)[1] or NULL_ARRAY
 
 
-@command("blmpop", -5, counted_keys(1), writes=True)
+@command("blmpop", -5, counted_keys(1), "LMPOP that waits for an element", right=WRITE, flags=BLOCKS)
 def blmpop(c: Context, timeout: bytes, *words: bytes) -> Reply:
     """BLMPOP timeout numkeys key [key ...] LEFT | RIGHT [COUNT count]"""
     limit_s = n.timeout_s(timeout)
@@ -273,13 +275,13 @@ def blmpop(c: Context, timeout: bytes, *words: bytes) -> Reply:
     return reply or wait(c, keys, limit_s, NULL_ARRAY)
 
 
-@command("blpop", -3, all_but_last, writes=True)
+@command("blpop", -3, all_but_last, "LPOP of several lists that waits for an element", right=WRITE, flags=BLOCKS)
 def blpop(c: Context, *words: bytes) -> Reply:
     """BLPOP key [key ...] timeout"""
     return _blocking_pop(c, words, is_left=True)
 
 
-@command("brpop", -3, all_but_last, writes=True)
+@command("brpop", -3, all_but_last, "RPOP of several lists that waits for an element", right=WRITE, flags=BLOCKS)
 def brpop(c: Context, *words: bytes) -> Reply:
     """BRPOP key [key ...] timeout"""
     return _blocking_pop(c, words, is_left=False)
@@ -294,13 +296,13 @@ def _blocking_pop(c: Context, words: Sequence[bytes], *, is_left: bool) -> Reply
     return wait(c, keys, limit_s, NULL_ARRAY)
 
 
-@command("blmove", 6, two_keys, writes=True)
+@command("blmove", 6, two_keys, "LMOVE that waits for an element", right=WRITE, flags=BLOCKS)
 def blmove(c: Context, source: bytes, target: bytes, origin: bytes, end: bytes, timeout: bytes) -> Reply:
     """BLMOVE source target LEFT | RIGHT LEFT | RIGHT timeout"""
     return _blocking_move(c, source, target, _is_left(origin), _is_left(end), n.timeout_s(timeout))
 
 
-@command("brpoplpush", 4, two_keys, writes=True)
+@command("brpoplpush", 4, two_keys, "RPOPLPUSH that waits for an element", right=WRITE, flags=BLOCKS)
 def brpoplpush(c: Context, source: bytes, target: bytes, timeout: bytes) -> Reply:
     """BRPOPLPUSH source target timeout"""
     return _blocking_move(c, source, target, False, True, n.timeout_s(timeout))

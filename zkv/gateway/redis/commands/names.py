@@ -4,23 +4,23 @@ In a transaction or a script, those on a database load the names of all keys.
 """
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.flags import ALONE, PUBLISHES, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
+from zkv.gateway.redis.commands.needs import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
 from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys
 from zkv.gateway.redis.commands.sampling import scan_page
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
-SYSTEM_DATABASE = 16  # has the scripts and functions; clients cannot select it
 
-
-@command("keys", 2, no_keys)
+@command("keys", 2, no_keys, "List the keys that match a pattern", right=READ, flags=ALONE)
 def keys(c: Context, pattern: bytes) -> Reply:
     """KEYS pattern"""
     wanted = compile_glob(pattern)
     return [key for key in c.view.names(c.database) if wanted.fullmatch(key)]
 
 
-@command("scan", -2, no_keys)
+@command("scan", -2, no_keys, "Iterate over the keys of the database", right=READ)
 def scan(c: Context, cursor: bytes, *words: bytes) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type], which here always returns all keys"""
     names, kind = c.view.names(c.database), ""
@@ -34,20 +34,20 @@ def scan(c: Context, cursor: bytes, *words: bytes) -> Reply:
     return scan_page(found, cursor, others, lambda key: key, lambda key: [key])
 
 
-@command("dbsize", 1, no_keys)
+@command("dbsize", 1, no_keys, "Count the keys of the database", right=READ)
 def dbsize(c: Context) -> Reply:
     """DBSIZE"""
     return len(c.view.names(c.database))
 
 
-@command("randomkey", 1, no_keys)
+@command("randomkey", 1, no_keys, "Pick a random key", right=READ, flags=ALONE)
 def randomkey(c: Context) -> Reply:
     """RANDOMKEY"""
     names = list(c.view.names(c.database))
     return names[int(c.random() * len(names))] if names else None
 
 
-@command("flushdb", -1, no_keys, writes=True)
+@command("flushdb", -1, no_keys, "Delete all keys of the database", right=WRITE)
 def flushdb(c: Context, *mode: bytes) -> Reply:
     """FLUSHDB [ASYNC | SYNC]"""
     if len(mode) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in mode):
@@ -56,7 +56,7 @@ def flushdb(c: Context, *mode: bytes) -> Reply:
     return OK
 
 
-@command("swapdb", 3, no_keys, writes=True)
+@command("swapdb", 3, no_keys, "Swap two empty databases", right=WRITE_ALL)
 def swapdb(c: Context, one: bytes, other: bytes) -> Reply:
     """SWAPDB database database"""
     n.integer(one, "ERR invalid first DB index")
@@ -69,26 +69,26 @@ def swapdb(c: Context, one: bytes, other: bytes) -> Reply:
     return OK
 
 
-@command("time", 1, no_keys)
+@command("time", 1, no_keys, "Read the clock of the gateway", right=ANY_USER)
 def time(c: Context) -> Reply:
     """TIME"""
     return [b"%d" % (c.now_ms // 1_000), b"%d" % (c.now_ms % 1_000 * 1_000)]
 
 
-@command("ping", -1, no_keys)
+@command("ping", -1, no_keys, "Test the connection", right=ANY_USER, flags=WHILE_SUBSCRIBED)
 def ping(c: Context, *text: bytes) -> Reply:
     """PING [text]"""
     return text[0] if text else "PONG"
 
 
-@command("echo", 2, no_keys)
+@command("echo", 2, no_keys, "Return the argument", right=ANY_USER)
 def echo(c: Context, text: bytes) -> Reply:
     """ECHO text"""
     return text
 
 
-@command("publish", 3, no_keys)
-@command("spublish", 3, no_keys)
+@command("publish", 3, no_keys, "Send a message to a channel", right=PUBLISH, flags=PUBLISHES)
+@command("spublish", 3, no_keys, "Send a message to a shard channel", right=PUBLISH, flags=PUBLISHES)
 def publish(c: Context, channel: bytes, text: bytes) -> Reply:
     """PUBLISH channel message"""
     c.messages.append(Message(channel, text))

@@ -1,8 +1,12 @@
-"""The table of commands: how many arguments each has, and which of them are keys."""
+"""The table of all commands. Each is declared once: handler, arity, keys, help, right and flags."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
+from zkv.core.access.rules import Right
+from zkv.gateway.redis.commands.flags import PUBLISHES
+from zkv.gateway.redis.commands.needs import Need
 from zkv.gateway.redis.data.known_scripts import Scripts
 from zkv.gateway.redis.data.view import Keys, View
 from zkv.gateway.redis.replies import RedisError, Reply
@@ -20,7 +24,7 @@ class Message(NamedTuple):
 class Rights(Protocol):
     """What a client may do. The methods raise RedisError if it may not."""
 
-    def require(self, name: str, database: int, *, writes: bool = False) -> None:
+    def require(self, command: "Command", database: int) -> None:
         """Check that the client may run a command."""
 
     def require_database(self, database: int) -> None:
@@ -69,14 +73,31 @@ Run = Callable[..., Reply]  # of a Context and the arguments
 F = TypeVar("F", bound=Run)
 
 
-class Command(NamedTuple):
-    """`arity`: the number of words with the name; negative: at least so many."""
+@dataclass(slots=True)
+class Command:
+    """`arity`: the number of words with the name; negative: at least so many. `flags`: see flags.py.
+
+    `run` executes it on a view, also in a transaction or a script. `run_in_session` gets the session and the arguments.
+    A command with both uses the latter outside transactions and scripts.
+    """
 
     name: str
-    run: Run
     arity: int
     keys: KeyFinder
-    writes: bool
+    help: str
+    right: Need
+    flags: int
+    run: Run
+    run_in_session: Callable[[Any, Sequence[bytes]], Awaitable[Reply]] | None = None
+    writes: bool = field(init=False)  # it can change keys
+
+    def __post_init__(self) -> None:
+        self.writes = self.right.right == Right.WRITE and not self.flags & PUBLISHES
+
+    @property
+    def needs_session(self) -> bool:
+        """Whether neither a transaction nor a script can contain it."""
+        return self.run is without_session
 
     def check_arity(self, arguments: Sequence[bytes]) -> None:
         """Raise RedisError for a wrong number of arguments."""
@@ -96,16 +117,40 @@ class Blocked(NamedTuple):
 
 
 COMMANDS: Final[dict[str, Command]] = {}
+SUBCOMMANDS: Final[dict[str, list[Command]]] = {}  # by the first word
+_NAME_BYTES: Final = 64  # more than any name has
 
 
-def command(name: str, arity: int, keys: KeyFinder, *, writes: bool = False) -> Callable[[F], F]:
+def command(name: str, arity: int, keys: KeyFinder, help: str, *, right: Need, flags: int = 0) -> Callable[[F], F]:
     """Add a command to the table. The name of a subcommand is `xgroup|create`."""
 
     def add(run: F) -> F:
-        COMMANDS[name] = Command(name, run, arity, keys, writes)
+        declare(Command(name, arity, keys, help, right, flags, run))
         return run
 
     return add
+
+
+def declare(new: Command) -> None:
+    """Add a command to the table."""
+    assert new.name not in COMMANDS, f"{new.name} is declared twice"
+    COMMANDS[new.name] = new
+    container, _, subcommand = new.name.partition("|")
+    if subcommand:
+        SUBCOMMANDS.setdefault(container, []).append(new)
+
+
+def find_command(words: Sequence[bytes]) -> tuple[Command | None, Sequence[bytes]]:
+    """(the command or subcommand, its arguments). None: there is no such command."""
+    name = words[0][:_NAME_BYTES].decode("latin-1").lower()
+    if name in SUBCOMMANDS and len(words) > 1:
+        return COMMANDS.get(f"{name}|{words[1][:_NAME_BYTES].decode('latin-1').lower()}"), words[2:]
+    return None if "|" in name else COMMANDS.get(name), words[1:]
+
+
+def without_session(c: Context, *arguments: bytes) -> Reply:
+    """In place of `Command.run`, for a command that uses the state of a connection."""
+    raise RedisError("ERR This command is not allowed in a transaction or a script")
 
 
 def wrong_arity(name: str) -> str:

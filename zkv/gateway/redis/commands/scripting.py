@@ -7,7 +7,8 @@ from hashlib import sha1
 import msgspec
 
 from zkv.gateway.redis import numbers as n
-from zkv.gateway.redis.commands.names import SYSTEM_DATABASE
+from zkv.gateway.redis.commands.flags import ALONE, NOT_IN_SCRIPTS, RUNS_SCRIPT
+from zkv.gateway.redis.commands.needs import READ, WRITE, WRITE_FUNCTIONS
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys, no_keys
 from zkv.gateway.redis.data.dump import dump_functions, load_functions
@@ -15,6 +16,7 @@ from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED, Script
 from zkv.gateway.redis.lua import LuaEngine
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, RedisError, Reply
+from zkv.gateway.redis.tables import SYSTEM_DATABASE
 
 _FUNCTIONS = b"functions"  # the key of all libraries: name -> text
 
@@ -34,27 +36,27 @@ def _split(words: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]]:
     return words[1 : count + 1], words[count + 1 :]
 
 
-@command("eval", -3, counted_keys(1), writes=True)
+@command("eval", -3, counted_keys(1), "Run a Lua script", right=WRITE, flags=RUNS_SCRIPT)
 def eval_(c: Context, source: bytes, *words: bytes) -> Reply:
     """EVAL script numkeys [key ...] [argument ...]"""
     keys, arguments = _split(words)
     return _engine().run(c, c.scripts[_remember(c, source)], keys, arguments, read_only=False)
 
 
-@command("eval_ro", -3, counted_keys(1))
+@command("eval_ro", -3, counted_keys(1), "Run a Lua script that only reads", right=READ, flags=RUNS_SCRIPT)
 def eval_ro(c: Context, source: bytes, *words: bytes) -> Reply:
     """EVAL_RO script numkeys [key ...] [argument ...]"""
     keys, arguments = _split(words)
     return _engine().run(c, c.scripts[_remember(c, source)], keys, arguments, read_only=True)
 
 
-@command("evalsha", -3, counted_keys(1), writes=True)
+@command("evalsha", -3, counted_keys(1), "Run a stored script", right=WRITE, flags=RUNS_SCRIPT)
 def evalsha(c: Context, digest: bytes, *words: bytes) -> Reply:
     """EVALSHA digest numkeys [key ...] [argument ...]"""
     return _run_stored(c, digest.lower(), words, read_only=False)
 
 
-@command("evalsha_ro", -3, counted_keys(1))
+@command("evalsha_ro", -3, counted_keys(1), "Run a stored script that only reads", right=READ, flags=RUNS_SCRIPT)
 def evalsha_ro(c: Context, digest: bytes, *words: bytes) -> Reply:
     """EVALSHA_RO digest numkeys [key ...] [argument ...]"""
     return _run_stored(c, digest.lower(), words, read_only=True)
@@ -84,7 +86,7 @@ def named_scripts(name: str, arguments: Sequence[bytes]) -> Sequence[bytes] | No
     return [digest.lower() for digest in arguments[:count]]
 
 
-@command("script|load", 3, no_keys, writes=True)
+@command("script|load", 3, no_keys, "Store a script for EVALSHA", right=WRITE, flags=NOT_IN_SCRIPTS)
 def script_load(c: Context, source: bytes) -> Reply:
     """SCRIPT LOAD script"""
     digest = _remember(c, source)
@@ -92,13 +94,13 @@ def script_load(c: Context, source: bytes) -> Reply:
     return digest
 
 
-@command("script|exists", -3, no_keys)
+@command("script|exists", -3, no_keys, "Tell which scripts are stored", right=READ, flags=NOT_IN_SCRIPTS)
 def script_exists(c: Context, *digests: bytes) -> Reply:
     """SCRIPT EXISTS digest [digest ...]"""
     return [int(digest.lower() in c.scripts) for digest in digests]
 
 
-@command("script|flush", -2, no_keys, writes=True)
+@command("script|flush", -2, no_keys, "Delete all stored scripts", right=WRITE, flags=ALONE | NOT_IN_SCRIPTS)
 def script_flush(c: Context, *mode: bytes) -> Reply:
     """SCRIPT FLUSH [ASYNC | SYNC]"""
     if len(mode) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in mode):
@@ -112,7 +114,7 @@ def script_flush(c: Context, *mode: bytes) -> Reply:
     return OK
 
 
-@command("script|kill", 2, no_keys)
+@command("script|kill", 2, no_keys, "Stop a running script", right=READ, flags=NOT_IN_SCRIPTS)
 def script_kill(c: Context) -> Reply:
     """SCRIPT KILL"""
     raise RedisError("NOTBUSY No scripts in execution right now.")
@@ -157,7 +159,7 @@ def _add(libraries: dict[bytes, bytes], source: bytes, *, replaces: bool) -> byt
     return name
 
 
-@command("function|load", -3, no_keys, writes=True)
+@command("function|load", -3, no_keys, "Store a library of functions", right=WRITE_FUNCTIONS)
 def function_load(c: Context, *words: bytes) -> Reply:
     """FUNCTION LOAD [REPLACE] code"""
     replaces = len(words) == 2 and words[0].upper() == b"REPLACE"
@@ -169,7 +171,7 @@ def function_load(c: Context, *words: bytes) -> Reply:
     return name
 
 
-@command("function|delete", 3, no_keys, writes=True)
+@command("function|delete", 3, no_keys, "Delete a library", right=WRITE_FUNCTIONS)
 def function_delete(c: Context, name: bytes) -> Reply:
     """FUNCTION DELETE library"""
     libraries = _libraries(c)
@@ -179,7 +181,7 @@ def function_delete(c: Context, name: bytes) -> Reply:
     return OK
 
 
-@command("function|flush", -2, no_keys, writes=True)
+@command("function|flush", -2, no_keys, "Delete all libraries", right=WRITE_FUNCTIONS)
 def function_flush(c: Context, *mode: bytes) -> Reply:
     """FUNCTION FLUSH [ASYNC | SYNC]"""
     if len(mode) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in mode):
@@ -188,7 +190,7 @@ def function_flush(c: Context, *mode: bytes) -> Reply:
     return OK
 
 
-@command("function|list", -2, no_keys)
+@command("function|list", -2, no_keys, "List the libraries and their functions", right=READ)
 def function_list(c: Context, *words: bytes) -> Reply:
     """FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]"""
     options, wanted, with_code = Options(words), compile_glob(b"*"), False
@@ -212,7 +214,7 @@ def function_list(c: Context, *words: bytes) -> Reply:
     return shown
 
 
-@command("function|stats", 2, no_keys)
+@command("function|stats", 2, no_keys, "Count the libraries and functions", right=READ)
 def function_stats(c: Context) -> Reply:
     """FUNCTION STATS"""
     libraries = _libraries(c)
@@ -221,13 +223,13 @@ def function_stats(c: Context) -> Reply:
     return {b"running_script": None, b"engines": {b"LUA": lua}}
 
 
-@command("function|dump", 2, no_keys)
+@command("function|dump", 2, no_keys, "Serialize all libraries", right=READ)
 def function_dump(c: Context) -> Reply:
     """FUNCTION DUMP"""
     return dump_functions([source for _, source in sorted(_libraries(c).items())])
 
 
-@command("function|restore", -3, no_keys, writes=True)
+@command("function|restore", -3, no_keys, "Load the result of FUNCTION DUMP", right=WRITE_FUNCTIONS)
 def function_restore(c: Context, payload: bytes, *words: bytes) -> Reply:
     """FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]"""
     policy = words[0].upper() if words else b"APPEND"
@@ -240,13 +242,13 @@ def function_restore(c: Context, payload: bytes, *words: bytes) -> Reply:
     return OK
 
 
-@command("fcall", -3, counted_keys(1), writes=True)
+@command("fcall", -3, counted_keys(1), "Call a function of a library", right=WRITE, flags=RUNS_SCRIPT)
 def fcall(c: Context, name: bytes, *words: bytes) -> Reply:
     """FCALL function numkeys [key ...] [argument ...]"""
     return _call_function(c, name, words, read_only=False)
 
 
-@command("fcall_ro", -3, counted_keys(1))
+@command("fcall_ro", -3, counted_keys(1), "Call a function that only reads", right=READ, flags=RUNS_SCRIPT)
 def fcall_ro(c: Context, name: bytes, *words: bytes) -> Reply:
     """FCALL_RO function numkeys [key ...] [argument ...]"""
     return _call_function(c, name, words, read_only=True)

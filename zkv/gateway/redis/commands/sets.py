@@ -4,27 +4,28 @@ from collections.abc import Sequence
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.lists import numbered_keys
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, counted_keys, first_key, two_keys
 from zkv.gateway.redis.commands.sampling import sample, scan_page
 from zkv.gateway.redis.data.collections import SetValue, new
 from zkv.gateway.redis.replies import SYNTAX_ERROR, Members, RedisError, Reply
 
 
-@command("sadd", -3, first_key, writes=True)
+@command("sadd", -3, first_key, "Add members to a set", right=WRITE)
 def sadd(c: Context, key: bytes, *members: bytes) -> Reply:
     """SADD key member [member ...]"""
     value = c.open(key, SetValue)
     return sum([value.add(member) for member in members])
 
 
-@command("srem", -3, first_key, writes=True)
+@command("srem", -3, first_key, "Remove members of a set", right=WRITE)
 def srem(c: Context, key: bytes, *members: bytes) -> Reply:
     """SREM key member [member ...]"""
     value = c.read(key, SetValue)
     return 0 if value is None else sum([value.remove(member) for member in members])
 
 
-@command("smembers", 2, first_key)
+@command("smembers", 2, first_key, "List the members of a set", right=READ)
 def smembers(c: Context, key: bytes) -> Reply:
     """SMEMBERS key"""
     return Members(_members(c, key))
@@ -34,26 +35,26 @@ def _members(c: Context, key: bytes) -> list[bytes]:
     return list(c.read(key, SetValue) or ())
 
 
-@command("sismember", 3, first_key)
+@command("sismember", 3, first_key, "Tell whether a value is a member", right=READ)
 def sismember(c: Context, key: bytes, member: bytes) -> Reply:
     """SISMEMBER key member"""
     return int(member in (c.read(key, SetValue) or ()))
 
 
-@command("smismember", -3, first_key)
+@command("smismember", -3, first_key, "Tell which values are members", right=READ)
 def smismember(c: Context, key: bytes, *members: bytes) -> Reply:
     """SMISMEMBER key member [member ...]"""
     value = c.read(key, SetValue) or ()
     return [int(member in value) for member in members]
 
 
-@command("scard", 2, first_key)
+@command("scard", 2, first_key, "Count the members of a set", right=READ)
 def scard(c: Context, key: bytes) -> Reply:
     """SCARD key"""
     return len(c.read(key, SetValue) or ())
 
 
-@command("smove", 4, two_keys, writes=True)
+@command("smove", 4, two_keys, "Move a member between sets", right=WRITE)
 def smove(c: Context, source: bytes, target: bytes, member: bytes) -> Reply:
     """SMOVE source target member"""
     value = c.read(source, SetValue)
@@ -68,7 +69,7 @@ def smove(c: Context, source: bytes, target: bytes, member: bytes) -> Reply:
     return 1
 
 
-@command("spop", -2, first_key, writes=True)
+@command("spop", -2, first_key, "Take random members from a set", right=WRITE)
 def spop(c: Context, key: bytes, *count: bytes) -> Reply:
     """SPOP key [count]"""
     if len(count) > 1:
@@ -82,7 +83,7 @@ def spop(c: Context, key: bytes, *count: bytes) -> Reply:
     return Members(chosen) if count else next(iter(chosen), None)
 
 
-@command("srandmember", -2, first_key)
+@command("srandmember", -2, first_key, "Pick random members of a set", right=READ)
 def srandmember(c: Context, key: bytes, *count: bytes) -> Reply:
     """SRANDMEMBER key [count]"""
     if len(count) > 1:
@@ -92,7 +93,7 @@ def srandmember(c: Context, key: bytes, *count: bytes) -> Reply:
     return list(chosen) if count else next(iter(chosen), None)
 
 
-@command("sscan", -3, first_key)
+@command("sscan", -3, first_key, "Iterate over the members of a set", right=READ)
 def sscan(c: Context, key: bytes, cursor: bytes, *words: bytes) -> Reply:
     """SSCAN key cursor [MATCH pattern] [COUNT count]"""
     return scan_page(_members(c, key), cursor, words, lambda member: member, lambda member: [member])
@@ -107,37 +108,37 @@ def _combined(c: Context, how: str, keys: Sequence[bytes]) -> list[bytes]:
     return sorted({*first}.intersection(*others))
 
 
-@command("sunion", -2, all_keys)
+@command("sunion", -2, all_keys, "List the union of sets", right=READ)
 def sunion(c: Context, *keys: bytes) -> Reply:
     """SUNION key [key ...]"""
     return Members(_combined(c, "union", keys))
 
 
-@command("sinter", -2, all_keys)
+@command("sinter", -2, all_keys, "List the intersection of sets", right=READ)
 def sinter(c: Context, *keys: bytes) -> Reply:
     """SINTER key [key ...]"""
     return Members(_combined(c, "inter", keys))
 
 
-@command("sdiff", -2, all_keys)
+@command("sdiff", -2, all_keys, "List the members that only the first set has", right=READ)
 def sdiff(c: Context, *keys: bytes) -> Reply:
     """SDIFF key [key ...]"""
     return Members(_combined(c, "diff", keys))
 
 
-@command("sunionstore", -3, all_keys, writes=True)
+@command("sunionstore", -3, all_keys, "Store the union of sets", right=WRITE)
 def sunionstore(c: Context, target: bytes, *keys: bytes) -> Reply:
     """SUNIONSTORE target key [key ...]"""
     return _store(c, target, _combined(c, "union", keys))
 
 
-@command("sinterstore", -3, all_keys, writes=True)
+@command("sinterstore", -3, all_keys, "Store the intersection of sets", right=WRITE)
 def sinterstore(c: Context, target: bytes, *keys: bytes) -> Reply:
     """SINTERSTORE target key [key ...]"""
     return _store(c, target, _combined(c, "inter", keys))
 
 
-@command("sdiffstore", -3, all_keys, writes=True)
+@command("sdiffstore", -3, all_keys, "Store the members that only the first set has", right=WRITE)
 def sdiffstore(c: Context, target: bytes, *keys: bytes) -> Reply:
     """SDIFFSTORE target key [key ...]"""
     return _store(c, target, _combined(c, "diff", keys))
@@ -151,7 +152,7 @@ def _store(c: Context, target: bytes, members: Sequence[bytes]) -> int:
     return len(members)
 
 
-@command("sintercard", -3, counted_keys(0))
+@command("sintercard", -3, counted_keys(0), "Count the intersection of sets", right=READ)
 def sintercard(c: Context, *words: bytes) -> Reply:
     """SINTERCARD numkeys key [key ...] [LIMIT limit]"""
     keys, options = numbered_keys(words, "ERR Number of keys can't be greater than number of args")

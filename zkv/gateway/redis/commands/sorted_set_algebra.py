@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from math import isnan
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys
 from zkv.gateway.redis.commands.sorted_set_ranges import store
@@ -89,43 +90,43 @@ def _reply(c: Context, name: str, words: Sequence[bytes]) -> Reply:
     return Pairs(pairs) if c.version == 2 else [list(pair) for pair in pairs]
 
 
-@command("zunion", -3, counted_keys(0))
+@command("zunion", -3, counted_keys(0), "List the union of sorted sets", right=READ)
 def zunion(c: Context, *words: bytes) -> Reply:
     """ZUNION numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]"""
     return _reply(c, "zunion", words)
 
 
-@command("zinter", -3, counted_keys(0))
+@command("zinter", -3, counted_keys(0), "List the intersection of sorted sets", right=READ)
 def zinter(c: Context, *words: bytes) -> Reply:
     """ZINTER numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]"""
     return _reply(c, "zinter", words)
 
 
-@command("zdiff", -3, counted_keys(0))
+@command("zdiff", -3, counted_keys(0), "List the members that only the first sorted set has", right=READ)
 def zdiff(c: Context, *words: bytes) -> Reply:
     """ZDIFF numkeys key [key ...] [WITHSCORES]"""
     return _reply(c, "zdiff", words)
 
 
-@command("zunionstore", -4, counted_keys(1, 0), writes=True)
+@command("zunionstore", -4, counted_keys(1, 0), "Store the union of sorted sets", right=WRITE)
 def zunionstore(c: Context, target: bytes, *words: bytes) -> Reply:
     """ZUNIONSTORE target numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX]"""
     return store(c, target, _combine(c, "zunionstore", words)[0])
 
 
-@command("zinterstore", -4, counted_keys(1, 0), writes=True)
+@command("zinterstore", -4, counted_keys(1, 0), "Store the intersection of sorted sets", right=WRITE)
 def zinterstore(c: Context, target: bytes, *words: bytes) -> Reply:
     """ZINTERSTORE target numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX]"""
     return store(c, target, _combine(c, "zinterstore", words)[0])
 
 
-@command("zdiffstore", -4, counted_keys(1, 0), writes=True)
+@command("zdiffstore", -4, counted_keys(1, 0), "Store the result of ZDIFF", right=WRITE)
 def zdiffstore(c: Context, target: bytes, *words: bytes) -> Reply:
     """ZDIFFSTORE target numkeys key [key ...]"""
     return store(c, target, _combine(c, "zdiffstore", words)[0])
 
 
-@command("zintercard", -3, counted_keys(0))
+@command("zintercard", -3, counted_keys(0), "Count the intersection of sorted sets", right=READ)
 def zintercard(c: Context, *words: bytes) -> Reply:
     """ZINTERCARD numkeys key [key ...] [LIMIT limit]"""
     keys, options = _keys("zintercard", words)

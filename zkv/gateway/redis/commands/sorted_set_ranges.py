@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.lists import bounds
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, two_keys
 from zkv.gateway.redis.data.collections import SortedSet, new
@@ -130,43 +131,43 @@ def _range(c: Context, key: bytes, words: Sequence[bytes], how: str, *, is_rever
     return _shown(c, _find(c, key, wanted), with_scores=with_scores)
 
 
-@command("zrange", -4, first_key)
+@command("zrange", -4, first_key, "Read a range by rank, score or name", right=READ)
 def zrange(c: Context, key: bytes, *words: bytes) -> Reply:
     """ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]"""
     return _range(c, key, words, "")
 
 
-@command("zrevrange", -4, first_key)
+@command("zrevrange", -4, first_key, "Read a range by rank, descending", right=READ)
 def zrevrange(c: Context, key: bytes, *words: bytes) -> Reply:
     """ZREVRANGE key start stop [WITHSCORES]"""
     return _range(c, key, words, "RANK", is_reversed=True)
 
 
-@command("zrangebyscore", -4, first_key)
+@command("zrangebyscore", -4, first_key, "Read a range by score", right=READ)
 def zrangebyscore(c: Context, key: bytes, *words: bytes) -> Reply:
     """ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count]"""
     return _range(c, key, words, "BYSCORE")
 
 
-@command("zrevrangebyscore", -4, first_key)
+@command("zrevrangebyscore", -4, first_key, "Read a range by score, descending", right=READ)
 def zrevrangebyscore(c: Context, key: bytes, *words: bytes) -> Reply:
     """ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count]"""
     return _range(c, key, words, "BYSCORE", is_reversed=True)
 
 
-@command("zrangebylex", -4, first_key)
+@command("zrangebylex", -4, first_key, "Read a range by name", right=READ)
 def zrangebylex(c: Context, key: bytes, *words: bytes) -> Reply:
     """ZRANGEBYLEX key min max [LIMIT offset count]"""
     return _range(c, key, words, "BYLEX")
 
 
-@command("zrevrangebylex", -4, first_key)
+@command("zrevrangebylex", -4, first_key, "Read a range by name, descending", right=READ)
 def zrevrangebylex(c: Context, key: bytes, *words: bytes) -> Reply:
     """ZREVRANGEBYLEX key max min [LIMIT offset count]"""
     return _range(c, key, words, "BYLEX", is_reversed=True)
 
 
-@command("zrangestore", -5, two_keys, writes=True)
+@command("zrangestore", -5, two_keys, "Store a range of a sorted set", right=WRITE)
 def zrangestore(c: Context, target: bytes, source: bytes, first: bytes, last: bytes, *words: bytes) -> Reply:
     """ZRANGESTORE target source start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count]"""
     wanted, with_scores = _parse(first, last, words, "", is_reversed=False)
@@ -189,13 +190,13 @@ def stored_score(score: float) -> float:
     return score + 0.0
 
 
-@command("zcount", 4, first_key)
+@command("zcount", 4, first_key, "Count the members in a range of scores", right=READ)
 def zcount(c: Context, key: bytes, low: bytes, high: bytes) -> Reply:
     """ZCOUNT key min max"""
     return len(_find(c, key, Range("BYSCORE", low, high)))
 
 
-@command("zlexcount", 4, first_key)
+@command("zlexcount", 4, first_key, "Count the members in a range of names", right=READ)
 def zlexcount(c: Context, key: bytes, low: bytes, high: bytes) -> Reply:
     """ZLEXCOUNT key min max"""
     return len(_find(c, key, Range("BYLEX", low, high)))
@@ -210,19 +211,19 @@ def _remove(c: Context, key: bytes, wanted: Range) -> Reply:
     return len(items)
 
 
-@command("zremrangebyrank", 4, first_key, writes=True)
+@command("zremrangebyrank", 4, first_key, "Remove a range by rank", right=WRITE)
 def zremrangebyrank(c: Context, key: bytes, first: bytes, last: bytes) -> Reply:
     """ZREMRANGEBYRANK key start stop"""
     return _remove(c, key, Range("RANK", first, last))
 
 
-@command("zremrangebyscore", 4, first_key, writes=True)
+@command("zremrangebyscore", 4, first_key, "Remove a range by score", right=WRITE)
 def zremrangebyscore(c: Context, key: bytes, first: bytes, last: bytes) -> Reply:
     """ZREMRANGEBYSCORE key min max"""
     return _remove(c, key, Range("BYSCORE", first, last))
 
 
-@command("zremrangebylex", 4, first_key, writes=True)
+@command("zremrangebylex", 4, first_key, "Remove a range by name", right=WRITE)
 def zremrangebylex(c: Context, key: bytes, first: bytes, last: bytes) -> Reply:
     """ZREMRANGEBYLEX key min max"""
     return _remove(c, key, Range("BYLEX", first, last))

@@ -4,7 +4,9 @@ from collections.abc import Sequence
 from math import isnan
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import numbered_keys, popped_count, wait
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_but_last, command, counted_keys, first_key, wrong_arity
 from zkv.gateway.redis.commands.sampling import sample, scan_page
 from zkv.gateway.redis.commands.sorted_set_ranges import stored_score
@@ -21,7 +23,7 @@ from zkv.gateway.redis.replies import (
 _NOT_A_NUMBER = "ERR resulting score is not a number (NaN)"
 
 
-@command("zadd", -4, first_key, writes=True)
+@command("zadd", -4, first_key, "Add members or change their scores", right=WRITE)
 def zadd(c: Context, key: bytes, *words: bytes) -> Reply:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]"""
     flags: set[str] = set()
@@ -68,7 +70,7 @@ def _is_skipped(flags: set[str], old: float | None, score: float) -> bool:
     return "NX" in flags or ("GT" in flags and score <= old) or ("LT" in flags and score >= old)
 
 
-@command("zincrby", 4, first_key, writes=True)
+@command("zincrby", 4, first_key, "Add a number to a score", right=WRITE)
 def zincrby(c: Context, key: bytes, by: bytes, member: bytes) -> Reply:
     """ZINCRBY key by member"""
     score = n.number(by)
@@ -81,40 +83,40 @@ def zincrby(c: Context, key: bytes, by: bytes, member: bytes) -> Reply:
     return score
 
 
-@command("zrem", -3, first_key, writes=True)
+@command("zrem", -3, first_key, "Remove members of a sorted set", right=WRITE)
 def zrem(c: Context, key: bytes, *members: bytes) -> Reply:
     """ZREM key member [member ...]"""
     value = c.read(key, SortedSet)
     return 0 if value is None else sum([value.remove(member) for member in members])
 
 
-@command("zcard", 2, first_key)
+@command("zcard", 2, first_key, "Count the members of a sorted set", right=READ)
 def zcard(c: Context, key: bytes) -> Reply:
     """ZCARD key"""
     return len(c.read(key, SortedSet) or ())
 
 
-@command("zscore", 3, first_key)
+@command("zscore", 3, first_key, "Read the score of a member", right=READ)
 def zscore(c: Context, key: bytes, member: bytes) -> Reply:
     """ZSCORE key member"""
     value = c.read(key, SortedSet)
     return None if value is None else value.score(member)
 
 
-@command("zmscore", -3, first_key)
+@command("zmscore", -3, first_key, "Read the scores of several members", right=READ)
 def zmscore(c: Context, key: bytes, *members: bytes) -> Reply:
     """ZMSCORE key member [member ...]"""
     value = c.read(key, SortedSet)
     return [None if value is None else value.score(member) for member in members]
 
 
-@command("zrank", -3, first_key)
+@command("zrank", -3, first_key, "Read the rank of a member", right=READ)
 def zrank(c: Context, key: bytes, member: bytes, *words: bytes) -> Reply:
     """ZRANK key member [WITHSCORE]"""
     return _rank(c, key, member, words, is_reversed=False)
 
 
-@command("zrevrank", -3, first_key)
+@command("zrevrank", -3, first_key, "Read the rank of a member, descending", right=READ)
 def zrevrank(c: Context, key: bytes, member: bytes, *words: bytes) -> Reply:
     """ZREVRANK key member [WITHSCORE]"""
     return _rank(c, key, member, words, is_reversed=True)
@@ -143,13 +145,13 @@ def popped(value: SortedSet, count: int, *, is_max: bool) -> list[tuple[bytes, f
     return found
 
 
-@command("zpopmin", -2, first_key, writes=True)
+@command("zpopmin", -2, first_key, "Take the members with the lowest scores", right=WRITE)
 def zpopmin(c: Context, key: bytes, *count: bytes) -> Reply:
     """ZPOPMIN key [count]"""
     return _pop(c, key, count, is_max=False)
 
 
-@command("zpopmax", -2, first_key, writes=True)
+@command("zpopmax", -2, first_key, "Take the members with the highest scores", right=WRITE)
 def zpopmax(c: Context, key: bytes, *count: bytes) -> Reply:
     """ZPOPMAX key [count]"""
     return _pop(c, key, count, is_max=True)
@@ -166,13 +168,13 @@ def _pop(c: Context, key: bytes, count: Sequence[bytes], *, is_max: bool) -> Rep
     return Pairs(pairs) if c.version == 2 else [list(pair) for pair in pairs]
 
 
-@command("bzpopmin", -3, all_but_last, writes=True)
+@command("bzpopmin", -3, all_but_last, "ZPOPMIN that waits for a member", right=WRITE, flags=BLOCKS)
 def bzpopmin(c: Context, *words: bytes) -> Reply:
     """BZPOPMIN key [key ...] timeout"""
     return _blocking_pop(c, words, is_max=False)
 
 
-@command("bzpopmax", -3, all_but_last, writes=True)
+@command("bzpopmax", -3, all_but_last, "ZPOPMAX that waits for a member", right=WRITE, flags=BLOCKS)
 def bzpopmax(c: Context, *words: bytes) -> Reply:
     """BZPOPMAX key [key ...] timeout"""
     return _blocking_pop(c, words, is_max=True)
@@ -188,13 +190,13 @@ def _blocking_pop(c: Context, words: Sequence[bytes], *, is_max: bool) -> Reply:
     return wait(c, keys, limit_s, NULL_ARRAY)
 
 
-@command("zmpop", -4, counted_keys(0), writes=True)
+@command("zmpop", -4, counted_keys(0), "Take members from the first sorted set that has any", right=WRITE)
 def zmpop(c: Context, *words: bytes) -> Reply:
     """ZMPOP numkeys key [key ...] MIN | MAX [COUNT count]"""
     return _mpop(c, words)[1] or NULL_ARRAY
 
 
-@command("bzmpop", -5, counted_keys(1), writes=True)
+@command("bzmpop", -5, counted_keys(1), "ZMPOP that waits for a member", right=WRITE, flags=BLOCKS)
 def bzmpop(c: Context, timeout: bytes, *words: bytes) -> Reply:
     """BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT count]"""
     limit_s = n.timeout_s(timeout)
@@ -215,7 +217,7 @@ def _mpop(c: Context, words: Sequence[bytes]) -> tuple[Sequence[bytes], Reply]:
     return keys, None
 
 
-@command("zrandmember", -2, first_key)
+@command("zrandmember", -2, first_key, "Pick random members of a sorted set", right=READ)
 def zrandmember(c: Context, key: bytes, *words: bytes) -> Reply:
     """ZRANDMEMBER key [count [WITHSCORES]]"""
     if len(words) > 2 or (len(words) == 2 and words[1].upper() != b"WITHSCORES"):
@@ -231,7 +233,7 @@ def zrandmember(c: Context, key: bytes, *words: bytes) -> Reply:
     return Pairs(chosen) if c.version == 2 else [list(pair) for pair in chosen]
 
 
-@command("zscan", -3, first_key)
+@command("zscan", -3, first_key, "Iterate over the members of a sorted set", right=READ)
 def zscan(c: Context, key: bytes, cursor: bytes, *words: bytes) -> Reply:
     """ZSCAN key cursor [MATCH pattern] [COUNT count]"""
     value = c.read(key, SortedSet)

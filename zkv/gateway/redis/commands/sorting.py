@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
 from zkv.gateway.redis.data.collections import HashValue, ListValue, SetValue, SortedSet, new
@@ -17,13 +18,13 @@ def _sort_keys(words: Sequence[bytes]) -> Sequence[bytes]:
     return [*words[:1], *stores[-1:]]
 
 
-@command("sort", -2, _sort_keys, writes=True)
+@command("sort", -2, _sort_keys, "Sort a collection, and return or store the result", right=WRITE)
 def sort(c: Context, key: bytes, *words: bytes) -> Reply:
     """SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE target]"""
     return _sort(c, key, words, may_store=True)
 
 
-@command("sort_ro", -2, first_key)
+@command("sort_ro", -2, first_key, "Sort a collection and return the result", right=READ)
 def sort_ro(c: Context, key: bytes, *words: bytes) -> Reply:
     """SORT_RO key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA]"""
     return _sort(c, key, words, may_store=False)

@@ -4,7 +4,9 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import has_waited, wait
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
 from zkv.gateway.redis.commands.streams import (
@@ -88,7 +90,7 @@ def _changed(stream: StreamValue) -> None:
     stream.has_new_extra = True
 
 
-@command("xgroup|create", -5, _group_keys, writes=True)
+@command("xgroup|create", -5, _group_keys, "Create a consumer group", right=WRITE)
 def xgroup_create(c: Context, key: bytes, name: bytes, start: bytes, *words: bytes) -> Reply:
     """XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD count]"""
     creates, read = _group_options("CREATE", words)
@@ -105,7 +107,7 @@ def xgroup_create(c: Context, key: bytes, name: bytes, start: bytes, *words: byt
     return OK
 
 
-@command("xgroup|setid", -5, _group_keys, writes=True)
+@command("xgroup|setid", -5, _group_keys, "Set where a group continues to read", right=WRITE)
 def xgroup_setid(c: Context, key: bytes, name: bytes, start: bytes, *words: bytes) -> Reply:
     """XGROUP SETID key group id | $ [ENTRIESREAD count]"""
     _, read = _group_options("SETID", words)
@@ -116,7 +118,7 @@ def xgroup_setid(c: Context, key: bytes, name: bytes, start: bytes, *words: byte
     return OK
 
 
-@command("xgroup|destroy", 4, _group_keys, writes=True)
+@command("xgroup|destroy", 4, _group_keys, "Delete a consumer group", right=WRITE)
 def xgroup_destroy(c: Context, key: bytes, name: bytes) -> Reply:
     """XGROUP DESTROY key group"""
     stream = c.read(key, StreamValue)
@@ -130,7 +132,7 @@ def xgroup_destroy(c: Context, key: bytes, name: bytes) -> Reply:
     return 1
 
 
-@command("xgroup|createconsumer", 5, _group_keys, writes=True)
+@command("xgroup|createconsumer", 5, _group_keys, "Add a consumer to a group", right=WRITE)
 def xgroup_createconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP CREATECONSUMER key group consumer"""
     stream, group = _managed_group(c, key, name)
@@ -140,7 +142,7 @@ def xgroup_createconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) 
     return 1
 
 
-@command("xgroup|delconsumer", 5, _group_keys, writes=True)
+@command("xgroup|delconsumer", 5, _group_keys, "Remove a consumer from a group", right=WRITE)
 def xgroup_delconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP DELCONSUMER key group consumer"""
     stream, group = _managed_group(c, key, name)
@@ -166,7 +168,7 @@ def _pending(stream: StreamValue, group: bytes, start: EntryId | None = None) ->
     return items.slice(first, items.find((group + b"\0", 0, 0))[0])
 
 
-@command("xreadgroup", -7, stream_keys, writes=True)
+@command("xreadgroup", -7, stream_keys, "Read entries as a consumer of a group", right=WRITE, flags=BLOCKS)
 def xreadgroup(c: Context, *words: bytes) -> Reply:
     """XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]"""
     wanted = parse_read("xreadgroup", Options(words))
@@ -250,7 +252,7 @@ def _deliver_again(c: Context, stream: StreamValue, group: bytes, consumer: byte
     return replies
 
 
-@command("xack", -4, first_key, writes=True)
+@command("xack", -4, first_key, "Acknowledge entries of a group", right=WRITE)
 def xack(c: Context, key: bytes, name: bytes, *ids: bytes) -> Reply:
     """XACK key group id [id ...]"""
     stream = c.read(key, StreamValue)
@@ -260,7 +262,7 @@ def xack(c: Context, key: bytes, name: bytes, *ids: bytes) -> Reply:
     return sum([stream.lists[1].remove((name, *one)) is not None for one in wanted])
 
 
-@command("xpending", -3, first_key)
+@command("xpending", -3, first_key, "List the entries that are not acknowledged", right=READ)
 def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
     """XPENDING key group [[IDLE ms] start end count [consumer]]"""
     if not words:
@@ -288,7 +290,7 @@ def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
     return shown_entries[:count]
 
 
-@command("xclaim", -6, first_key, writes=True)
+@command("xclaim", -6, first_key, "Give pending entries to another consumer", right=WRITE)
 def xclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, *words: bytes) -> Reply:
     """XCLAIM key group consumer min-idle id [id ...] [IDLE ms] [TIME ms] [RETRYCOUNT count] [FORCE] [JUSTID]"""
     stream, group = _group(c, key, name)
@@ -344,7 +346,7 @@ def _parse_claim(options: Options, now_ms: int) -> _Claim:
     return _Claim(delivered_ms, deliveries, last, "FORCE" in flags, "JUSTID" in flags)
 
 
-@command("xautoclaim", -6, first_key, writes=True)
+@command("xautoclaim", -6, first_key, "Find and claim idle pending entries", right=WRITE)
 def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, start: bytes, *words: bytes) -> Reply:
     """XAUTOCLAIM key group consumer min-idle start [COUNT count] [JUSTID]"""
     least_ms = n.integer(idle, "ERR Invalid min-idle-time argument for XAUTOCLAIM")
@@ -378,7 +380,7 @@ def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes
     return [following, claimed, deleted]
 
 
-@command("xinfo|stream", -3, _group_keys)
+@command("xinfo|stream", -3, _group_keys, "Describe a stream", right=READ)
 def xinfo_stream(c: Context, key: bytes, *words: bytes) -> Reply:
     """XINFO STREAM key [FULL [COUNT count]]"""
     stream = c.read(key, StreamValue)
@@ -421,7 +423,7 @@ def _full(stream: StreamValue, words: Sequence[bytes]) -> dict[Reply, Reply]:
     return {b"entries": [shown(entry) for entry in stream.lists[0].slice(0, most)], b"groups": groups}
 
 
-@command("xinfo|groups", 3, _group_keys)
+@command("xinfo|groups", 3, _group_keys, "Describe the groups of a stream", right=READ)
 def xinfo_groups(c: Context, key: bytes) -> Reply:
     """XINFO GROUPS key"""
     stream = c.read(key, StreamValue)
@@ -444,7 +446,7 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
     ]
 
 
-@command("xinfo|consumers", 4, _group_keys)
+@command("xinfo|consumers", 4, _group_keys, "Describe the consumers of a group", right=READ)
 def xinfo_consumers(c: Context, key: bytes, name: bytes) -> Reply:
     """XINFO CONSUMERS key group"""
     stream, group = _managed_group(c, key, name, "ERR no such key")

@@ -4,7 +4,9 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, cast
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import wait
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, wrong_arity
 from zkv.gateway.redis.data.collections import StreamValue
@@ -82,7 +84,7 @@ def entries(stream: StreamValue | None, start: EntryId, end: EntryId, count: int
     return stream.lists[0].slice(first, after if count < 0 else min(after, first + count))
 
 
-@command("xadd", -5, first_key, writes=True)
+@command("xadd", -5, first_key, "Append an entry to a stream", right=WRITE)
 def xadd(c: Context, key: bytes, *words: bytes) -> Reply:
     """XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]"""
     options, creates = Options(words), True
@@ -181,7 +183,7 @@ def trim_stream(stream: StreamValue, trim: Trim) -> int:
     return count
 
 
-@command("xtrim", -4, first_key, writes=True)
+@command("xtrim", -4, first_key, "Remove the oldest entries", right=WRITE)
 def xtrim(c: Context, key: bytes, *words: bytes) -> Reply:
     """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]"""
     options, trim = Options(words), None
@@ -194,7 +196,7 @@ def xtrim(c: Context, key: bytes, *words: bytes) -> Reply:
     return 0 if stream is None else trim_stream(stream, trim)
 
 
-@command("xdel", -3, first_key, writes=True)
+@command("xdel", -3, first_key, "Remove entries by their IDs", right=WRITE)
 def xdel(c: Context, key: bytes, *ids: bytes) -> Reply:
     """XDEL key id [id ...]"""
     stream = c.read(key, StreamValue)
@@ -207,7 +209,7 @@ def xdel(c: Context, key: bytes, *ids: bytes) -> Reply:
     return len(removed)
 
 
-@command("xlen", 2, first_key)
+@command("xlen", 2, first_key, "Count the entries of a stream", right=READ)
 def xlen(c: Context, key: bytes) -> Reply:
     """XLEN key"""
     stream = c.read(key, StreamValue)
@@ -237,7 +239,7 @@ def _count(words: Sequence[bytes]) -> int:
     return max(n.integer(words[1]), 0)
 
 
-@command("xrange", -4, first_key)
+@command("xrange", -4, first_key, "Read a range of entries", right=READ)
 def xrange(c: Context, key: bytes, first: bytes, last: bytes, *words: bytes) -> Reply:
     """XRANGE key start end [COUNT count]"""
     (start, end), count = range_ids(first, last), _count(words)
@@ -247,7 +249,7 @@ def xrange(c: Context, key: bytes, first: bytes, last: bytes, *words: bytes) -> 
     return [shown(entry) for entry in entries(stream, start, end, count)]
 
 
-@command("xrevrange", -4, first_key)
+@command("xrevrange", -4, first_key, "Read a range of entries, newest first", right=READ)
 def xrevrange(c: Context, key: bytes, last: bytes, first: bytes, *words: bytes) -> Reply:
     """XREVRANGE key end start [COUNT count]"""
     (start, end), count = range_ids(first, last), _count(words)
@@ -322,7 +324,7 @@ def streams_reply(c: Context, found: Sequence[tuple[bytes, Reply]]) -> Reply:
     return dict(found) if c.version == 3 else [[key, one] for key, one in found]
 
 
-@command("xread", -4, stream_keys)
+@command("xread", -4, stream_keys, "Read the entries after an ID, or wait for one", right=READ, flags=BLOCKS)
 def xread(c: Context, *words: bytes) -> Reply:
     """XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]"""
     wanted = parse_read("xread", Options(words))
@@ -337,7 +339,7 @@ def xread(c: Context, *words: bytes) -> Reply:
     return NULL_ARRAY if wanted.block_s is None else wait(c, wanted.keys, wanted.block_s, NULL_ARRAY)
 
 
-@command("xsetid", -3, first_key, writes=True)
+@command("xsetid", -3, first_key, "Set the last ID of a stream", right=WRITE)
 def xsetid(c: Context, key: bytes, given: bytes, *words: bytes) -> Reply:
     """XSETID key id [ENTRIESADDED count] [MAXDELETEDID id]"""
     new, options, added, deleted = parse_id(given), Options(words), None, FIRST_ID

@@ -3,6 +3,8 @@
 from typing import Final
 
 from zkv.gateway.redis import numbers as n
+from zkv.gateway.redis.commands.flags import BLIND
+from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options, expiry_ms
 from zkv.gateway.redis.commands.registry import (
     Context,
@@ -19,13 +21,13 @@ _STRING_BYTES_MAX: Final = 512 * 1024 * 1024
 _EXPIRY: Final = ("EX", "PX", "EXAT", "PXAT")
 
 
-@command("get", 2, first_key)
+@command("get", 2, first_key, "Read a string", right=READ)
 def get(c: Context, key: bytes) -> Reply:
     """GET key"""
     return c.string(key)
 
 
-@command("set", -3, first_key, writes=True)
+@command("set", -3, first_key, "Write a string", right=WRITE, flags=BLIND)
 def set_(c: Context, key: bytes, value: bytes, *words: bytes) -> Reply:
     """SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
     options = Options(words)
@@ -55,7 +57,7 @@ def set_(c: Context, key: bytes, value: bytes, *words: bytes) -> Reply:
     return old if gets else OK
 
 
-@command("setnx", 3, first_key, writes=True)
+@command("setnx", 3, first_key, "Write a string unless the key exists", right=WRITE)
 def setnx(c: Context, key: bytes, value: bytes) -> Reply:
     """SETNX key value"""
     if c.find(key) is not None:
@@ -64,21 +66,21 @@ def setnx(c: Context, key: bytes, value: bytes) -> Reply:
     return 1
 
 
-@command("setex", 4, first_key, writes=True)
+@command("setex", 4, first_key, "Write a string with a TTL in seconds", right=WRITE, flags=BLIND)
 def setex(c: Context, key: bytes, seconds: bytes, value: bytes) -> Reply:
     """SETEX key seconds value"""
     c.set(key, value, expiry_ms("setex", "EX", seconds, c.now_ms))
     return OK
 
 
-@command("psetex", 4, first_key, writes=True)
+@command("psetex", 4, first_key, "Write a string with a TTL in milliseconds", right=WRITE, flags=BLIND)
 def psetex(c: Context, key: bytes, milliseconds: bytes, value: bytes) -> Reply:
     """PSETEX key milliseconds value"""
     c.set(key, value, expiry_ms("psetex", "PX", milliseconds, c.now_ms))
     return OK
 
 
-@command("getset", 3, first_key, writes=True)
+@command("getset", 3, first_key, "Write a string and return the old one", right=WRITE)
 def getset(c: Context, key: bytes, value: bytes) -> Reply:
     """GETSET key value"""
     old = c.string(key)
@@ -86,7 +88,7 @@ def getset(c: Context, key: bytes, value: bytes) -> Reply:
     return old
 
 
-@command("getdel", 2, first_key, writes=True)
+@command("getdel", 2, first_key, "Read a string and delete it", right=WRITE)
 def getdel(c: Context, key: bytes) -> Reply:
     """GETDEL key"""
     old = c.string(key)
@@ -94,7 +96,7 @@ def getdel(c: Context, key: bytes) -> Reply:
     return old
 
 
-@command("getex", -2, first_key, writes=True)
+@command("getex", -2, first_key, "Read a string and change its TTL", right=WRITE)
 def getex(c: Context, key: bytes, *words: bytes) -> Reply:
     """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]"""
     options = Options(words)
@@ -108,14 +110,14 @@ def getex(c: Context, key: bytes, *words: bytes) -> Reply:
     return value
 
 
-@command("mget", -2, all_keys)
+@command("mget", -2, all_keys, "Read several strings", right=READ)
 def mget(c: Context, *keys: bytes) -> Reply:
     """MGET key [key ...]"""
     values = [c.find(key) for key in keys]
     return [value if isinstance(value, bytes) else None for value in values]
 
 
-@command("mset", -3, every_second, writes=True)
+@command("mset", -3, every_second, "Write several strings", right=WRITE, flags=BLIND)
 def mset(c: Context, *pairs: bytes) -> Reply:
     """MSET key value [key value ...]"""
     _check_pairs("mset", pairs)
@@ -124,7 +126,7 @@ def mset(c: Context, *pairs: bytes) -> Reply:
     return OK
 
 
-@command("msetnx", -3, every_second, writes=True)
+@command("msetnx", -3, every_second, "Write several strings unless one key exists", right=WRITE)
 def msetnx(c: Context, *pairs: bytes) -> Reply:
     """MSETNX key value [key value ...]"""
     _check_pairs("msetnx", pairs)
@@ -139,25 +141,25 @@ def _check_pairs(name: str, pairs: tuple[bytes, ...]) -> None:
         raise RedisError(wrong_arity(name))
 
 
-@command("incr", 2, first_key, writes=True)
+@command("incr", 2, first_key, "Add 1 to an integer", right=WRITE)
 def incr(c: Context, key: bytes) -> Reply:
     """INCR key"""
     return _increment(c, key, 1)
 
 
-@command("decr", 2, first_key, writes=True)
+@command("decr", 2, first_key, "Subtract 1 from an integer", right=WRITE)
 def decr(c: Context, key: bytes) -> Reply:
     """DECR key"""
     return _increment(c, key, -1)
 
 
-@command("incrby", 3, first_key, writes=True)
+@command("incrby", 3, first_key, "Add to an integer", right=WRITE)
 def incrby(c: Context, key: bytes, by: bytes) -> Reply:
     """INCRBY key by"""
     return _increment(c, key, n.integer(by))
 
 
-@command("decrby", 3, first_key, writes=True)
+@command("decrby", 3, first_key, "Subtract from an integer", right=WRITE)
 def decrby(c: Context, key: bytes, by: bytes) -> Reply:
     """DECRBY key by"""
     number = n.integer(by)
@@ -175,7 +177,7 @@ def _increment(c: Context, key: bytes, by: int) -> int:
     return number
 
 
-@command("incrbyfloat", 3, first_key, writes=True)
+@command("incrbyfloat", 3, first_key, "Add to a decimal number", right=WRITE)
 def incrbyfloat(c: Context, key: bytes, by: bytes) -> Reply:
     """INCRBYFLOAT key by"""
     value = c.string(key)
@@ -184,7 +186,7 @@ def incrbyfloat(c: Context, key: bytes, by: bytes) -> Reply:
     return text
 
 
-@command("append", 3, first_key, writes=True)
+@command("append", 3, first_key, "Append to a string", right=WRITE)
 def append(c: Context, key: bytes, value: bytes) -> Reply:
     """APPEND key value"""
     whole = (c.string(key) or b"") + value
@@ -192,14 +194,14 @@ def append(c: Context, key: bytes, value: bytes) -> Reply:
     return len(whole)
 
 
-@command("strlen", 2, first_key)
+@command("strlen", 2, first_key, "Measure a string", right=READ)
 def strlen(c: Context, key: bytes) -> Reply:
     """STRLEN key"""
     return len(c.string(key) or b"")
 
 
-@command("getrange", 4, first_key)
-@command("substr", 4, first_key)
+@command("getrange", 4, first_key, "Read a part of a string", right=READ)
+@command("substr", 4, first_key, "Read a part of a string, as GETRANGE does", right=READ)
 def getrange(c: Context, key: bytes, start: bytes, end: bytes) -> Reply:
     """GETRANGE key start end"""
     first, last = n.integer(start), n.integer(end)
@@ -211,7 +213,7 @@ def getrange(c: Context, key: bytes, start: bytes, end: bytes) -> Reply:
     return value[first : last + 1]
 
 
-@command("setrange", 4, first_key, writes=True)
+@command("setrange", 4, first_key, "Overwrite a part of a string", right=WRITE)
 def setrange(c: Context, key: bytes, offset: bytes, part: bytes) -> Reply:
     """SETRANGE key offset value"""
     start = n.integer(offset)
@@ -227,7 +229,7 @@ def setrange(c: Context, key: bytes, offset: bytes, part: bytes) -> Reply:
     return len(value)
 
 
-@command("lcs", -3, two_keys)
+@command("lcs", -3, two_keys, "Find the longest common subsequence of two strings", right=READ)
 def lcs(c: Context, first: bytes, second: bytes, *words: bytes) -> Reply:
     """LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]"""
     options = Options(words)

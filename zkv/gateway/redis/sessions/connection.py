@@ -4,12 +4,14 @@ from typing import Final
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis import server_info
+from zkv.gateway.redis.commands.flags import NOT_QUEUED, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
+from zkv.gateway.redis.commands.needs import ANY_USER, INSPECT, MANAGE, NO_LOGIN
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import wrong_arity
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply, Verbatim
 from zkv.gateway.redis.rights import WRONG_PASSWORD
-from zkv.gateway.redis.sessions.registry import Words, session_command
+from zkv.gateway.redis.sessions.registry import Words, outside_transactions, session_command
 from zkv.gateway.redis.sessions.session import Session
 
 _HELLO_WITHOUT_LOGIN: Final = (
@@ -18,7 +20,7 @@ _HELLO_WITHOUT_LOGIN: Final = (
 )
 
 
-@session_command("ping", -1)
+@outside_transactions("ping")
 async def _ping(session: Session, words: Words) -> Reply:
     if len(words) > 1:
         raise RedisError(wrong_arity("ping"))
@@ -27,19 +29,21 @@ async def _ping(session: Session, words: Words) -> Reply:
     return words[0] if words else "PONG"
 
 
-@session_command("select", 2)
+@session_command("select", 2, "Use another database", right=ANY_USER)
 async def _select(session: Session, words: Words) -> Reply:
     session.database = database_number(words[0])
     return OK
 
 
-@session_command("quit", -1)
+@session_command("quit", -1, "Close the connection", right=NO_LOGIN, flags=NOT_QUEUED | WHILE_SUBSCRIBED)
 async def _quit(session: Session, words: Words) -> Reply:
     session.is_closing = True
     return OK
 
 
-@session_command("reset", 1)
+@session_command(
+    "reset", 1, "Return to the state of a new connection", right=NO_LOGIN, flags=NOT_QUEUED | WHILE_SUBSCRIBED
+)
 async def _reset(session: Session, words: Words) -> Reply:
     session.close()
     session.queue, session.watched, session.has_queue_error = None, {}, False
@@ -48,7 +52,7 @@ async def _reset(session: Session, words: Words) -> Reply:
     return "RESET"
 
 
-@session_command("hello", -1)
+@session_command("hello", -1, "Choose the protocol version, and log in", right=NO_LOGIN, flags=NOT_QUEUED | SECRET)
 async def _hello(session: Session, words: Words) -> Reply:
     options = Options(words)
     version = n.integer(options.value(), "ERR Protocol version is not an integer or out of range") if options else 0
@@ -78,7 +82,7 @@ async def _hello(session: Session, words: Words) -> Reply:
     }
 
 
-@session_command("auth", -2)
+@session_command("auth", -2, "Log in", right=NO_LOGIN, flags=SECRET)
 async def _auth(session: Session, words: Words) -> Reply:
     if len(words) > 2:
         raise RedisError(SYNTAX_ERROR)
@@ -99,7 +103,7 @@ async def _authenticate(session: Session, user: bytes, password: bytes) -> None:
         raise RedisError(WRONG_PASSWORD)
 
 
-@session_command("acl|whoami", 2)
+@session_command("acl|whoami", 2, "Name the user of the connection", right=ANY_USER)
 async def _acl_whoami(session: Session, words: Words) -> Reply:
     return session.rights.user.encode()
 
@@ -109,24 +113,24 @@ def _check_name(name: bytes) -> None:
         raise RedisError("ERR Client names cannot contain spaces, newlines or special characters.")
 
 
-@session_command("client|setname", 3)
+@session_command("client|setname", 3, "Name the connection", right=ANY_USER)
 async def _client_setname(session: Session, words: Words) -> Reply:
     _check_name(words[0])
     session.name = words[0]
     return OK
 
 
-@session_command("client|getname", 2)
+@session_command("client|getname", 2, "Read the name of the connection", right=ANY_USER)
 async def _client_getname(session: Session, words: Words) -> Reply:
     return session.name or None
 
 
-@session_command("client|id", 2)
+@session_command("client|id", 2, "Read the number of the connection", right=ANY_USER)
 async def _client_id(session: Session, words: Words) -> Reply:
     return session.number
 
 
-@session_command("client|setinfo", 4)
+@session_command("client|setinfo", 4, "Name the client library or its version", right=ANY_USER)
 async def _client_setinfo(session: Session, words: Words) -> Reply:
     name = words[0].decode("latin-1").upper()
     if name not in ("LIB-NAME", "LIB-VER"):
@@ -135,12 +139,12 @@ async def _client_setinfo(session: Session, words: Words) -> Reply:
     return OK
 
 
-@session_command("client|info", 2)
+@session_command("client|info", 2, "Describe this connection", right=ANY_USER)
 async def _client_info(session: Session, words: Words) -> Reply:
     return Verbatim(_line(session))
 
 
-@session_command("client|list", -2)
+@session_command("client|list", -2, "Describe the connections of this gateway", right=INSPECT)
 async def _client_list(session: Session, words: Words) -> Reply:
     chosen = list(session.sessions.by_number.values())
     kind = words[0].upper() if words else b""
@@ -166,7 +170,7 @@ def _line(session: Session) -> str:
     )
 
 
-@session_command("client|kill", -3)
+@session_command("client|kill", -3, "Close connections of this gateway", right=MANAGE)
 async def _client_kill(session: Session, words: Words) -> Reply:
     wanted = {b"ADDR": words[0]} if len(words) == 1 else dict(zip(words[::2], words[1::2], strict=False))
     others = [one for one in session.sessions.by_number.values() if one is not session]
@@ -184,21 +188,21 @@ async def _client_kill(session: Session, words: Words) -> Reply:
     return OK
 
 
-@session_command("monitor", 1)
+@session_command("monitor", 1, "Receive each command that this gateway runs", right=INSPECT)
 async def _monitor(session: Session, words: Words) -> Reply:
     session.sessions.monitors[session.number] = session
     return OK
 
 
-@session_command("client|no-evict", 3)
-@session_command("client|no-touch", 3)
+@session_command("client|no-evict", 3, "Do nothing: no client is evicted", right=ANY_USER)
+@session_command("client|no-touch", 3, "Do nothing: no access time is kept", right=ANY_USER)
 async def _client_no_evict(session: Session, words: Words) -> Reply:
     if words[0].upper() not in (b"ON", b"OFF"):
         raise RedisError(SYNTAX_ERROR)
     return OK
 
 
-@session_command("client|reply", 3)
+@session_command("client|reply", 3, "Keep replies on; OFF and SKIP are refused", right=ANY_USER)
 async def _client_reply(session: Session, words: Words) -> Reply:
     if words[0].upper() != b"ON":
         raise RedisError(SYNTAX_ERROR)

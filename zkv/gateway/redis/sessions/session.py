@@ -8,14 +8,15 @@ from typing import Final, NamedTuple
 
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.all import COMMANDS
-from zkv.gateway.redis.commands.registry import Blocked, Command, wrong_arity
+from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
+from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, wrong_arity
 from zkv.gateway.redis.data.store import RowAddress, Versions
 from zkv.gateway.redis.execution import Call, Executor, Group
 from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
 from zkv.gateway.redis.replies import Push, RedisError, Reply, encode
 from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
-from zkv.gateway.redis.sessions.registry import NO_REPLY, SESSION_COMMANDS, Words
+from zkv.gateway.redis.sessions.registry import NO_REPLY, Words
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
@@ -55,9 +56,12 @@ class Sessions:
         self.by_number.pop(number, None)
         self.monitors.pop(number, None)
 
-    def show(self, session: "Session", words: Words) -> None:
+    def show(self, session: "Session", command: Command, words: Words) -> None:
         """Send a command to the sessions that monitor."""
-        shown = " ".join([f'"{escape(word)}"' for word in _without_passwords(words)])
+        if command.flags & SECRET:
+            named = 1 + command.name.count("|")
+            words = [*words[:named], *[b"(redacted)"] * (len(words) - named)]
+        shown = " ".join([f'"{escape(word)}"' for word in words])
         line = f"{machine.wall_s():.6f} [{session.database} {session.wire.address}] {shown}"
         for monitor in [*self.monitors.values()]:
             monitor.wire.write(encode(line, 2))
@@ -135,10 +139,8 @@ class Session:
 
     async def handle(self, words: Words) -> bytes:
         """Execute a command and return the bytes of its reply."""
-        if self.sessions.monitors:
-            self.sessions.show(self, words)
         try:
-            reply = await self._execute(words)
+            reply = await self._dispatch(words)
         except RedisError as error:
             reply = error
         return b"" if reply is NO_REPLY else encode(reply, self.version)
@@ -154,12 +156,12 @@ class Session:
             if isinstance(words, RedisError) or left < 0:
                 break
             try:
-                name, arguments = self._find(words)
-                if name in SESSION_COMMANDS or name in _ALONE:
+                command, arguments = self._admit(words)
+                if command.run_in_session is not None or command.flags & (ALONE | BLOCKS | RUNS_SCRIPT):
                     break
-                if calls and calls[-1].command.name in _PUBLISHING and name not in _PUBLISHING:
+                if calls and calls[-1].command.flags & PUBLISHES and not command.flags & PUBLISHES:
                     break  # messages are sent after the commit
-                call = Call(self._command(name, arguments, words), arguments, self.database)
+                call = Call(command, arguments, self.database)
                 list(call.keys)  # refuses a key that is too long
                 calls.append(call)
             except RedisError:  # its reply follows when the command is executed by itself
@@ -172,57 +174,44 @@ class Session:
         replies = await self.executor.execute(Group(calls, version=self.version, rights=self.rights))
         return [encode(reply, self.version) for reply in replies]
 
-    async def _execute(self, words: Words) -> Reply:
-        name, arguments = self._find(words)
-        self.command = name
-        if self.queue is not None and name not in ("exec", "discard", "multi", "watch", "quit", "reset", "hello"):
-            return self._enqueue(name, arguments, words)
-        handler = SESSION_COMMANDS.get(name)
-        if handler is not None:
-            _check_arity(name, handler.arity, arguments)
-            self.rights.require(name, self.database)
-            return await handler.run(self, arguments)
-        command = self._command(name, arguments, words)
-        return await self._run(Call(command, arguments, self.database))
+    async def _dispatch(self, words: Words) -> Reply:
+        try:
+            command, arguments = self._admit(words)
+            self.command = command.name
+            if self.sessions.monitors:
+                self.sessions.show(self, command, words)
+            if self.queue is not None and not command.flags & NOT_QUEUED:
+                return self._enqueue(self.queue, Call(command, arguments, self.database))
+        except RedisError:
+            self.has_queue_error = self.queue is not None
+            raise
+        if command.run_in_session is not None:
+            return await command.run_in_session(self, arguments)
+        return await self._execute_until_ready(Call(command, arguments, self.database))
 
-    def _find(self, words: Words) -> tuple[str, Words]:
-        """(name of the command or subcommand, arguments)."""
-        name = words[0].decode("latin-1").lower()
-        if len(words) > 1:
-            longer = f"{name}|{words[1].decode('latin-1').lower()}"
-            if longer in SESSION_COMMANDS or longer in COMMANDS:
-                return longer, words[2:]
-        is_restricted = self.version == 2 and any(self.subscriptions.values())
-        if is_restricted and name not in _WHILE_SUBSCRIBED:
-            raise RedisError(
-                f"ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
-                "are allowed in this context"
-            )
-        return name, words[1:]
-
-    def _command(self, name: str, arguments: Words, words: Words) -> Command:
-        command = COMMANDS.get(name)
+    def _admit(self, words: Words) -> tuple[Command, Words]:
+        """(command, arguments), if the client may send this command now. Raises RedisError."""
+        command, arguments = find_command(words)
         if command is None:
             raise RedisError(_unknown(words))
         command.check_arity(arguments)
-        self.rights.require(command.name, self.database, writes=command.writes)
-        return command
+        self.rights.require(command, self.database)
+        if self.version == 2 and any(self.subscriptions.values()) and not command.flags & WHILE_SUBSCRIBED:
+            raise RedisError(
+                f"ERR Can't execute '{command.name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
+                "are allowed in this context"
+            )
+        return command, arguments
 
-    def _enqueue(self, name: str, arguments: Words, words: Words) -> Reply:
-        assert self.queue is not None
-        try:
-            if name in SESSION_COMMANDS and name not in COMMANDS:
-                raise RedisError(f"ERR Command '{name}' not allowed inside a transaction")
-            command = self._command(name, arguments, words)
-            if len(self.queue) >= _QUEUE_MAX:
-                raise RedisError(f"ERR a transaction has at most {_QUEUE_MAX} commands")
-        except RedisError:
-            self.has_queue_error = True
-            raise
-        self.queue.append(Call(command, arguments, self.database))
+    def _enqueue(self, queue: list[Call], call: Call) -> Reply:
+        if call.command.needs_session:
+            raise RedisError(f"ERR Command '{call.command.name}' not allowed inside a transaction")
+        if len(queue) >= _QUEUE_MAX:
+            raise RedisError(f"ERR a transaction has at most {_QUEUE_MAX} commands")
+        queue.append(call)
         return "QUEUED"
 
-    async def _run(self, call: Call) -> Reply:
+    async def _execute_until_ready(self, call: Call) -> Reply:
         """Execute one command. A blocking one is repeated when one of its keys has changed."""
         group = Group([call], version=self.version, rights=self.rights)
         (reply,) = await self.executor.execute(group)
@@ -235,7 +224,7 @@ class Session:
             if self.input_ended.is_set():  # as in Redis: the client may be gone, and would lose the element
                 self.is_closing = True
                 return NO_REPLY
-            self.rights.require(call.command.name, call.database, writes=call.command.writes)  # it can have waited long
+            self.rights.require(call.command, call.database)  # it can have waited long
             group.is_last_attempt = loop.time() >= deadline
             (reply,) = await self.executor.execute(group)
         return reply
@@ -254,44 +243,10 @@ class Session:
                 task.cancel()
 
 
-_WAITING: Final = (
-    "blpop",
-    "brpop",
-    "blmove",
-    "brpoplpush",
-    "blmpop",
-    "bzpopmin",
-    "bzpopmax",
-    "bzmpop",
-    "xread",
-    "xreadgroup",
-)
-_SCRIPTS: Final = ("eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro")
-_PUBLISHING: Final = ("publish", "spublish")
-_ALONE: Final = frozenset((*_WAITING, *_SCRIPTS, "keys", "randomkey", "script|flush"))
-_WHILE_SUBSCRIBED: Final = frozenset(
-    ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "ping", "quit", "reset")
-)
-
-
-def _without_passwords(words: Words) -> Words:
-    """What other clients may see of a command."""
-    name = words[0].upper()
-    if name == b"AUTH" or (name == b"HELLO" and any(word.upper() == b"AUTH" for word in words)):
-        return [words[0], *[b"(redacted)"] * (len(words) - 1)]
-    return words
-
-
-def _check_arity(name: str, arity: int, arguments: Words) -> None:
-    words = len(arguments) + 1 + name.count("|")
-    if words != arity if arity > 0 else words < -arity:
-        raise RedisError(wrong_arity(name))
-
-
 @cache
 def command_names() -> frozenset[str]:
     """The names of all commands, without those of subcommands."""
-    return frozenset(name.partition("|")[0] for name in (*COMMANDS, *SESSION_COMMANDS))
+    return frozenset(name.partition("|")[0] for name in COMMANDS)
 
 
 def escape(word: bytes) -> str:
@@ -300,11 +255,10 @@ def escape(word: bytes) -> str:
 
 
 def _unknown(words: Words) -> str:
-    name = words[0].decode("latin-1")
-    prefix = f"{name.lower()}|"
-    if len(words) > 1 and any(one.startswith(prefix) for one in (*COMMANDS, *SESSION_COMMANDS)):
-        return f"ERR unknown subcommand '{words[1].decode('latin-1')[:128]}'. Try {name.upper()} HELP."
-    if any(one.startswith(prefix) for one in (*COMMANDS, *SESSION_COMMANDS)):
+    name = words[0][:128].decode("latin-1")
+    if name.lower() in SUBCOMMANDS and len(words) > 1:
+        return f"ERR unknown subcommand '{words[1][:128].decode('latin-1')}'. Try {name.upper()} HELP."
+    if name.lower() in SUBCOMMANDS:
         return wrong_arity(name.lower())
     shown = "".join([f"'{word.decode('latin-1')[:128]}' " for word in words[1:20]])
-    return f"ERR unknown command '{name[:128]}', with args beginning with: {shown}"
+    return f"ERR unknown command '{name}', with args beginning with: {shown}"

@@ -3,17 +3,12 @@
 from collections.abc import Sequence
 
 from zkv.errors import ZkvError
+from zkv.gateway.redis.commands.flags import WHILE_SUBSCRIBED
+from zkv.gateway.redis.commands.needs import ANY_USER, LISTEN
 from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.pubsub import KINDS
 from zkv.gateway.redis.replies import Push, Reply
-from zkv.gateway.redis.sessions.registry import (
-    NO_REPLY,
-    SESSION_COMMANDS,
-    Handler,
-    SessionCommand,
-    Words,
-    session_command,
-)
+from zkv.gateway.redis.sessions.registry import NO_REPLY, Handler, Words, session_command
 from zkv.gateway.redis.sessions.session import Session
 
 
@@ -59,31 +54,34 @@ def _subscribed(session: Session, kind: str) -> int:
     return len(session.subscriptions["subscribe"]) + len(session.subscriptions["psubscribe"])
 
 
-for _kind in KINDS:
-    SESSION_COMMANDS[_kind] = SessionCommand(_subscribe(_kind), -2)
-    SESSION_COMMANDS[_kind.replace("subscribe", "unsubscribe")] = SessionCommand(_unsubscribe(_kind), -1)
+for _kind, _what in zip(KINDS, ("channels", "the channels that match patterns", "shard channels"), strict=True):
+    _begin = session_command(_kind, -2, f"Receive the messages of {_what}", right=LISTEN, flags=WHILE_SUBSCRIBED)
+    _begin(_subscribe(_kind))
+    _name = _kind.replace("subscribe", "unsubscribe")
+    _end = session_command(_name, -1, f"Stop the messages of {_what}", right=ANY_USER, flags=WHILE_SUBSCRIBED)
+    _end(_unsubscribe(_kind))
 
 
-@session_command("pubsub|channels", -2)
+@session_command("pubsub|channels", -2, "List the channels with subscribers", right=LISTEN)
 async def _pubsub_channels(session: Session, words: Words) -> Reply:
     return list(session.channels.names("subscribe", words[0] if words else b"*"))
 
 
-@session_command("pubsub|shardchannels", -2)
+@session_command("pubsub|shardchannels", -2, "List the shard channels with subscribers", right=LISTEN)
 async def _pubsub_shardchannels(session: Session, words: Words) -> Reply:
     return list(session.channels.names("ssubscribe", words[0] if words else b"*"))
 
 
-@session_command("pubsub|numsub", -2)
+@session_command("pubsub|numsub", -2, "Count the subscribers of channels", right=LISTEN)
 async def _pubsub_numsub(session: Session, words: Words) -> Reply:
     return [one for name in words for one in (name, session.channels.subscribers("subscribe", name))]
 
 
-@session_command("pubsub|shardnumsub", -2)
+@session_command("pubsub|shardnumsub", -2, "Count the subscribers of shard channels", right=LISTEN)
 async def _pubsub_shardnumsub(session: Session, words: Words) -> Reply:
     return [one for name in words for one in (name, session.channels.subscribers("ssubscribe", name))]
 
 
-@session_command("pubsub|numpat", 2)
+@session_command("pubsub|numpat", 2, "Count the patterns with subscribers", right=LISTEN)
 async def _pubsub_numpat(session: Session, words: Words) -> Reply:
     return session.channels.patterns()

@@ -6,6 +6,9 @@ from typing import Final
 from zkv.core.shard.commands import Put
 from zkv.errors import ZkvError
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.commands.flags import NOT_QUEUED
+from zkv.gateway.redis.commands.needs import ANY_USER, READ
+from zkv.gateway.redis.commands.registry import all_keys
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.store import RowAddress, StoredRow, version_of
 from zkv.gateway.redis.execution import Group, error_reply
@@ -16,7 +19,7 @@ from zkv.gateway.redis.sessions.session import Session
 _MARKERS_MAX: Final = 64  # in one commit, which has at most so many shards
 
 
-@session_command("multi", 1)
+@session_command("multi", 1, "Begin to queue a transaction", right=ANY_USER, flags=NOT_QUEUED)
 async def _multi(session: Session, words: Words) -> Reply:
     if session.queue is not None:
         raise RedisError("ERR MULTI calls can not be nested")
@@ -24,7 +27,7 @@ async def _multi(session: Session, words: Words) -> Reply:
     return OK
 
 
-@session_command("discard", 1)
+@session_command("discard", 1, "Drop the queued transaction", right=ANY_USER, flags=NOT_QUEUED)
 async def _discard(session: Session, words: Words) -> Reply:
     if session.queue is None:
         raise RedisError("ERR DISCARD without MULTI")
@@ -32,7 +35,7 @@ async def _discard(session: Session, words: Words) -> Reply:
     return OK
 
 
-@session_command("exec", 1)
+@session_command("exec", 1, "Run the queued transaction", right=ANY_USER, flags=NOT_QUEUED)
 async def _exec(session: Session, words: Words) -> Reply:
     if session.queue is None:
         raise RedisError("ERR EXEC without MULTI")
@@ -41,13 +44,15 @@ async def _exec(session: Session, words: Words) -> Reply:
     if session.has_queue_error:
         raise RedisError("EXECABORT Transaction discarded because of previous errors.")
     for call in calls:  # again: the rights can have changed
-        session.rights.require(call.command.name, call.database, writes=call.command.writes)
+        session.rights.require(call.command, call.database)
     group = Group(calls, version=session.version, rights=session.rights, watched=watched, is_transaction=True)
     replies = await session.executor.execute(group)
     return replies[0] if group.is_refused else replies
 
 
-@session_command("watch", -2)
+@session_command(
+    "watch", -2, "Let the next EXEC fail if these keys change", right=READ, flags=NOT_QUEUED, keys=all_keys
+)
 async def _watch(session: Session, words: Words) -> Reply:
     if session.queue is not None:
         session.has_queue_error = True
@@ -86,7 +91,7 @@ def _needs_marker(row: StoredRow | None, now_ms: int) -> bool:
     return row is None or (r.has_expired(row.value, now_ms) and not r.is_marker(row.value))
 
 
-@session_command("unwatch", 1)
+@session_command("unwatch", 1, "Forget the watched keys", right=ANY_USER)
 async def _unwatch(session: Session, words: Words) -> Reply:
     session.watched = {}
     return OK

@@ -1,0 +1,13 @@
+"""The flags of a command. They are plain integers, because each command tests some and `enum.Flag` is slow."""
+
+from typing import Final
+
+BLOCKS: Final = 1 << 0  # it can wait for a key
+RUNS_SCRIPT: Final = 1 << 1  # it runs a program of the client, so no script may call it
+PUBLISHES: Final = 1 << 2  # it sends a message after the commit, and writes no key
+ALONE: Final = 1 << 3  # it shares no commit with other commands of a pipeline; BLOCKS and RUNS_SCRIPT imply that
+BLIND: Final = 1 << 4  # it replaces its keys, so usually nothing has to be read before
+NOT_IN_SCRIPTS: Final = 1 << 5
+NOT_QUEUED: Final = 1 << 6  # after MULTI, it runs at once
+WHILE_SUBSCRIBED: Final = 1 << 7  # a subscriber may send it in version 2 of the protocol
+SECRET: Final = 1 << 8  # its arguments can contain a password, so MONITOR does not show them

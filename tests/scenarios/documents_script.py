@@ -27,10 +27,10 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from bson import Binary, Decimal128, ObjectId
-from recorded import Scenario, Step, fault
 
 from tests.differential.mongo_servers import Client, Document, Server, in_memory
 from tests.differential.notation import Placeholder, parse, show
+from tests.scenarios.recorded import Scenario, Step, fault
 
 _MARKS = {"unordered", "sets", "fields", "only", "without", "varies", "rounded", "save", "differs"}
 _OF_THE_CLUSTER = {"ok", "$clusterTime", "operationTime", "electionId", "opTime"}

@@ -22,9 +22,8 @@ import re
 import shlex
 from collections.abc import Callable, Iterator
 
-from recorded import Scenario, Step, fault
-
 from tests.differential.redis_servers import Client, Reply, Server, in_memory, show, without_fields
+from tests.scenarios.recorded import Scenario, Step, fault
 
 _CONNECTION = re.compile(r"(?:([a-z]):(?: |$))?(.*)")
 _MARKS = {"unordered", "pairs", "code", "varies", "type", "times", "without", "rounded"}

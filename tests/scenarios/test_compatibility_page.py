@@ -3,7 +3,8 @@
 import re
 
 import pytest
-import recorded
+
+from tests.scenarios import recorded
 
 PAGE = recorded.FOLDER.parents[1] / "docs" / "compatibility.md"
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import documents_script
 import pytest
-import recorded
 
 from tests.differential import real_servers
 from tests.differential.mongo_servers import OnPorts
+from tests.scenarios import recorded
 from zkv.documents.aggregation import accumulators, pipeline
 from zkv.documents.aggregation.stages import windowing
 from zkv.documents.expressions import compiler

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import recorded
 import redis_script
 
 from tests.differential import real_servers
 from tests.differential.redis_servers import OnPorts
+from tests.scenarios import recorded
 from zkv.gateway.redis.commands.all import COMMANDS
 
 

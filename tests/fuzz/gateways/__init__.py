@@ -1,0 +1,1 @@
+"""Damaged requests for the three protocols of a gateway process."""

@@ -1,0 +1,43 @@
+"""`rights.txt` states which users each route serves. A change of a right must change that file."""
+
+import asyncio
+import re
+from pathlib import Path
+
+from tests.gateway.access.policies import access_of, rules_of
+from tests.gateway.http.memory_gateway import MemoryGateway
+from zkv.core.access.rules import Right
+
+USERS = {
+    "other": (Right.ADMIN, "another"),
+    "reader": (Right.READ, "default"),
+    "writer": (Right.WRITE, "default"),
+    "owner": (Right.ADMIN, "default"),
+    "guest": (Right.READ, "*"),
+    "editor": (Right.WRITE, "*"),
+    "admin": (Right.ADMIN, "*"),
+}
+_LINES = Path(__file__).with_name("rights.txt").read_text().splitlines()
+RECORDED = [[part.strip() for part in line.split("|")] for line in _LINES if not line.startswith("#")]
+
+
+def filled(route: str) -> str:
+    """The request line of a route, with `default` for each variable."""
+    return re.sub("{.*?}", "default", route)
+
+
+def test_routes_serve_the_recorded_users() -> None:
+    access = access_of(rules_of(**USERS))
+
+    async def served(route: str, body: str) -> str:
+        users = []
+        for user in ("", *USERS):
+            status = (await MemoryGateway(access).send(filled(route), body.encode(), user=user)).status
+            if status != (403 if user else 401):
+                users.append(user or "anonymous")
+        return " ".join(users)
+
+    async def run() -> list[list[str]]:
+        return [[route, body, await served(route, body)] for route, body, _ in RECORDED]
+
+    assert asyncio.run(run()) == RECORDED

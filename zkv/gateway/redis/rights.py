@@ -8,11 +8,12 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login, TooManyFailures
 from zkv.gateway.redis.commands.needs import INSPECT, LISTEN
 from zkv.gateway.redis.commands.registry import Command
+from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED
 from zkv.gateway.redis.replies import RedisError
 from zkv.gateway.redis.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, table_name
 
 WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is disabled."
-_TABLES: Final = tuple(map(table_name, range(DATABASES)))
+_TABLES: Final = tuple(map(table_name, range(SYSTEM_DATABASE + 1)))
 
 
 class Rights:
@@ -57,10 +58,29 @@ class Rights:
             raise RedisError("NOAUTH Authentication required.")
         self._require(need.right, (_TABLES[database],) if need.tables is None else need.tables, command.name)
 
-    def require_database(self, database: int) -> None:
-        """Check that a command may write to a database that one of its arguments names. Raises RedisError."""
-        if self.access.has_users and database != SYSTEM_DATABASE:
-            self._require(Right.WRITE, (_TABLES[database],), "move")
+    def require_read(self, database: int) -> None:
+        """Check that the client may read a database. Each user may read the scripts. Raises RedisError."""
+        if self.access.has_users and not (database == SYSTEM_DATABASE and self.is_admitted):
+            self._require(Right.READ, (_TABLES[database],))
+
+    def require_write(self, database: int, key: bytes = b"") -> None:
+        """Check that the client may change a database, or this key of it. Raises RedisError.
+
+        The writers of any database may store and flush scripts, because the name of a script follows from its text.
+        """
+        if not self.access.has_users:
+            return
+        is_script = database == SYSTEM_DATABASE and (key.startswith(STORED) or key == FLUSHED)
+        if not (is_script and any(map(self.may_use, range(DATABASES)))):
+            self._require(Right.WRITE, (_TABLES[database],))
+
+    def require_channels(self, right: Right) -> None:
+        """Check that the client may listen (READ) or publish (WRITE). Raises RedisError."""
+        self._require(right, (CHANNELS_TABLE,))
+
+    def may_read(self, database: int) -> bool:
+        """Whether the client may read a database."""
+        return self.access.permits(self.login, Right.READ, _TABLES[database])
 
     def may_use(self, database: int) -> bool:
         """Whether the client may read and write a database."""
@@ -74,9 +94,11 @@ class Rights:
         """Whether the client may see the commands of all others."""
         return self.access.permits(self.login, INSPECT.right, CLUSTER)
 
-    def _require(self, right: Right, tables: tuple[str, ...], name: str) -> None:
+    def _require(self, right: Right, tables: tuple[str, ...], name: str = "") -> None:
+        """`name`: of the command that declares the right; empty: the data is opened now."""
         for table in tables:
-            if not self.access.decide(self.login, right, (table,), self._host, name):
+            if not self.access.decide(self.login, right, (table,), self._host, name or "open"):
                 where = f"table {table}" if table != CLUSTER else "all tables (*)"
-                what = f"User {self.user} has no permissions to run the '{name}' command"
+                action = f"run the '{name}' command" if name else "access the data"
+                what = f"User {self.user} has no permissions to {action}"
                 raise RedisError(f"NOPERM {what}: it needs the right {right} on {where}")

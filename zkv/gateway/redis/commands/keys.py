@@ -9,8 +9,8 @@ from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key, two_keys
 from zkv.gateway.redis.data.collections import Collection, Value
 from zkv.gateway.redis.data.dump import dump_value, load_value
+from zkv.gateway.redis.data.keys import Keys
 from zkv.gateway.redis.data.paged_list import PagedList
-from zkv.gateway.redis.data.view import Keys
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.tables import DATABASES
 
@@ -73,7 +73,7 @@ def _expires(c: Context, key: bytes) -> int:
     """The time of expiry; -1: none, -2: there is no such key."""
     if c.find(key) is None:
         return -2
-    return c.view.entry(c.database, key).expires_ms or -1
+    return c.expires_ms(key) or -1
 
 
 @command("persist", 2, first_key, "Remove the TTL of a key", right=WRITE)
@@ -86,9 +86,9 @@ def persist(c: Context, key: bytes) -> Reply:
 
 
 def _set_expiry(c: Context, key: bytes, expires_ms: int) -> None:
-    entry = c.view.entry(c.database, key)
-    assert entry.value is not None
-    c.view.set(entry, entry.value, expires_ms)
+    value = c.find(key)
+    assert value is not None
+    c.set(key, value, expires_ms)
 
 
 @command("expire", -3, first_key, "Set the TTL in seconds", right=WRITE)
@@ -159,9 +159,9 @@ def renamenx(c: Context, key: bytes, target: bytes) -> Reply:
 
 
 def _copy(c: Context, key: bytes, target: Keys, name: bytes) -> None:
-    entry = c.view.entry(c.database, key)
-    assert entry.value is not None
-    target.set(name, copied(entry.value), entry.expires_ms)
+    value = c.find(key)
+    assert value is not None
+    target.set(name, copied(value), c.expires_ms(key))
 
 
 def copied(value: Value) -> Value:
@@ -256,6 +256,10 @@ def object_idletime(c: Context, key: bytes) -> Reply:
 @command("memory|usage", -3, first_key, "Estimate the bytes of a key", right=READ)
 def memory_usage(c: Context, key: bytes, *words: bytes) -> Reply:
     """MEMORY USAGE key [SAMPLES count]"""
+    options = Options(words)
+    while options:
+        if options.word() != "SAMPLES" or options.integer() < 0:
+            raise RedisError(SYNTAX_ERROR)
     value = c.find(key)
     if value is None:
         return None

@@ -7,7 +7,7 @@ from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import ALONE, PUBLISHES, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.needs import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
-from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys
+from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, wrong_arity
 from zkv.gateway.redis.commands.sampling import scan_page
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
@@ -17,13 +17,13 @@ from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 def keys(c: Context, pattern: bytes) -> Reply:
     """KEYS pattern"""
     wanted = compile_glob(pattern)
-    return [key for key in c.view.names(c.database) if wanted.fullmatch(key)]
+    return [key for key in c.names() if wanted.fullmatch(key)]
 
 
 @command("scan", -2, no_keys, "Iterate over the keys of the database", right=READ)
 def scan(c: Context, cursor: bytes, *words: bytes) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type], which here always returns all keys"""
-    names, kind = c.view.names(c.database), ""
+    names, kind = c.names(), ""
     others: list[bytes] = []
     for at in range(0, len(words), 2):
         if words[at].upper() == b"TYPE" and at + 1 < len(words):
@@ -37,13 +37,13 @@ def scan(c: Context, cursor: bytes, *words: bytes) -> Reply:
 @command("dbsize", 1, no_keys, "Count the keys of the database", right=READ)
 def dbsize(c: Context) -> Reply:
     """DBSIZE"""
-    return len(c.view.names(c.database))
+    return len(c.names())
 
 
 @command("randomkey", 1, no_keys, "Pick a random key", right=READ, flags=ALONE)
 def randomkey(c: Context) -> Reply:
     """RANDOMKEY"""
-    names = list(c.view.names(c.database))
+    names = list(c.names())
     return names[int(c.random() * len(names))] if names else None
 
 
@@ -52,7 +52,7 @@ def flushdb(c: Context, *mode: bytes) -> Reply:
     """FLUSHDB [ASYNC | SYNC]"""
     if len(mode) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in mode):
         raise RedisError(SYNTAX_ERROR)
-    c.view.flush(c.database)
+    c.flush()
     return OK
 
 
@@ -64,7 +64,7 @@ def swapdb(c: Context, one: bytes, other: bytes) -> Reply:
     databases = database_number(one), database_number(other)
     if databases[0] == databases[1]:
         return OK
-    if any(c.view.names(number) for number in databases):
+    if any(c.other_database(number).names() for number in databases):
         raise RedisError("ERR zkv swaps only empty databases")
     return OK
 
@@ -78,6 +78,8 @@ def time(c: Context) -> Reply:
 @command("ping", -1, no_keys, "Test the connection", right=ANY_USER, flags=WHILE_SUBSCRIBED)
 def ping(c: Context, *text: bytes) -> Reply:
     """PING [text]"""
+    if len(text) > 1:
+        raise RedisError(wrong_arity("ping"))
     return text[0] if text else "PONG"
 
 
@@ -91,5 +93,4 @@ def echo(c: Context, text: bytes) -> Reply:
 @command("spublish", 3, no_keys, "Send a message to a shard channel", right=PUBLISH, flags=PUBLISHES)
 def publish(c: Context, channel: bytes, text: bytes) -> Reply:
     """PUBLISH channel message"""
-    c.messages.append(Message(channel, text))
-    return c.subscribers(channel)
+    return c.publish(Message(channel, text))

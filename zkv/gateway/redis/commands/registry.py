@@ -7,9 +7,11 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 from zkv.core.access.rules import Right
 from zkv.gateway.redis.commands.flags import PUBLISHES
 from zkv.gateway.redis.commands.needs import Need
+from zkv.gateway.redis.data.keys import Keys
 from zkv.gateway.redis.data.known_scripts import Scripts
-from zkv.gateway.redis.data.view import Keys, View
+from zkv.gateway.redis.data.view import DatabaseRights, View
 from zkv.gateway.redis.replies import RedisError, Reply
+from zkv.gateway.redis.tables import SYSTEM_DATABASE
 
 KeyFinder = Callable[[Sequence[bytes]], Sequence[bytes]]  # arguments without the name of the command -> keys
 
@@ -21,14 +23,18 @@ class Message(NamedTuple):
     text: bytes
 
 
-class Rights(Protocol):
+class Rights(DatabaseRights, Protocol):
     """What a client may do. The methods raise RedisError if it may not."""
 
-    def require(self, command: "Command", database: int) -> None:
-        """Check that the client may run a command."""
+    @property
+    def is_limited(self) -> bool:
+        """Whether there are users, so that commands must be checked."""
 
-    def require_database(self, database: int) -> None:
-        """Check that the client may write to a database that an argument names."""
+    def require(self, command: "Command", database: int) -> None:
+        """Check that the client has the right that a command declares."""
+
+    def require_channels(self, right: Right) -> None:
+        """Check that the client may listen (READ) or publish (WRITE)."""
 
 
 class Context(Keys):
@@ -47,11 +53,11 @@ class Context(Keys):
         version: int = 2,
         rights: Rights | None = None,
     ) -> None:
-        super().__init__(view, database)
+        super().__init__(view, database, rights if rights is not None and rights.is_limited else None)
         self.random = random
-        self.subscribers = subscribers
+        self._subscribers = subscribers
         self.version = version  # of the protocol, for the few replies that differ in more than their types
-        self.rights = rights  # for what the name of the command does not tell; None: all
+        self.rights = rights  # None: all
         self.is_last_attempt = False  # of a blocking command: its time has passed
         self.memory: dict[object, Any] = {}  # what a blocking command keeps for its next attempt
         self.messages: list[Message] = []  # to publish after the commit
@@ -60,13 +66,20 @@ class Context(Keys):
     @property
     def now_ms(self) -> int:
         """The time in ms since the epoch. It does not change during the execution."""
-        return self.view.now_ms
+        return self._view.now_ms
 
     def other_database(self, database: int) -> Keys:
-        """The keys of another database. Raises RedisError if the client may not write there."""
+        """The keys of a database that the command changes, or of the scripts. Raises RedisError."""
+        if self.rights is not None and database != SYSTEM_DATABASE:
+            self.rights.require_write(database)
+        return Keys(self._view, database, self.rights)
+
+    def publish(self, message: Message) -> int:
+        """Send a message after the commit. Returns the number of its subscribers. Raises RedisError."""
         if self.rights is not None:
-            self.rights.require_database(database)
-        return Keys(self.view, database)
+            self.rights.require_channels(Right.WRITE)
+        self.messages.append(message)
+        return self._subscribers(message.channel)
 
 
 Run = Callable[..., Reply]  # of a Context and the arguments

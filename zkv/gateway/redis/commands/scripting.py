@@ -106,7 +106,7 @@ def script_flush(c: Context, *mode: bytes) -> Reply:
     if len(mode) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in mode):
         raise RedisError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     system = c.other_database(SYSTEM_DATABASE)
-    for key in c.view.names(SYSTEM_DATABASE):
+    for key in system.names():
         if key.startswith(STORED):
             system.delete(key)
     system.set(FLUSHED, b"")

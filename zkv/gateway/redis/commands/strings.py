@@ -52,7 +52,7 @@ def set_(c: Context, key: bytes, value: bytes, *words: bytes) -> Reply:
     if (condition == "NX" and old is not None) or (condition == "XX" and old is None):
         return old if gets else None
     if keeps_ttl:
-        expires_ms = c.view.entry(c.database, key).expires_ms
+        expires_ms = c.expires_ms(key)
     c.set(key, value, expires_ms)
     return old if gets else OK
 

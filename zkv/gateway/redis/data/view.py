@@ -7,19 +7,17 @@ have no effect outside its view.
 
 from collections.abc import Iterable
 from hashlib import blake2b
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, Protocol, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.collections import Collection, Value, new
+from zkv.gateway.redis.data.collections import Collection, Value
 from zkv.gateway.redis.data.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
 from zkv.gateway.redis.data.used_rows import UsedRows
-from zkv.gateway.redis.replies import WRONG_TYPE, RedisError
+from zkv.gateway.redis.replies import RedisError
 from zkv.limits import BATCH_OPERATIONS_MAX, TTL_MS_MAX
-
-C = TypeVar("C", bound=Collection)
 
 VALUE_BYTES_MAX: Final = 1_000_000
 
@@ -46,6 +44,16 @@ class MissingPage(Exception):
     def __init__(self, key: bytes) -> None:
         super().__init__()
         self.key = key
+
+
+class DatabaseRights(Protocol):
+    """What a client may do with the databases now. The methods raise RedisError if it may not."""
+
+    def require_read(self, database: int) -> None:
+        """Check that the client may read a database."""
+
+    def require_write(self, database: int, key: bytes = b"") -> None:
+        """Check that the client may change a database, or this key of it."""
 
 
 class Entry:
@@ -78,6 +86,12 @@ class View:
         self._used = used
         self._generation = generation
         self._entries: dict[tuple[int, bytes], Entry] = {}
+        self._users: dict[int, dict[DatabaseRights, None]] = {}  # the clients that have opened each database
+
+    def open(self, database: int, rights: DatabaseRights) -> None:
+        """Let a client read a database. Raises RedisError. `writes` checks its right to write."""
+        rights.require_read(database)
+        self._users.setdefault(database, {})[rights] = None
 
     def entry(self, database: int, key: bytes) -> Entry:
         """The key with its stored value."""
@@ -134,13 +148,21 @@ class View:
         return 0 if address in self.expired else version_of(row)
 
     def writes(self) -> list[Placed]:
-        """The writes of the commit. Can raise Missing."""
+        """The writes of the commit. Can raise Missing.
+
+        Raises RedisError if a client that has opened a changed database may not write it. The commands of different
+        clients are then executed apart.
+        """
+        for database in self.flushed:
+            self._require_write(database, b"")
         writes: list[Placed] = []
         old_pages: list[tuple[PagesOfKey, bytes]] = []
         for (database, key), entry in self._entries.items():
             value, stored = entry.value, entry.stored
             if not entry.is_written and not (isinstance(value, Collection) and value.is_changed):
                 continue
+            if self._users:
+                self._require_write(database, key)
             self.expired.pop(entry.address, None)
             writes += [(database, operation) for operation in self._write(key, entry)]
             if stored is not None and (value is not stored or stored.is_empty):
@@ -151,6 +173,10 @@ class View:
             writes += [(owner.head.database, Delete(page)) for owner, page in old_pages[:room]]
             self.left_pages |= {owner: self.now_ms for owner, _ in old_pages[room:]}
         return writes
+
+    def _require_write(self, database: int, key: bytes) -> None:
+        for rights in self._users.get(database, ()):
+            rights.require_write(database, key)
 
     def _is_known(self, address: RowAddress) -> bool:
         used = self._used
@@ -244,54 +270,3 @@ def _stored_pages(key: bytes, generation: bytes, value: Collection) -> list[byte
         for part, one in enumerate(value.lists)
         for number in [*one.removed, *(page.number for page in one.pages if page.is_stored)]
     ]
-
-
-class Keys:
-    """The keys of one database, as commands use them."""
-
-    def __init__(self, view: View, database: int) -> None:
-        self.view = view
-        self.database = database
-
-    def find(self, key: bytes) -> Value | None:
-        """The value, whatever its type, or None."""
-        return self.view.entry(self.database, key).value
-
-    def string(self, key: bytes) -> bytes | None:
-        """The string, or None. Raises RedisError for another type."""
-        value = self.find(key)
-        if value is not None and not isinstance(value, bytes):
-            raise RedisError(WRONG_TYPE)
-        return value
-
-    def read(self, key: bytes, kind: type[C]) -> C | None:
-        """The collection, or None. Raises RedisError for another type."""
-        value = self.find(key)
-        if value is not None and type(value) is not kind:
-            raise RedisError(WRONG_TYPE)
-        return value
-
-    def open(self, key: bytes, kind: type[C]) -> C:
-        """The collection, to be changed. A missing one is created."""
-        value = self.read(key, kind)
-        if value is None:
-            value = new(kind)
-            self.view.set(self.view.entry(self.database, key), value)
-        return cast(C, value)
-
-    def set(self, key: bytes, value: Value, expires_ms: int = 0) -> None:
-        """Replace the key, whatever it was."""
-        self.view.set(self.view.replaced(self.database, key), value, expires_ms)
-
-    def update(self, key: bytes, value: bytes) -> None:
-        """Change a string that was read. It keeps its time of expiry."""
-        entry = self.view.entry(self.database, key)
-        self.view.set(entry, value, entry.expires_ms)
-
-    def delete(self, key: bytes) -> bool:
-        """Delete the key. Returns whether it existed."""
-        entry = self.view.entry(self.database, key)
-        if entry.value is None:
-            return False
-        self.view.delete(entry)
-        return True

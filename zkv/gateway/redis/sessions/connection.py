@@ -1,9 +1,10 @@
 """Commands on the connection: HELLO, AUTH, SELECT, CLIENT."""
 
+import re
 from typing import Final
 
+from zkv.gateway.redis import limits, server_info
 from zkv.gateway.redis import numbers as n
-from zkv.gateway.redis import server_info
 from zkv.gateway.redis.commands.flags import NOT_QUEUED, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.needs import ANY_USER, INSPECT, MANAGE, NO_LOGIN
@@ -45,10 +46,7 @@ async def _quit(session: Session, words: Words) -> Reply:
     "reset", 1, "Return to the state of a new connection", right=NO_LOGIN, flags=NOT_QUEUED | WHILE_SUBSCRIBED
 )
 async def _reset(session: Session, words: Words) -> Reply:
-    session.close()
-    session.queue, session.watched, session.has_queue_error = None, {}, False
-    session.database, session.version, session.name = 0, 2, b""
-    session.rights.login = None
+    session.reset()
     return "RESET"
 
 
@@ -56,18 +54,19 @@ async def _reset(session: Session, words: Words) -> Reply:
 async def _hello(session: Session, words: Words) -> Reply:
     options = Options(words)
     version = n.integer(options.value(), "ERR Protocol version is not an integer or out of range") if options else 0
-    if version not in (0, 2, 3):
+    if words and version not in (2, 3):
         raise RedisError("NOPROTO unsupported protocol version")
-    name = None
+    name, login = None, None
     while options:
         word = options.word()
         if word == "AUTH":
-            await _authenticate(session, options.value(), options.value())
+            login = options.value(), options.value()
         elif word == "SETNAME":
-            name = options.value()
-            _check_name(name)
+            name = _checked_name(options.value())
         else:
-            raise RedisError(f"ERR Syntax error in HELLO option '{word.lower()}'")
+            raise RedisError("ERR Syntax error in HELLO option")  # without the word, which can be a password
+    if login is not None:
+        await _authenticate(session, *login)
     if not session.rights.is_admitted:
         raise RedisError(_HELLO_WITHOUT_LOGIN)
     session.version, session.name = version or session.version, session.name if name is None else name
@@ -98,7 +97,10 @@ async def _auth(session: Session, words: Words) -> Reply:
 async def _authenticate(session: Session, user: bytes, password: bytes) -> None:
     """Without users, the default one has no password, and any is right."""
     if session.rights.is_limited:
+        earlier = session.rights.user
         await session.rights.log_in(user, password)
+        if session.rights.user != earlier:
+            session.user_changed()
     elif user != b"default":
         raise RedisError(WRONG_PASSWORD)
 
@@ -108,15 +110,17 @@ async def _acl_whoami(session: Session, words: Words) -> Reply:
     return session.rights.user.encode()
 
 
-def _check_name(name: bytes) -> None:
-    if any(not 33 <= byte <= 126 for byte in name):
-        raise RedisError("ERR Client names cannot contain spaces, newlines or special characters.")
+def _checked_name(name: bytes, what: str = "Client names") -> bytes:
+    if len(name) > limits.CLIENT_NAME_BYTES_MAX:
+        raise RedisError(f"ERR {what} cannot be longer than {limits.CLIENT_NAME_BYTES_MAX} bytes, the maximum of zkv")
+    if not re.fullmatch(rb"[!-~]*", name):
+        raise RedisError(f"ERR {what} cannot contain spaces, newlines or special characters.")
+    return name
 
 
 @session_command("client|setname", 3, "Name the connection", right=ANY_USER)
 async def _client_setname(session: Session, words: Words) -> Reply:
-    _check_name(words[0])
-    session.name = words[0]
+    session.name = _checked_name(words[0])
     return OK
 
 
@@ -135,7 +139,7 @@ async def _client_setinfo(session: Session, words: Words) -> Reply:
     name = words[0].decode("latin-1").upper()
     if name not in ("LIB-NAME", "LIB-VER"):
         raise RedisError(f"ERR Unrecognized option '{words[0].decode('latin-1')}'")
-    session.library[name] = words[1]
+    session.library[name] = _checked_name(words[1], words[0].decode())
     return OK
 
 
@@ -152,6 +156,8 @@ async def _client_list(session: Session, words: Words) -> Reply:
         numbers = {n.integer(word, "ERR Invalid client ID") for word in words[1:]}
         chosen = [one for one in chosen if one.number in numbers]
     elif kind == b"TYPE" and len(words) == 2:
+        if words[1].lower() not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
+            raise RedisError(f"ERR Unknown client type '{words[1].decode('latin-1')}'")
         is_listening = {b"normal": False, b"pubsub": True}.get(words[1].lower())
         chosen = [one for one in chosen if any(one.subscriptions.values()) is is_listening]
     elif words:
@@ -172,7 +178,9 @@ def _line(session: Session) -> str:
 
 @session_command("client|kill", -3, "Close connections of this gateway", right=MANAGE)
 async def _client_kill(session: Session, words: Words) -> Reply:
-    wanted = {b"ADDR": words[0]} if len(words) == 1 else dict(zip(words[::2], words[1::2], strict=False))
+    if len(words) % 2 and len(words) > 1:
+        raise RedisError(SYNTAX_ERROR)
+    wanted = {b"ADDR": words[0]} if len(words) == 1 else dict(zip(words[::2], words[1::2], strict=True))
     others = [one for one in session.sessions.by_number.values() if one is not session]
     for word, value in wanted.items():
         if word.upper() not in (b"ADDR", b"ID"):

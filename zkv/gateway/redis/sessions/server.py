@@ -38,7 +38,7 @@ async def _scan(session: Session, words: Words) -> Reply:
                 raise RedisError(SYNTAX_ERROR)
         else:
             raise RedisError(SYNTAX_ERROR)
-    found, following = await session.executor.names(session.database, start % SLOTS, count)
+    found, following = await session.databases.names(session.database, start % SLOTS, count)
     names = [key for key, one in found if wanted.fullmatch(key) and kind in ("", one)]
     return [b"%d" % following, names]
 
@@ -46,7 +46,7 @@ async def _scan(session: Session, words: Words) -> Reply:
 @outside_transactions("flushdb")
 async def _flushdb(session: Session, words: Words) -> Reply:
     _check_mode(words)
-    await session.executor.flush([session.database])
+    await session.databases.flush([session.database])
     return OK
 
 
@@ -58,21 +58,21 @@ def _check_mode(words: Words) -> None:
 @session_command("flushall", -1, "Delete all keys of all databases", right=WRITE_ALL)
 async def _flushall(session: Session, words: Words) -> Reply:
     _check_mode(words)
-    await session.executor.flush(range(DATABASES))
+    await session.databases.flush(range(DATABASES))
     return OK
 
 
 @outside_transactions("dbsize")
 async def _dbsize(session: Session, words: Words) -> Reply:
-    return len((await session.executor.names(session.database, 0, 0))[0])
+    return len((await session.databases.names(session.database, 0, 0))[0])
 
 
 @session_command("info", -1, "Describe the gateway", right=ANY_USER)
 async def _info(session: Session, words: Words) -> Reply:
     names = [word.decode("latin-1").lower() for word in words]
     keys = 0
-    if not names or {"keyspace", "all", "everything"} & {*names}:
-        keys = len((await session.executor.names(0, 0, _ALL_KEYS))[0])
+    if (not names or {"keyspace", "all", "everything"} & {*names}) and session.rights.may_read(0):
+        keys = len((await session.databases.names(0, 0, _ALL_KEYS))[0])
     return session.info.text(names, keys)
 
 
@@ -83,6 +83,8 @@ async def _config_get(session: Session, words: Words) -> Reply:
 
 @session_command("config|set", -4, "Change settings", right=ANY_USER, flags=SECRET)
 async def _config_set(session: Session, words: Words) -> Reply:
+    if len(words) % 2:
+        raise RedisError(SYNTAX_ERROR)
     for name in words[::2]:
         if name.lower() != b"notify-keyspace-events":
             shown = name.decode("latin-1")
@@ -165,4 +167,6 @@ async def _lastsave(session: Session, words: Words) -> Reply:
 @session_command("save", 1, "Do nothing: each write is already on disk", right=ANY_USER)
 @session_command("bgsave", -1, "Do nothing: each write is already on disk", right=ANY_USER)
 async def _save(session: Session, words: Words) -> Reply:
+    if [word.upper() for word in words] not in ([], [b"SCHEDULE"]):
+        raise RedisError(SYNTAX_ERROR)
     return OK  # each write is on disk before its reply

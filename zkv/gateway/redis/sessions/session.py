@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
 from zkv.gateway.redis import limits
@@ -16,11 +16,15 @@ from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
 from zkv.gateway.redis.replies import Push, RedisError, Reply, encode
 from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
+from zkv.gateway.redis.sessions.databases import Databases
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Words
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
-_QUEUE_MAX: Final = 10_000  # commands of one transaction
+_NO_VERSION: Final = -1  # of a watched key: EXEC fails, because no row has it
+ITEM_BYTES: Final = 256  # the memory of a queued command, a watched key or a subscription, besides its text
+_WORD_BYTES: Final = 48  # the same for an argument
+_ESCAPES: Final = [chr(byte) if 32 <= byte < 127 and byte not in b'"\\' else f"\\x{byte:02x}" for byte in range(256)]
 
 
 class Wire(NamedTuple):
@@ -63,8 +67,9 @@ class Sessions:
             words = [*words[:named], *[b"(redacted)"] * (len(words) - named)]
         shown = " ".join([f'"{escape(word)}"' for word in words])
         line = f"{machine.wall_s():.6f} [{session.database} {session.wire.address}] {shown}"
+        data = encode(line, 2)
         for monitor in [*self.monitors.values()]:
-            monitor.wire.write(encode(line, 2))
+            monitor.wire.write(data)
 
 
 class Session:
@@ -87,6 +92,8 @@ class Session:
         self.sessions = sessions
         self.wire = wire
         self.rights = rights
+        self.databases = Databases(executor, relay, rights)
+        self._held: dict[str, int] = {}  # the bytes of each kind of state, in the budget of the connection
         self._began_limited = rights.is_limited
         self.number = sessions.add(self)
         self.version = 2
@@ -113,6 +120,55 @@ class Session:
             for name in names:
                 self.channels.unsubscribe(kind, name, self.receive)
             names.clear()
+        self.release("subscriptions")
+
+    def hold(self, kind: str, size: int) -> None:
+        """Count state of this kind in the budget of the connection; negative: no more. Raises RedisError."""
+        if not self.wire.hold(size):
+            raise RedisError(f"ERR zkv: the connection or the gateway has no memory left for its {kind}")
+        self._held[kind] = self._held.get(kind, 0) + size
+
+    def release(self, kind: str) -> None:
+        """All state of this kind is gone."""
+        if kind in self._held:
+            self.wire.hold(-self._held.pop(kind))
+
+    def unwatch(self) -> None:
+        """Forget the watched keys."""
+        self.watched = {}
+        self.release("watch")
+
+    def end_transaction(self) -> None:
+        """Forget the queued commands and the watched keys."""
+        self.queue, self.has_queue_error = None, False
+        self.release("queue")
+        self.unwatch()
+
+    def reset(self) -> None:
+        """Return to the state of a new connection."""
+        self._stop_listening()
+        self.end_transaction()
+        self.database, self.version, self.name = 0, 2, b""
+        self.rights.login = None
+
+    def user_changed(self) -> None:
+        """The client has logged in as another user. A transaction or WATCH of the earlier one lets EXEC fail.
+
+        If the new user may not have the subscriptions or MONITOR, the connection is closed after the reply.
+        """
+        self.has_queue_error = self.queue is not None
+        self.watched = dict.fromkeys(self.watched, _NO_VERSION)
+        if self._listens_without_right():
+            self._stop_listening()
+            self.is_closing = True
+
+    def _stop_listening(self) -> None:
+        self.close()
+        self.sessions.monitors.pop(self.number, None)
+
+    def _listens_without_right(self) -> bool:
+        is_listening = any(self.subscriptions.values()) and not self.rights.may_listen()
+        return is_listening or (self.number in self.sessions.monitors and not self.rights.may_monitor())
 
     def end(self) -> None:
         """The connection is closed."""
@@ -128,8 +184,7 @@ class Session:
         if not rights.is_limited:
             return
         is_ended = not rights.is_admitted and (rights.login is not None or not self._began_limited)
-        is_listening = any(self.subscriptions.values()) and not rights.may_listen()
-        if is_ended or is_listening or (self.number in self.sessions.monitors and not rights.may_monitor()):
+        if is_ended or self._listens_without_right():
             self.wire.close()
 
     def receive(self, message: Push) -> None:
@@ -206,8 +261,9 @@ class Session:
     def _enqueue(self, queue: list[Call], call: Call) -> Reply:
         if call.command.needs_session:
             raise RedisError(f"ERR Command '{call.command.name}' not allowed inside a transaction")
-        if len(queue) >= _QUEUE_MAX:
-            raise RedisError(f"ERR a transaction has at most {_QUEUE_MAX} commands")
+        if len(queue) >= limits.TRANSACTION_COMMANDS_MAX:
+            raise RedisError(f"ERR a transaction has at most {limits.TRANSACTION_COMMANDS_MAX} commands")
+        self.hold("queue", ITEM_BYTES + sum(map(len, call.arguments)) + _WORD_BYTES * len(call.arguments))
         queue.append(call)
         return "QUEUED"
 
@@ -251,7 +307,7 @@ def command_names() -> frozenset[str]:
 
 def escape(word: bytes) -> str:
     """The text of a word, with escapes for bytes that cannot be printed."""
-    return "".join([chr(byte) if 32 <= byte < 127 and byte not in b'"\\' else f"\\x{byte:02x}" for byte in word])
+    return word.decode("latin-1").translate(_ESCAPES)
 
 
 def _unknown(words: Words) -> str:
@@ -260,5 +316,6 @@ def _unknown(words: Words) -> str:
         return f"ERR unknown subcommand '{words[1][:128].decode('latin-1')}'. Try {name.upper()} HELP."
     if name.lower() in SUBCOMMANDS:
         return wrong_arity(name.lower())
-    shown = "".join([f"'{word.decode('latin-1')[:128]}' " for word in words[1:20]])
+    harmless = takewhile(lambda word: not word.upper().startswith(b"AUTH"), [word[:128] for word in words[:20]])
+    shown = "".join([f"'{word.decode('latin-1')}' " for word in islice(harmless, 1, None)])  # no password
     return f"ERR unknown command '{name}', with args beginning with: {shown}"

@@ -2,14 +2,26 @@
 
 from collections.abc import Sequence
 
+from zkv.core.access.rules import Right
 from zkv.errors import ZkvError
 from zkv.gateway.redis.commands.flags import WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.needs import ANY_USER, LISTEN
+from zkv.gateway.redis.commands.registry import wrong_arity
 from zkv.gateway.redis.execution import error_reply
-from zkv.gateway.redis.pubsub import KINDS
-from zkv.gateway.redis.replies import Push, Reply
+from zkv.gateway.redis.pubsub import KINDS, Channels
+from zkv.gateway.redis.replies import Push, RedisError, Reply
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Handler, Words, session_command
-from zkv.gateway.redis.sessions.session import Session
+from zkv.gateway.redis.sessions.session import ITEM_BYTES, Session
+
+
+def _channels(session: Session) -> Channels:
+    """The channels, if the client may listen now. Raises RedisError."""
+    session.rights.require_channels(Right.READ)
+    return session.channels
+
+
+def _size(name: bytes) -> int:
+    return len(name) + 2 * ITEM_BYTES  # the session has it, and so have the channels
 
 
 def _subscribe(kind: str) -> Handler:
@@ -18,6 +30,9 @@ def _subscribe(kind: str) -> Handler:
             await session.relay.catch_up()
         except ZkvError as error:
             raise error_reply(error) from error
+        _channels(session)
+        new = [name for name in dict.fromkeys(words) if name not in session.subscriptions[kind]]
+        session.hold("subscriptions", sum(map(_size, new)))
         for name in words:
             if name not in session.subscriptions[kind]:
                 session.subscriptions[kind][name] = None
@@ -40,6 +55,7 @@ def _unsubscribe(kind: str) -> Handler:
         for name in names:
             if name is not None and name in session.subscriptions[kind]:
                 del session.subscriptions[kind][name]
+                session.hold("subscriptions", -_size(name))
                 session.channels.unsubscribe(kind, name, session.receive)
             word = kind.replace("subscribe", "unsubscribe").encode()
             session.receive(Push([word, name, _subscribed(session, kind)]))
@@ -62,26 +78,34 @@ for _kind, _what in zip(KINDS, ("channels", "the channels that match patterns", 
     _end(_unsubscribe(_kind))
 
 
+def _names(session: Session, kind: str, words: Words) -> Reply:
+    if len(words) > 1:
+        raise RedisError(wrong_arity("pubsub|channels" if kind == "subscribe" else "pubsub|shardchannels"))
+    return list(_channels(session).names(kind, words[0] if words else b"*"))
+
+
 @session_command("pubsub|channels", -2, "List the channels with subscribers", right=LISTEN)
 async def _pubsub_channels(session: Session, words: Words) -> Reply:
-    return list(session.channels.names("subscribe", words[0] if words else b"*"))
+    return _names(session, "subscribe", words)
 
 
 @session_command("pubsub|shardchannels", -2, "List the shard channels with subscribers", right=LISTEN)
 async def _pubsub_shardchannels(session: Session, words: Words) -> Reply:
-    return list(session.channels.names("ssubscribe", words[0] if words else b"*"))
+    return _names(session, "ssubscribe", words)
 
 
 @session_command("pubsub|numsub", -2, "Count the subscribers of channels", right=LISTEN)
 async def _pubsub_numsub(session: Session, words: Words) -> Reply:
-    return [one for name in words for one in (name, session.channels.subscribers("subscribe", name))]
+    channels = _channels(session)
+    return [one for name in words for one in (name, channels.subscribers("subscribe", name))]
 
 
 @session_command("pubsub|shardnumsub", -2, "Count the subscribers of shard channels", right=LISTEN)
 async def _pubsub_shardnumsub(session: Session, words: Words) -> Reply:
-    return [one for name in words for one in (name, session.channels.subscribers("ssubscribe", name))]
+    channels = _channels(session)
+    return [one for name in words for one in (name, channels.subscribers("ssubscribe", name))]
 
 
 @session_command("pubsub|numpat", 2, "Count the patterns with subscribers", right=LISTEN)
 async def _pubsub_numpat(session: Session, words: Words) -> Reply:
-    return session.channels.patterns()
+    return _channels(session).patterns()

@@ -1,0 +1,85 @@
+"""The keys of one database, opened for one client. Commands reach a view only through them."""
+
+from typing import TypeVar, cast
+
+from zkv.gateway.redis.data.collections import Collection, Value, new
+from zkv.gateway.redis.data.view import DatabaseRights, Entry, View
+from zkv.gateway.redis.replies import WRONG_TYPE, RedisError
+
+C = TypeVar("C", bound=Collection)
+
+
+class Keys:
+    """The keys of one database. `rights` None: the client may do everything.
+
+    The first use raises RedisError if the client may not read the database.
+    """
+
+    def __init__(self, view: View, database: int, rights: DatabaseRights | None) -> None:
+        self._view = view
+        self._unchecked = rights
+        self.database = database
+
+    def _opened(self) -> View:
+        if self._unchecked is not None:
+            self._view.open(self.database, self._unchecked)
+            self._unchecked = None
+        return self._view
+
+    def _entry(self, key: bytes) -> Entry:
+        return self._opened().entry(self.database, key)
+
+    def find(self, key: bytes) -> Value | None:
+        """The value, whatever its type, or None."""
+        return self._entry(key).value
+
+    def string(self, key: bytes) -> bytes | None:
+        """The string, or None. Raises RedisError for another type."""
+        value = self.find(key)
+        if value is not None and not isinstance(value, bytes):
+            raise RedisError(WRONG_TYPE)
+        return value
+
+    def read(self, key: bytes, kind: type[C]) -> C | None:
+        """The collection, or None. Raises RedisError for another type."""
+        value = self.find(key)
+        if value is not None and type(value) is not kind:
+            raise RedisError(WRONG_TYPE)
+        return value
+
+    def open(self, key: bytes, kind: type[C]) -> C:
+        """The collection, to be changed. A missing one is created."""
+        value = self.read(key, kind)
+        if value is None:
+            value = new(kind)
+            self._view.set(self._entry(key), value)
+        return cast(C, value)
+
+    def set(self, key: bytes, value: Value, expires_ms: int = 0) -> None:
+        """Replace the key, whatever it was."""
+        self._view.set(self._opened().replaced(self.database, key), value, expires_ms)
+
+    def update(self, key: bytes, value: bytes) -> None:
+        """Change a string that was read. It keeps its time of expiry."""
+        entry = self._entry(key)
+        self._view.set(entry, value, entry.expires_ms)
+
+    def delete(self, key: bytes) -> bool:
+        """Delete the key. Returns whether it existed."""
+        entry = self._entry(key)
+        if entry.value is None:
+            return False
+        self._view.delete(entry)
+        return True
+
+    def expires_ms(self, key: bytes) -> int:
+        """The time of expiry, in ms since the epoch; 0: there is none, or no such key."""
+        return self._entry(key).expires_ms
+
+    def names(self) -> dict[bytes, str]:
+        """All keys with the names of their types. The commit does not require that they stay so."""
+        return self._opened().names(self.database)
+
+    def flush(self) -> None:
+        """Delete all keys."""
+        self._opened().flush(self.database)

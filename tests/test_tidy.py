@@ -38,13 +38,14 @@ DEEP_FUNCTIONS = {
     "zkv/checkers/linearizability.py:_enabled": 4,
 }
 
-# Top level of a process or of a simulation: every error ends it and is reported as its result.
-TOP_LEVEL = {"zkv/server/run.py", "zkv/sim/run.py"}
+# Top level of a process, of a simulation or of a script: every error ends it and is reported as its result.
+TOP_LEVEL = {"zkv/server/run.py", "zkv/sim/run.py", "zkv/gateway/redis/scripts/workers.py"}
 
 # Modules that are started by name (a console script, `python -m`, an entry point of pytest) and not imported.
 ENTRY_POINTS = {
     "zkv.__main__",
     "zkv.server.restarter",
+    "zkv.gateway.redis.scripts.worker",
     "zkv.bench.ceiling_worker",
     "zkv.bench.load_worker",
     "zkv.bench.peers.load_worker",

@@ -13,6 +13,7 @@ wall_s: Callable[[], float] = time.time  # since 1970; it can be set at any time
 monotonic_s: Callable[[], float] = time.monotonic
 random: Callable[[], float] = _random.random  # at least 0, less than 1; predictable
 token_bytes: Callable[[int], bytes] = secrets.token_bytes  # unpredictable
+thread_cpu_s: Callable[[], float] = time.thread_time  # only for work that a simulation does not have
 
 
 class Machine(NamedTuple):

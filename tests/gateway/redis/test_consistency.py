@@ -13,7 +13,7 @@ from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.needs import WRITE
 from zkv.gateway.redis.commands.registry import COMMANDS, Command, first_key
 from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.execution import Call, Group
+from zkv.gateway.redis.groups import Call, Group
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 from zkv.net import machine

@@ -2,11 +2,15 @@
 
 Every result takes the same way out: replies, writes, and exceptions. A result that rests on a cached or guessed row is
 used only after a commit that required the version of that row.
+
+An execution with a script waits for a worker, and the cache can change meanwhile. The rule still holds: a view keeps
+each row as it first saw it, and the commit requires the versions of all rows from the cache.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
-from typing import Final, Generic, TypeVar
+from collections.abc import Callable, Coroutine, Sequence
+from types import CoroutineType
+from typing import Any, Final, Generic, TypeVar, cast
 
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put
@@ -25,6 +29,10 @@ T = TypeVar("T")
 _PAUSE_S: Final = 0.002  # after a conflict
 
 
+class Abandoned(Exception):
+    """A command cannot go on, so the execution writes nothing. The text is the error reply."""
+
+
 class Attempts(Generic[T]):
     """`run` executes the commands on a view. `is_divisible`: they need not take effect together.
 
@@ -32,7 +40,13 @@ class Attempts(Generic[T]):
     """
 
     def __init__(
-        self, rows: Rows, recent: RecentRows, used: UsedRows, run: Callable[[View], T], *, is_divisible: bool
+        self,
+        rows: Rows,
+        recent: RecentRows,
+        used: UsedRows,
+        run: Callable[[View], T | Coroutine[Any, Any, T]],
+        *,
+        is_divisible: bool,
     ) -> None:
         self._rows = rows
         self._recent = recent
@@ -56,7 +70,10 @@ class Attempts(Generic[T]):
                 await self._load()
             view = View(used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
             try:
-                result, writes = self._run(view), view.writes()
+                result = self._run(view)
+                if type(result) is CoroutineType:
+                    result = await result
+                writes = view.writes()
             except (Missing, MissingNames) as missing:
                 await self._want(view, missing)
                 continue
@@ -66,7 +83,7 @@ class Attempts(Generic[T]):
                 raise _refusal(error) from error
             try:
                 if await self._finish(view, writes if writes or view.flushed else None):
-                    return result
+                    return cast(T, result)
             except (TooLarge, NotPossible) as error:
                 if error.effect != "none":
                     raise
@@ -163,7 +180,7 @@ class Attempts(Generic[T]):
 
 def _refusal(error: Exception) -> RedisError:
     """The reply for an exception of an execution whose rows were current."""
-    if isinstance(error, RedisError):
+    if isinstance(error, RedisError | Abandoned):
         return RedisError(str(error))
     if isinstance(error, MissingPage):
         name = error.key.decode(errors="replace")

@@ -35,6 +35,37 @@ SWEEP_KEYS_S = 2.0  # between two sweeps of the keys whose pages this gateway ex
 SWEEP_KEYS_MAX = 10_000  # of such keys; the next pass finds the pages of the others
 SWEEP_ROWS_MAX = 500  # deleted in one request
 
+# The CPU time of one run of a Lua script or function, or of the loading of a library, without its commands and without
+# waiting. Above it, the script is killed and writes nothing.
+SCRIPT_S_MAX = 2.0
+# The gateway's CPU time for the commands of one run of a script. Above it, the script is killed and writes nothing.
+SCRIPT_COMMANDS_S_MAX = 4.0
+# The CPU time of all scripts of one command or transaction, with their commands and their repetitions after a conflict
+# or a missing key. Above it, the script is killed and writes nothing.
+SCRIPT_ATTEMPTS_S_MAX = 10.0
+# The time by the clock for one run of a script, in case its worker process is stopped. Then the script is killed.
+SCRIPT_WALL_S_MAX = 60.0
+# The memory of the Lua values of a script, with garbage. Above it, the script is killed and writes nothing.
+SCRIPT_MEMORY_BYTES_MAX = 256 * 1024 * 1024
+# The address space of a worker process on Linux, which also bounds cjson, cmsgpack and struct. Above it, the script is
+# killed and writes nothing.
+SCRIPT_WORKER_BYTES_MAX = 512 * 1024 * 1024
+# The result of a script, one of its commands, or the reply to one. Each item counts 64 bytes besides its text. Above
+# it, the script is killed and writes nothing.
+SCRIPT_MESSAGE_BYTES_MAX = 32 * 1024 * 1024
+# The keys, uncommitted writes, messages and results of the scripts of one command or transaction. Each key counts 500
+# bytes. Above it, the script is killed and writes nothing.
+SCRIPT_DATA_BYTES_MAX = 64 * 1024 * 1024
+# The sources of the scripts that a gateway keeps, and as much for libraries. Above it, the least recently used ones are
+# dropped. EVALSHA of a dropped script replies NOSCRIPT, unless SCRIPT LOAD has stored it.
+SCRIPTS_BYTES_MAX = 32 * 1024 * 1024
+SCRIPT_WORKERS_MAX = 4  # scripts that run at the same time in a gateway, each in a process; further ones wait
+SCRIPTS_OF_USER_MAX = 3  # scripts of one user that run at the same time in a gateway; further ones wait
+SCRIPT_RUNS_MAX = 2  # runs of one script or library by one user at the same time in a gateway; further ones wait
+SCRIPT_HOLD_S = 0.01  # how long the first run of a script delays other commands that write its keys
+SCRIPT_BUSY_S = 0.1  # SCRIPT KILL and FUNCTION KILL spare scripts that have run for less
+LUA_STATES = 8  # of different users in one worker
+LUA_STATE_BYTES = 16 * 1024 * 1024  # a larger state is collected, and dropped if more than half of this remains
 SCRIPTS_KNOWN_S = 0.5  # how long scripts are used without a check; the same for all gateways of a cluster
 CLOCK_MARGIN = 1.1  # the clocks of two machines run at different rates
 

@@ -19,7 +19,7 @@ from zkv.client.iterators.changes import AsyncChangeIterator
 from zkv.errors import Overloaded, Timeout, Unavailable, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Message
-from zkv.gateway.redis.execution import QUEUED_S
+from zkv.gateway.redis.key_queues import QUEUED_S
 from zkv.gateway.redis.message_rows import MessageReader, message_rows
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.tables import CHANNELS_TABLE, create_table, scan_pages

@@ -6,9 +6,9 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import LoginRefused
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login, TooManyFailures
-from zkv.gateway.redis.commands.needs import INSPECT, LISTEN
+from zkv.gateway.redis.commands.needs import INSPECT, LISTEN, MANAGE
 from zkv.gateway.redis.commands.registry import Command
-from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED
+from zkv.gateway.redis.data.known_scripts import STORED
 from zkv.gateway.redis.replies import RedisError
 from zkv.gateway.redis.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, table_name
 
@@ -39,6 +39,11 @@ class Rights:
         """The name that Redis clients see."""
         return self.login.user if self.login is not None else "default"
 
+    @property
+    def owner(self) -> str:
+        """The user that owns what the client leaves in the gateway; "": the client has not logged in."""
+        return self.login.user if self.login is not None else ""
+
     async def log_in(self, user: bytes, password: bytes) -> None:
         """Log in with a password. After a failure, an earlier login stays. Raises RedisError."""
         access, name, text = self.access, user.decode(errors="replace"), password.decode(errors="surrogateescape")
@@ -66,11 +71,11 @@ class Rights:
     def require_write(self, database: int, key: bytes = b"") -> None:
         """Check that the client may change a database, or this key of it. Raises RedisError.
 
-        The writers of any database may store and flush scripts, because the name of a script follows from its text.
+        The writers of any database may store scripts, because the name of a script follows from its text.
         """
         if not self.access.has_users:
             return
-        is_script = database == SYSTEM_DATABASE and (key.startswith(STORED) or key == FLUSHED)
+        is_script = database == SYSTEM_DATABASE and key.startswith(STORED)
         if not (is_script and any(map(self.may_use, range(DATABASES)))):
             self._require(Right.WRITE, (_TABLES[database],))
 
@@ -93,6 +98,10 @@ class Rights:
     def may_monitor(self) -> bool:
         """Whether the client may see the commands of all others."""
         return self.access.permits(self.login, INSPECT.right, CLUSTER)
+
+    def may_manage(self) -> bool:
+        """Whether the client is an administrator."""
+        return self.access.permits(self.login, MANAGE.right, CLUSTER)
 
     def _require(self, right: Right, tables: tuple[str, ...], name: str = "") -> None:
         """`name`: of the command that declares the right; empty: the data is opened now."""

@@ -1,7 +1,7 @@
 """The Redis protocol of the gateway."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, cast
 
 from zkv.client.aio import AsyncClient
@@ -14,6 +14,8 @@ from zkv.gateway.redis.peers import Peers
 from zkv.gateway.redis.plain_strings import PlainStrings
 from zkv.gateway.redis.pubsub import Channels, LocalRelay, Relay
 from zkv.gateway.redis.rights import Rights
+from zkv.gateway.redis.scripts.runner import Lua
+from zkv.gateway.redis.scripts.workers import LocalWorker, Worker, WorkerProcess
 from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions import connection, server, subscriptions, transactions
 from zkv.gateway.redis.sessions.session import Session, Sessions, Wire
@@ -41,13 +43,15 @@ class RedisServer:
         *,
         relay: Relay | None = None,
         access: Access | None = None,
+        new_worker: Callable[[], Worker] = LocalWorker,
     ) -> None:
         self._access = access or Access()
         self._access.on_change.append(self._review_rights)
         self._channels = channels
         channels.disconnect_subscribers = self._disconnect_subscribers
         self._relay = relay or LocalRelay(channels)
-        self._executor = Executor(rows, self._relay, self._channels.count)
+        self.lua = Lua(new_worker)
+        self._executor = Executor(rows, self._relay, self._channels.count, self.lua)
         self._start = start
         self._metrics = request_metrics("redis")
         self._connections: dict[RedisConnection, None] = {}
@@ -97,9 +101,16 @@ class _Surplus(asyncio.Protocol):
 
 
 class RedisService:
-    """The Redis protocol as a service of the gateway."""
+    """The Redis protocol as a service of the gateway. `new_worker` makes a worker for Lua scripts."""
 
-    def __init__(self, client: AsyncClient, listeners: Sequence[Listener], *, access: Access | None = None) -> None:
+    def __init__(
+        self,
+        client: AsyncClient,
+        listeners: Sequence[Listener],
+        *,
+        access: Access | None = None,
+        new_worker: Callable[[], Worker] = WorkerProcess,
+    ) -> None:
         channels, rows = Channels(), ClusterRows(client)
         self._peers = Peers(client, channels)
         self._server = RedisServer(
@@ -109,6 +120,7 @@ class RedisService:
             channels,
             relay=self._peers,
             access=access,
+            new_worker=new_worker,
         )
         self._sweeper = Sweeper(client, rows)
         self._drops = TableDrops(client)
@@ -131,3 +143,4 @@ class RedisService:
         for task in self._tasks:
             task.cancel()
         self._server.close()
+        self._server.lua.pool.close()

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from zkv.errors import ZkvError
+from zkv.gateway.redis.scripts.workers import LocalWorker
 from zkv.gateway.service import Listener, Service, load_service
 from zkv.loads.driver import Unanswered
 from zkv.sim.gateways.event_loop import SimulatedLoop
@@ -33,7 +34,8 @@ class SimGateway(Program):
     async def _start_services(self) -> None:
         for name in self._protocols:
             while name not in self._services:
-                service = load_service(name)(self.client, [self._listener])
+                options = {"new_worker": LocalWorker} if name == "redis" else {}
+                service = load_service(name)(self.client, [self._listener], **options)
                 try:
                     await service.start()
                     self._services[name] = service

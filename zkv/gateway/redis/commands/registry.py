@@ -8,7 +8,6 @@ from zkv.core.access.rules import Right
 from zkv.gateway.redis.commands.flags import PUBLISHES
 from zkv.gateway.redis.commands.needs import Need
 from zkv.gateway.redis.data.keys import Keys
-from zkv.gateway.redis.data.known_scripts import Scripts
 from zkv.gateway.redis.data.view import DatabaseRights, View
 from zkv.gateway.redis.replies import RedisError, Reply
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
@@ -29,6 +28,13 @@ class Rights(DatabaseRights, Protocol):
     @property
     def is_limited(self) -> bool:
         """Whether there are users, so that commands must be checked."""
+
+    @property
+    def owner(self) -> str:
+        """The user that owns what the client leaves in the gateway; "": the client has not logged in."""
+
+    def may_manage(self) -> bool:
+        """Whether the client is an administrator."""
 
     def require(self, command: "Command", database: int) -> None:
         """Check that the client has the right that a command declares."""
@@ -61,7 +67,6 @@ class Context(Keys):
         self.is_last_attempt = False  # of a blocking command: its time has passed
         self.memory: dict[object, Any] = {}  # what a blocking command keeps for its next attempt
         self.messages: list[Message] = []  # to publish after the commit
-        self.scripts: Scripts = {}  # see KnownScripts.current
 
     @property
     def now_ms(self) -> int:

@@ -1,29 +1,28 @@
 """EVAL and its kin, and the libraries of functions. SCRIPT LOAD and FUNCTION LOAD store the text for all gateways."""
 
 from collections.abc import Sequence
-from functools import cache
-from hashlib import sha1
+from typing import Final
 
 import msgspec
 
 from zkv.gateway.redis import numbers as n
-from zkv.gateway.redis.commands.flags import ALONE, NOT_IN_SCRIPTS, RUNS_SCRIPT
+from zkv.gateway.redis.commands.flags import RUNS_SCRIPT
 from zkv.gateway.redis.commands.needs import READ, WRITE, WRITE_FUNCTIONS
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys, no_keys
 from zkv.gateway.redis.data.dump import dump_functions, load_functions
-from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED, Script
-from zkv.gateway.redis.lua import LuaEngine
+from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED, Scripts
 from zkv.gateway.redis.patterns import compile_glob
-from zkv.gateway.redis.replies import OK, RedisError, Reply
+from zkv.gateway.redis.replies import OK, Members, RedisError, Reply
+from zkv.gateway.redis.scripts.messages import Function
+from zkv.gateway.redis.scripts.runner import Code, ScriptContext, code_of
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
 
-_FUNCTIONS = b"functions"  # the key of all libraries: name -> text
-
-
-@cache
-def _engine() -> LuaEngine:
-    return LuaEngine()
+_FUNCTIONS: Final = b"functions"  # the key of all libraries: name -> text
+_NO_WRITES: Final = b"no-writes"
+# The others permit what a gateway always permits, or concern a Redis Cluster.
+_FLAGS: Final = (_NO_WRITES, b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
+_SHEBANG_BYTES: Final = 4_096  # more of the first line is not read
 
 
 def _split(words: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]]:
@@ -37,71 +36,101 @@ def _split(words: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]]:
 
 
 @command("eval", -3, counted_keys(1), "Run a Lua script", right=WRITE, flags=RUNS_SCRIPT)
-def eval_(c: Context, source: bytes, *words: bytes) -> Reply:
+async def eval_(c: ScriptContext, source: bytes, *words: bytes) -> Reply:
     """EVAL script numkeys [key ...] [argument ...]"""
-    keys, arguments = _split(words)
-    return _engine().run(c, c.scripts[_remember(c, source)], keys, arguments, read_only=False)
+    return await _run_source(c, source, words, read_only=False)
 
 
 @command("eval_ro", -3, counted_keys(1), "Run a Lua script that only reads", right=READ, flags=RUNS_SCRIPT)
-def eval_ro(c: Context, source: bytes, *words: bytes) -> Reply:
+async def eval_ro(c: ScriptContext, source: bytes, *words: bytes) -> Reply:
     """EVAL_RO script numkeys [key ...] [argument ...]"""
-    keys, arguments = _split(words)
-    return _engine().run(c, c.scripts[_remember(c, source)], keys, arguments, read_only=True)
+    return await _run_source(c, source, words, read_only=True)
 
 
 @command("evalsha", -3, counted_keys(1), "Run a stored script", right=WRITE, flags=RUNS_SCRIPT)
-def evalsha(c: Context, digest: bytes, *words: bytes) -> Reply:
+async def evalsha(c: ScriptContext, digest: bytes, *words: bytes) -> Reply:
     """EVALSHA digest numkeys [key ...] [argument ...]"""
-    return _run_stored(c, digest.lower(), words, read_only=False)
+    return await _run_stored(c, digest.lower(), words, read_only=False)
 
 
 @command("evalsha_ro", -3, counted_keys(1), "Run a stored script that only reads", right=READ, flags=RUNS_SCRIPT)
-def evalsha_ro(c: Context, digest: bytes, *words: bytes) -> Reply:
+async def evalsha_ro(c: ScriptContext, digest: bytes, *words: bytes) -> Reply:
     """EVALSHA_RO digest numkeys [key ...] [argument ...]"""
-    return _run_stored(c, digest.lower(), words, read_only=True)
+    return await _run_stored(c, digest.lower(), words, read_only=True)
 
 
-def _run_stored(c: Context, digest: bytes, words: Sequence[bytes], *, read_only: bool) -> Reply:
-    if digest not in c.scripts:
+async def _run_source(c: ScriptContext, source: bytes, words: Sequence[bytes], *, read_only: bool) -> Reply:
+    code = code_of(source)
+    reply = await _run(c, code, words, read_only=read_only)
+    c.scripts.add(code.digest, source)
+    return reply
+
+
+async def _run_stored(c: ScriptContext, digest: bytes, words: Sequence[bytes], *, read_only: bool) -> Reply:
+    source = c.scripts.get(digest)
+    if source is None:
         raise RedisError("NOSCRIPT No matching script. Please use EVAL.")
+    return await _run(c, Code(source, digest), words, read_only=read_only)
+
+
+async def _run(c: ScriptContext, code: Code, words: Sequence[bytes], *, read_only: bool) -> Reply:
     keys, arguments = _split(words)
-    return _engine().run(c, c.scripts[digest], keys, arguments, read_only=read_only)
+    return await c.runner.run(c, code, None, keys, arguments, read_only=_NO_WRITES in _flags(code.source) or read_only)
 
 
-def _remember(c: Context, source: bytes) -> bytes:
-    """Compile a script, add it to the known ones, and return its SHA-1."""
-    digest = sha1(source).hexdigest().encode()
-    script = c.scripts.get(digest) or Script(source)
-    _engine().compile(script)
-    c.scripts[digest] = script
-    return digest
+def _shebang(source: bytes) -> list[bytes]:
+    """The words of the first line, which begins with `#!`."""
+    line = source[: _SHEBANG_BYTES + 1].partition(b"\n")[0]
+    if len(line) > _SHEBANG_BYTES:
+        raise RedisError("ERR Invalid script shebang")
+    return line.split()
+
+
+def _flags(source: bytes) -> list[bytes]:
+    """The flags in the first line of a script, `#!lua flags=FLAG,...`."""
+    if not source.startswith(b"#!"):
+        return []
+    engine, *options = _shebang(source)
+    if engine != b"#!lua":
+        raise RedisError(f"ERR Unexpected engine in script shebang: {engine.decode(errors='replace')}")
+    flags: list[bytes] = []
+    for option in options:
+        if not option.startswith(b"flags="):
+            raise RedisError(f"ERR Unknown lua shebang option: {option.decode(errors='replace')}")
+        flags += filter(None, option.removeprefix(b"flags=").split(b","))
+    for flag in flags:
+        if flag not in _FLAGS:
+            raise RedisError(f"ERR Unexpected flag in script shebang: {flag.decode(errors='replace')}")
+    return flags
 
 
 def named_scripts(name: str, arguments: Sequence[bytes]) -> Sequence[bytes] | None:
-    """The SHA-1s among the arguments of a command. None: it does not use `Context.scripts`."""
-    if not name.startswith(("eval", "script|")):
+    """The SHA-1s among the arguments of a command. None: it does not use `ScriptContext.scripts`."""
+    if not name.startswith(("eval", "script|")) or name == "script|kill":
         return None
     count = len(arguments) if name == "script|exists" else name.startswith("evalsha")
     return [digest.lower() for digest in arguments[:count]]
 
 
-@command("script|load", 3, no_keys, "Store a script for EVALSHA", right=WRITE, flags=NOT_IN_SCRIPTS)
-def script_load(c: Context, source: bytes) -> Reply:
+@command("script|load", 3, no_keys, "Store a script for EVALSHA", right=WRITE, flags=RUNS_SCRIPT)
+async def script_load(c: ScriptContext, source: bytes) -> Reply:
     """SCRIPT LOAD script"""
-    digest = _remember(c, source)
-    c.other_database(SYSTEM_DATABASE).set(STORED + digest, source)
-    return digest
+    code = code_of(source)
+    _flags(source)
+    await c.runner.compile(c, code)
+    c.scripts.add(code.digest, source)
+    c.other_database(SYSTEM_DATABASE).set(STORED + code.digest, source)
+    return code.digest
 
 
-@command("script|exists", -3, no_keys, "Tell which scripts are stored", right=READ, flags=NOT_IN_SCRIPTS)
-def script_exists(c: Context, *digests: bytes) -> Reply:
+@command("script|exists", -3, no_keys, "Tell which scripts are stored", right=READ, flags=RUNS_SCRIPT)
+def script_exists(c: ScriptContext, *digests: bytes) -> Reply:
     """SCRIPT EXISTS digest [digest ...]"""
-    return [int(digest.lower() in c.scripts) for digest in digests]
+    return [int(c.scripts.get(digest.lower()) is not None) for digest in digests]
 
 
-@command("script|flush", -2, no_keys, "Delete all stored scripts", right=WRITE, flags=ALONE | NOT_IN_SCRIPTS)
-def script_flush(c: Context, *mode: bytes) -> Reply:
+@command("script|flush", -2, no_keys, "Delete all stored scripts", right=WRITE_FUNCTIONS, flags=RUNS_SCRIPT)
+def script_flush(c: ScriptContext, *mode: bytes) -> Reply:
     """SCRIPT FLUSH [ASYNC | SYNC]"""
     if len(mode) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in mode):
         raise RedisError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
@@ -110,14 +139,27 @@ def script_flush(c: Context, *mode: bytes) -> Reply:
         if key.startswith(STORED):
             system.delete(key)
     system.set(FLUSHED, b"")
-    c.scripts = {}  # for the following commands of this execution
+    c.scripts = Scripts()  # for the following commands of this execution
     return OK
 
 
-@command("script|kill", 2, no_keys, "Stop a running script", right=READ, flags=NOT_IN_SCRIPTS)
-def script_kill(c: Context) -> Reply:
+@command("script|kill", 2, no_keys, "Stop a running script", right=READ, flags=RUNS_SCRIPT)
+def script_kill(c: ScriptContext) -> Reply:
     """SCRIPT KILL"""
-    raise RedisError("NOTBUSY No scripts in execution right now.")
+    return _kill(c, functions=False)
+
+
+@command("function|kill", 2, no_keys, "Stop a running function", right=READ, flags=RUNS_SCRIPT)
+def function_kill(c: ScriptContext) -> Reply:
+    """FUNCTION KILL"""
+    return _kill(c, functions=True)
+
+
+def _kill(c: ScriptContext, *, functions: bool) -> Reply:
+    is_administrator = c.rights is None or c.rights.may_manage()
+    if not c.runner.lua.kill(None if is_administrator else c.runner.user, functions=functions):
+        raise RedisError("NOTBUSY No scripts in execution right now.")
+    return OK
 
 
 # Functions -----------------------------------------------------------------------------------------------------------
@@ -132,11 +174,17 @@ def _store(c: Context, libraries: dict[bytes, bytes]) -> None:
     c.other_database(SYSTEM_DATABASE).set(_FUNCTIONS, msgspec.msgpack.encode(libraries))
 
 
+def _known_flags(function: Function) -> list[bytes]:
+    """A library that release 0.2.0 has stored can have others."""
+    given = [flag.lower() for flag in function.flags]
+    return [flag for flag in _FLAGS if flag in given]
+
+
 def _library_name(source: bytes) -> bytes:
     """The name in the first line, `#!lua name=NAME`."""
-    words = source.partition(b"\n")[0].split()
     if not source.startswith(b"#!"):
         raise RedisError("ERR Missing library metadata")
+    words = _shebang(source)
     if words[0].lower() != b"#!lua":
         raise RedisError(f"ERR Engine '{words[0][2:].decode(errors='replace')}' not found")
     names = [word.partition(b"=")[2] for word in words[1:] if word.startswith(b"name=")]
@@ -145,28 +193,30 @@ def _library_name(source: bytes) -> bytes:
     return names[0].strip(b"\"'")
 
 
-def _add(libraries: dict[bytes, bytes], source: bytes, *, replaces: bool) -> bytes:
+async def _add(c: ScriptContext, libraries: dict[bytes, bytes], source: bytes, *, replaces: bool) -> bytes:
     name = _library_name(source)
     if name in libraries and not replaces:
         raise RedisError(f"ERR Library '{name.decode(errors='replace')}' already exists")
-    functions = _engine().functions(source)
+    functions = (await c.runner.library(c, source)).functions
     if not functions:
         raise RedisError("ERR No functions registered")
+    if any(flag.lower() not in _FLAGS for function in functions.values() for flag in function.flags):
+        raise RedisError("ERR Error registering functions: ERR unknown flag given")
     for other, text in libraries.items():
-        if other != name and functions.keys() & _engine().functions(text).keys():
+        if other != name and functions.keys() & (await c.runner.library(c, text)).functions.keys():
             raise RedisError("ERR Function already exists in another library")
     libraries[name] = source
     return name
 
 
-@command("function|load", -3, no_keys, "Store a library of functions", right=WRITE_FUNCTIONS)
-def function_load(c: Context, *words: bytes) -> Reply:
+@command("function|load", -3, no_keys, "Store a library of functions", right=WRITE_FUNCTIONS, flags=RUNS_SCRIPT)
+async def function_load(c: ScriptContext, *words: bytes) -> Reply:
     """FUNCTION LOAD [REPLACE] code"""
     replaces = len(words) == 2 and words[0].upper() == b"REPLACE"
     if len(words) > 1 and not replaces:
         raise RedisError("ERR Unknown option given")
     libraries = _libraries(c)
-    name = _add(libraries, words[-1], replaces=replaces)
+    name = await _add(c, libraries, words[-1], replaces=replaces)
     _store(c, libraries)
     return name
 
@@ -190,8 +240,8 @@ def function_flush(c: Context, *mode: bytes) -> Reply:
     return OK
 
 
-@command("function|list", -2, no_keys, "List the libraries and their functions", right=READ)
-def function_list(c: Context, *words: bytes) -> Reply:
+@command("function|list", -2, no_keys, "List the libraries and their functions", right=READ, flags=RUNS_SCRIPT)
+async def function_list(c: ScriptContext, *words: bytes) -> Reply:
     """FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]"""
     options, wanted, with_code = Options(words), compile_glob(b"*"), False
     while options:
@@ -207,18 +257,23 @@ def function_list(c: Context, *words: bytes) -> Reply:
         if not wanted.fullmatch(name.lower()):
             continue
         functions: list[Reply] = [
-            {b"name": one, b"description": None, b"flags": []} for one in sorted(_engine().functions(source))
+            {
+                b"name": one.name,
+                b"description": one.description,
+                b"flags": Members(map(bytes.decode, _known_flags(one))),
+            }
+            for _, one in sorted((await c.runner.library(c, source)).functions.items())
         ]
         library: dict[Reply, Reply] = {b"library_name": name, b"engine": b"LUA", b"functions": functions}
         shown.append(library | ({b"library_code": source} if with_code else {}))
     return shown
 
 
-@command("function|stats", 2, no_keys, "Count the libraries and functions", right=READ)
-def function_stats(c: Context) -> Reply:
+@command("function|stats", 2, no_keys, "Count the libraries and functions", right=READ, flags=RUNS_SCRIPT)
+async def function_stats(c: ScriptContext) -> Reply:
     """FUNCTION STATS"""
     libraries = _libraries(c)
-    functions = sum([len(_engine().functions(source)) for source in libraries.values()])
+    functions = sum([len((await c.runner.library(c, source)).functions) for source in libraries.values()])
     lua = {b"libraries_count": len(libraries), b"functions_count": functions}
     return {b"running_script": None, b"engines": {b"LUA": lua}}
 
@@ -229,35 +284,36 @@ def function_dump(c: Context) -> Reply:
     return dump_functions([source for _, source in sorted(_libraries(c).items())])
 
 
-@command("function|restore", -3, no_keys, "Load the result of FUNCTION DUMP", right=WRITE_FUNCTIONS)
-def function_restore(c: Context, payload: bytes, *words: bytes) -> Reply:
+@command("function|restore", -3, no_keys, "Load the result of FUNCTION DUMP", right=WRITE_FUNCTIONS, flags=RUNS_SCRIPT)
+async def function_restore(c: ScriptContext, payload: bytes, *words: bytes) -> Reply:
     """FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]"""
     policy = words[0].upper() if words else b"APPEND"
     if len(words) > 1 or policy not in (b"FLUSH", b"APPEND", b"REPLACE"):
         raise RedisError("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
     libraries = {} if policy == b"FLUSH" else _libraries(c)
     for source in load_functions(payload):
-        _add(libraries, source, replaces=policy == b"REPLACE")
+        await _add(c, libraries, source, replaces=policy == b"REPLACE")
     _store(c, libraries)
     return OK
 
 
 @command("fcall", -3, counted_keys(1), "Call a function of a library", right=WRITE, flags=RUNS_SCRIPT)
-def fcall(c: Context, name: bytes, *words: bytes) -> Reply:
+async def fcall(c: ScriptContext, name: bytes, *words: bytes) -> Reply:
     """FCALL function numkeys [key ...] [argument ...]"""
-    return _call_function(c, name, words, read_only=False)
+    return await _call_function(c, name, words, read_only=False)
 
 
 @command("fcall_ro", -3, counted_keys(1), "Call a function that only reads", right=READ, flags=RUNS_SCRIPT)
-def fcall_ro(c: Context, name: bytes, *words: bytes) -> Reply:
+async def fcall_ro(c: ScriptContext, name: bytes, *words: bytes) -> Reply:
     """FCALL_RO function numkeys [key ...] [argument ...]"""
-    return _call_function(c, name, words, read_only=True)
+    return await _call_function(c, name, words, read_only=True)
 
 
-def _call_function(c: Context, name: bytes, words: Sequence[bytes], *, read_only: bool) -> Reply:
+async def _call_function(c: ScriptContext, name: bytes, words: Sequence[bytes], *, read_only: bool) -> Reply:
     keys, arguments = _split(words)
     for source in _libraries(c).values():
-        function = _engine().functions(source).get(name)
-        if function is not None:
-            return _engine().run_function(c, function, keys, arguments, read_only=read_only)
+        library = await c.runner.library(c, source)
+        if name in library.functions:
+            read_only = read_only or _NO_WRITES in _known_flags(library.functions[name])
+            return await c.runner.run(c, library.code, name, keys, arguments, read_only=read_only)
     raise RedisError("ERR Function not found")

@@ -6,11 +6,11 @@ the row, and forgets them when the row has another version.
 
 import asyncio
 from collections.abc import Iterable
-from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.sized_cache import SizedCache
 from zkv.gateway.redis.data.store import RowAddress, Rows, version_of
 from zkv.net import machine
 
@@ -19,15 +19,24 @@ FLUSHED: Final = b"scripts-flushed"  # the key that SCRIPT FLUSH writes
 _DIGEST_BYTES: Final = 40
 
 
-@dataclass(slots=True)
-class Script:
-    """`compiled`: the function of Lua; None before the first use."""
+class Scripts:
+    """The sources that a command can use, by their SHA-1 in lower case. `known`: those of the gateway."""
 
-    source: bytes
-    compiled: Any = None
+    def __init__(self, known: SizedCache[bytes] | None = None) -> None:
+        self._known = known or SizedCache()
+        self._kept: dict[bytes, bytes] = {}  # the gateway can drop a script while the command waits
 
+    def get(self, digest: bytes) -> bytes | None:
+        """The source, or None."""
+        source = self._kept.get(digest)
+        if source is None and (source := self._known.get(digest)) is not None:
+            self._kept[digest] = source
+        return source
 
-Scripts = dict[bytes, Script]  # by the SHA-1 of the source, in lower case
+    def add(self, digest: bytes, source: bytes) -> None:
+        """Make a script known."""
+        self._kept[digest] = source
+        self._known.add(digest, source, len(source))
 
 
 class KnownScripts:
@@ -36,30 +45,32 @@ class KnownScripts:
     def __init__(self, rows: Rows, database: int) -> None:
         self._rows = rows
         self._database = database
-        self._scripts: Scripts = {}
+        self._scripts = SizedCache[bytes]()
         self._version = 0
         self._read_s = float("-inf")  # when the read of that version began
 
     async def current(self, digests: Iterable[bytes]) -> Scripts:
         """The scripts for a command that has begun before this call, with the stored ones among `digests`.
 
-        The command can add to them. After a flush, later commands get another dictionary.
+        The command can add to them. After a flush, later commands get others.
         """
         began_s = machine.monotonic_s()
         if began_s - self._read_s >= limits.SCRIPTS_KNOWN_S:
             flushed = self._address(FLUSHED)
             version = version_of((await self._rows.load([flushed])).rows[flushed])
             if began_s >= self._read_s:
-                self._scripts = self._scripts if version == self._version else {}
+                self._scripts = self._scripts if version == self._version else SizedCache()
                 self._version, self._read_s = version, began_s
-        scripts = self._scripts
+        scripts = Scripts(self._scripts)
         unknown = {
-            self._address(STORED + one): one for one in digests if one not in scripts and len(one) == _DIGEST_BYTES
+            self._address(STORED + one): one
+            for one in digests
+            if scripts.get(one) is None and len(one) == _DIGEST_BYTES
         }
         if unknown:
             for address, row in (await self._rows.load([*unknown])).rows.items():
                 if row is not None:
-                    scripts[unknown[address]] = Script(row.value[r.HEADER_BYTES :])
+                    scripts.add(unknown[address], row.value[r.HEADER_BYTES :])
         return scripts
 
     async def flushed(self) -> None:

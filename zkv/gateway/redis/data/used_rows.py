@@ -47,7 +47,7 @@ class UsedRows:
         """Whether the key probably does not exist."""
         if self.recent is None or not self._new_keys.are_expected(self._command):
             return False
-        return is_head(address.key) and not self.recent.has_seen(address)
+        return is_head(address.key) and not self.recent.has_seen(address) and address not in self.assumed
 
     def next_load(self) -> Sequence[RowAddress]:
         """The wanted rows. A command that only reads loads its head rows again with them, which saves their check.

@@ -83,6 +83,7 @@ class View:
         self.expired: dict[RowAddress, int] = {}  # head rows that were taken as absent, and that no write replaces
         self.flushed: list[int] = []  # databases whose stored keys the commit deletes before the writes
         self.left_pages: dict[PagesOfKey, int] = {}  # see Rows.sweep_at
+        self.assigned: list[Entry] = []  # the keys of all calls of `set`; scripts count their memory by it
         self._used = used
         self._generation = generation
         self._entries: dict[tuple[int, bytes], Entry] = {}
@@ -92,6 +93,11 @@ class View:
         """Let a client read a database. Raises RedisError. `writes` checks its right to write."""
         rights.require_read(database)
         self._users.setdefault(database, {})[rights] = None
+
+    @property
+    def key_count(self) -> int:
+        """The number of keys that were used."""
+        return len(self._entries)
 
     def entry(self, database: int, key: bytes) -> Entry:
         """The key with its stored value."""
@@ -114,6 +120,7 @@ class View:
     def set(self, entry: Entry, value: Value, expires_ms: int = 0) -> None:
         """Give the key a value and a time of expiry; 0: none."""
         entry.value, entry.expires_ms, entry.is_written = value, expires_ms, True
+        self.assigned.append(entry)
         if expires_ms and expires_ms <= self.now_ms:
             self.delete(entry)
 

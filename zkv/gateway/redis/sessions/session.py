@@ -11,7 +11,8 @@ from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, wrong_arity
 from zkv.gateway.redis.data.store import RowAddress, Versions
-from zkv.gateway.redis.execution import Call, Executor, Group
+from zkv.gateway.redis.execution import Executor
+from zkv.gateway.redis.groups import Call, Group
 from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
 from zkv.gateway.redis.replies import Push, RedisError, Reply, encode
 from zkv.gateway.redis.rights import Rights

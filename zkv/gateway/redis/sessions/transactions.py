@@ -5,7 +5,7 @@ from zkv.gateway.redis.commands.needs import ANY_USER, READ
 from zkv.gateway.redis.commands.registry import all_keys
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.store import RowAddress
-from zkv.gateway.redis.execution import Group
+from zkv.gateway.redis.groups import Group
 from zkv.gateway.redis.replies import OK, RedisError, Reply
 from zkv.gateway.redis.sessions.registry import Words, session_command
 from zkv.gateway.redis.sessions.session import ITEM_BYTES, Session

@@ -5,8 +5,8 @@ from typing import Any, Final
 
 import msgpack
 
-from zkv.gateway.redis.lua_libraries.state import LuaState, array_length
 from zkv.gateway.redis.replies import RedisError
+from zkv.gateway.redis.scripts.libraries.state import LuaState, array_length
 
 _STRING_8: Final = 0xD9  # the type of a string whose length is one byte
 

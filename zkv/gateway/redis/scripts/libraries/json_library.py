@@ -5,8 +5,8 @@ from json.encoder import encode_basestring
 from math import isfinite
 from typing import Any, Final
 
-from zkv.gateway.redis.lua_libraries.state import LuaState, array_length
 from zkv.gateway.redis.replies import RedisError
+from zkv.gateway.redis.scripts.libraries.state import LuaState, array_length
 
 _SPARSE_MAX: Final = 10  # a longer array must be half full
 

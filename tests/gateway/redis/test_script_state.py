@@ -1,0 +1,173 @@
+"""What scripts leave in a gateway and in its states of Lua: it is bounded, and belongs to one user."""
+
+import asyncio
+from hashlib import sha1
+
+import pytest
+
+from tests.gateway.access.policies import access_of, login_of, rules_of
+from tests.gateway.redis.conftest import RedisClient
+from zkv.core.access.rules import Right
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.pubsub import Channels
+from zkv.gateway.redis.scripts import runner
+from zkv.gateway.redis.service import RedisServer
+
+POLICY = rules_of(reader=(Right.READ, "redis-0"), writer=(Right.WRITE, "redis-0"), app=(Right.WRITE, "redis-*"))
+COUNTER = "#!lua name=lib\nlocal n = 0 redis.register_function('count', function() n = n + 1 return n end)"
+
+
+@pytest.fixture
+def users(rows, loop):
+    server = RedisServer(rows, lambda *_: None, 6379, Channels(), access=access_of(POLICY))
+    clients = {name: RedisClient(server, loop) for name in ("reader", "writer", "app")}
+    for name, client in clients.items():
+        client.session.rights.login = login_of(name, POLICY)
+    return clients
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "rawset(redis, 'call', function() end)",
+        "rawset(_G, 'redis', {})",
+        "rawset(cjson, 'encode', tostring)",
+        "table.insert(math, 1)",
+        "setmetatable(redis, {})",
+        "getmetatable('').__index.upper = tostring",
+        "getmetatable(redis.sha1hex).__call = tostring",
+        "getmetatable(select(2, pcall(cjson.decode, 1))).__gc = tostring",
+        "getfenv(0).string.upper = tostring",
+        "setfenv(0, {})",
+        "cjson.encode_number_precision(1)",
+        "load(function() end)() string = nil",
+    ],
+)
+def test_a_script_cannot_change_the_environment(users, change):
+    assert users["reader"]("EVAL_RO", f"{change} return 1", 0).startswith("ERR")
+    script = "return {redis.call('ECHO', ('a'):upper()), cjson.encode({0.25}), #math}"
+    assert users["reader"]("EVAL_RO", script, 0) == users["app"]("EVAL", script, 0) == [b"A", b"[0.25]", 0]
+
+
+def test_the_variables_of_a_library_belong_to_the_caller(users):
+    users["app"]("FUNCTION", "LOAD", COUNTER)
+    assert [users[name]("FCALL_RO", "count", 0) for name in ("reader", "reader", "app", "reader")] == [1, 2, 1, 3]
+
+
+def test_the_least_recently_used_state_is_dropped(users, monkeypatch):
+    monkeypatch.setattr(limits, "LUA_STATES", 2)
+    users["app"]("FUNCTION", "LOAD", COUNTER)
+    callers = ("app", "reader", "app", "writer", "reader")
+    assert [users[name]("FCALL_RO", "count", 0) for name in callers] == [1, 1, 2, 1, 1]
+
+
+def test_a_seed_does_not_reach_the_next_script(users):
+    numbers = []
+    for _ in range(2):
+        users["reader"]("EVAL_RO", "math.randomseed(1)", 0)
+        numbers.append(users["app"]("EVAL", "return math.random(2^30)", 0))
+    assert numbers[0] != numbers[1]
+
+
+def test_each_attempt_gets_the_same_random_numbers(redis):
+    assert redis("EVAL", "return redis.call('EXISTS', math.random(2^30))", 0) == 0
+
+
+def test_a_user_of_one_database_cannot_remove_scripts_or_functions(users):
+    digest = users["app"]("SCRIPT", "LOAD", "return 1").decode()
+    users["app"]("FUNCTION", "LOAD", COUNTER)
+    for words in [("SCRIPT", "FLUSH"), ("FUNCTION", "FLUSH"), ("FUNCTION", "LOAD", "REPLACE", COUNTER)]:
+        assert users["writer"](*words).startswith("NOPERM")
+    assert (users["app"]("EVALSHA", digest, 0), users["app"]("FCALL_RO", "count", 0)) == (1, 1)
+
+
+def test_a_gateway_drops_old_scripts_and_reads_stored_ones_again(redis, monkeypatch):
+    monkeypatch.setattr(limits, "SCRIPTS_BYTES_MAX", 10_000)
+    stored = redis("SCRIPT", "LOAD", "return -1").decode()
+    sources = [f"return {number} --{'x' * 1_000}" for number in range(20)]
+    for source in sources:
+        redis("EVAL", source, 0)
+    first, *_, last = [sha1(source.encode()).hexdigest() for source in sources]
+    assert redis("EVALSHA", first, 0).startswith("NOSCRIPT")
+    assert (redis("EVALSHA", last, 0), redis("EVALSHA", stored, 0)) == (19, -1)
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        ("local t = {} t[1] = t t[2] = t return t", "contains itself"),
+        ("local t = {1} for i = 1, 90 do t = {t, t} end return t", "too large"),
+        ("local s = ('x'):rep(4e4) return {s, s, s}", "too large"),
+        ("error(('x'):rep(2e5))", "too large"),
+        ("local s = ('x'):rep(4e4) pcall(redis.pcall, 'RPUSH', 'list', s, s, s)", "too large"),
+        ("redis.call('SET', 'a', ('x'):rep(4e4)) pcall(redis.pcall, 'MGET', 'a', 'a', 'a')", "too large"),
+        ("for i = 1, 1e9 do pcall(redis.pcall, 'SETRANGE', i, 9e4, 'x') end", "too much memory"),
+        ("for i = 1, 1e9 do redis.call('RPUSH', 'list', ('x'):rep(4e4)) end", "too much memory"),
+        ("for i = 1, 1e9 do redis.call('PUBLISH', 'news', ('x'):rep(4e4)) end", "too much memory"),
+        ("for i = 1, 1e9 do redis.call('GET', i) end", "too much memory"),
+        ("redis.call('RPUSH', 'a', ('x'):rep(9e4)) for i = 1, 20 do redis.call('COPY', 'a', i) end", "too much memory"),
+    ],
+)
+def test_a_script_with_too_much_data_writes_nothing(redis, monkeypatch, script, reason):
+    monkeypatch.setattr(limits, "SCRIPT_MESSAGE_BYTES_MAX", 100_000)
+    monkeypatch.setattr(limits, "SCRIPT_DATA_BYTES_MAX", 300_000)
+    assert reason in redis("EVAL", f"redis.call('SET', 'k', 1) {script}", 0)
+    assert redis("DBSIZE") == 0
+
+
+def test_a_killed_script_aborts_its_transaction(redis):
+    for words in [("MULTI",), ("SET", "a", 1), ("EVAL", "local t = {} t[1] = t return t", 0), ("SET", "b", 1)]:
+        redis(*words)
+    assert redis("EXEC").startswith("ERR Script killed")
+    assert redis("DBSIZE") == 0
+
+
+def test_a_transaction_has_the_results_and_errors_of_its_scripts(redis):
+    redis("MULTI")
+    redis("SET", "n", 1)
+    redis("EVAL", "return redis.call('INCR', 'n')", 0)
+    redis("EVAL", "return (", 0)
+    redis("INCR", "n")
+    done, second, error, third = redis("EXEC")
+    assert (done, second, str(error)[:19], third) == (b"OK", 2, "ERR Error compiling", 3)
+
+
+@pytest.mark.parametrize(
+    "retry",
+    [
+        "repeat until pcall(redis.call, 'KEYS', '*')",
+        "repeat until xpcall(function() redis.call('KEYS', '*') end, function() while true do end end)",
+        "repeat until coroutine.resume(coroutine.create(function() redis.call('KEYS', '*') end))",
+    ],
+)
+def test_a_script_cannot_catch_the_end_of_an_attempt(redis, clock, retry):
+    assert redis("EVAL", f"{retry} return 1", 0) == 1
+
+
+def test_a_script_does_not_mix_rows_that_the_cache_had_at_different_times(redis, other, loop):
+    redis("MSET", "a", 0, "b", 0)
+    script = "local a = redis.call('GET', 'a') return redis.call('SET', 'sum', a + redis.call('GET', 'b'))"
+
+    async def interleave(turns):
+        for words in [("MULTI",), ("GET", "a"), ("EVAL", "return 1", 0), ("EVAL", script, 0)]:
+            await redis.ask(*words)
+        running = asyncio.ensure_future(redis.ask("EXEC"))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        await other.ask("MSET", "a", turns + 1, "b", -turns - 1)
+        await running
+        return await redis.ask("GET", "sum")
+
+    assert [loop.run_until_complete(interleave(turns)) for turns in range(6)] == [b"0"] * 6
+
+
+@pytest.mark.parametrize("script", ["return {map = {[{}] = 1}}", "error({})", "cjson.decode(1)", "redis.sha1hex()"])
+def test_a_wrong_value_gets_an_error(redis, caplog, script):
+    assert redis("EVAL", script, 0).startswith("ERR ")
+    assert not caplog.records
+
+
+def test_the_error_without_lupa_names_the_remedy(redis, monkeypatch):
+    monkeypatch.setattr(runner, "find_spec", lambda name: None)
+    runner._require_lupa.cache_clear()
+    assert "Python 3.11 to 3.14" in redis("EVAL", "return 1", 0)

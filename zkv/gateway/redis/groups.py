@@ -1,0 +1,69 @@
+"""Commands that a client has sent, as the executor gets them."""
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from zkv.errors import ZkvError
+from zkv.gateway.redis.commands.registry import Command, Rights
+from zkv.gateway.redis.data.rows import head_key
+from zkv.gateway.redis.data.store import RowAddress, Versions
+from zkv.gateway.redis.replies import RedisError, Reply
+from zkv.gateway.redis.scripts.runner import Runner
+
+
+class Call(NamedTuple):
+    """One command with its arguments, in a database."""
+
+    command: Command
+    arguments: Sequence[bytes]
+    database: int
+
+    @property
+    def keys(self) -> Iterable[RowAddress]:
+        """The head rows of the keys that the command names. Raises RedisError if a key is too long."""
+        return [RowAddress(self.database, head_key(key)) for key in self.command.keys(self.arguments)]
+
+
+class Group:
+    """Commands of one client. `watched`: versions that head rows must have, or the reply is a null array.
+
+    `rights`: what their client may do; None: everything. `is_last_attempt`: a blocking command does not wait.
+    `is_transaction`: they take effect together. Otherwise they take effect in order, and usually together.
+    """
+
+    def __init__(
+        self,
+        calls: Sequence[Call],
+        *,
+        version: int,
+        rights: Rights | None = None,
+        watched: Versions | None = None,
+        is_transaction: bool = False,
+    ) -> None:
+        self.calls = calls
+        self.version = version
+        self.rights = rights
+        self.watched = watched or {}
+        self.is_transaction = is_transaction
+        self.is_last_attempt = is_transaction
+        self.is_refused = False  # the only reply is that of the whole transaction: a changed key, or an error
+        self.outage: ZkvError | None = None  # the cluster did not reply
+        self.memory: dict[object, object] = {}  # see Context.memory
+        self.runner: Runner | None = None  # if a command has the flag RUNS_SCRIPT
+        self.awaited: Versions = {}  # a blocked command waits until one of these rows has another version
+
+    @property
+    def is_divisible(self) -> bool:
+        """Whether `halves` can be executed instead."""
+        return len(self.calls) > 1 and not self.is_transaction and self.runner is None
+
+    def halves(self) -> "list[Group]":
+        """Two groups with the same commands."""
+        middle = len(self.calls) // 2
+        parts = (self.calls[:middle], self.calls[middle:])
+        return [Group(calls, version=self.version, rights=self.rights) for calls in parts]
+
+    def refuse(self, error: RedisError) -> list[Reply]:
+        """Return the replies for an error of all commands."""
+        self.is_refused = True
+        return [error] if self.is_transaction else [error] * len(self.calls)

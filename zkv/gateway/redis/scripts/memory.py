@@ -1,0 +1,38 @@
+"""Counts the memory of the gateway that the scripts of one execution use."""
+
+from typing import Final
+
+from zkv.gateway.redis.data.collections import Collection, Value
+from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.data.view import View
+from zkv.gateway.redis.scripts.messages import ITEM_BYTES
+
+_KEY_BYTES: Final = 500  # of a key in a view, without its name and value
+
+
+class ViewMemory:
+    """`bytes`: an estimate of the keys, changes, messages and results."""
+
+    def __init__(self, view: View) -> None:
+        self.bytes = 0
+        self._view = view
+        self._keys = 0
+        self._sizes: dict[RowAddress, int] = {}
+
+    def count(self, words: list[bytes], *, keeps_words: bool) -> None:
+        """A command has run. `keeps_words`: it can have added its arguments to a collection or to the messages."""
+        view = self._view
+        new_keys, self._keys = view.key_count - self._keys, view.key_count
+        if new_keys or (keeps_words and not view.assigned):
+            self.bytes += _KEY_BYTES * new_keys + ITEM_BYTES * len(words) + sum(map(len, words))
+        for entry in view.assigned:  # a short command can make a large value, as SETRANGE and COPY do
+            size = _changed_bytes(entry.value)
+            self.bytes += size - self._sizes.get(entry.address, 0)
+            self._sizes[entry.address] = size
+        view.assigned.clear()
+
+
+def _changed_bytes(value: Value | None) -> int:
+    if not isinstance(value, Collection):
+        return len(value or b"")
+    return sum([page.size + ITEM_BYTES * page.count for one in value.lists for page in one.pages if page.is_changed])

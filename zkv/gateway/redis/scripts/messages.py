@@ -1,0 +1,113 @@
+"""The messages between a gateway and a worker.
+
+The gateway sends a request. The worker asks questions, each of which gets an answer, and then sends an outcome. A
+worker runs the code of clients, so the gateway checks the size and the types of its messages.
+"""
+
+import struct
+from collections.abc import Callable
+from typing import Any, Final, Literal
+
+import msgspec
+
+HEADER: Final = struct.Struct("<If")  # bytes of the message; seconds of CPU time that it grants or reports
+ITEM_BYTES: Final = 64  # what a word of a command or an item of a result counts besides its text
+DEPTH_MAX: Final = 100  # of the tables of a result
+OUT_OF_MEMORY_STATUS: Final = 12  # the exit status of a worker whose script has used too much memory
+
+
+class Settings(msgspec.Struct, array_like=True):
+    """The limits of a worker; see limits.py."""
+
+    memory_bytes: int
+    address_bytes: int
+    message_bytes: int
+    state_bytes: int
+    states: int
+
+
+class _Message(msgspec.Struct, array_like=True, gc=False):
+    pass
+
+
+class Run(_Message, tag=1):
+    """Request: run a script, or the function `name` of a library. `digest`: the SHA-1 of the source."""
+
+    user: str
+    digest: bytes
+    name: bytes | None
+    keys: list[bytes]
+    arguments: list[bytes]
+    seed: int
+
+
+class Load(_Message, tag=2):
+    """Request: compile a script, or load a library and list its functions."""
+
+    user: str
+    digest: bytes
+    is_library: bool
+
+
+class Command(_Message, tag=3):
+    """Question: redis.call. `version`: of the protocol, for the reply."""
+
+    words: list[bytes]
+    version: int
+
+
+class NeedSource(_Message, tag=4):
+    """Question: the worker has not compiled the source of the request."""
+
+
+class Answer(_Message, tag=5):
+    """`value`: the source, or a reply as Lua has it. `is_aborted`: the script must end; its outcome is not used."""
+
+    value: Any
+    is_aborted: bool = False
+
+
+class Returned(_Message, tag=6):
+    """Outcome: the items of the result in prefix order. `kinds`: the type of each, as its first byte in RESP3.
+
+    The value of an array, a set or a map is the number of its items.
+    """
+
+    kinds: bytes
+    values: list[bytes | int | float]
+
+
+class NotLoaded(_Message, tag=7):
+    """Outcome: the source has an error."""
+
+    error: bytes
+
+
+class Function(_Message):
+    """A function that a library has registered."""
+
+    name: bytes
+    description: bytes | None
+    flags: list[bytes]
+
+
+class Loaded(_Message, tag=8):
+    """Outcome of Load. A script has no functions."""
+
+    functions: list[Function]
+
+
+class Exceeded(_Message, tag=9):
+    """Outcome: the script was ended."""
+
+    limit: Literal["time", "memory", "message", "depth"]
+
+
+Request = Run | Load
+Question = Command | NeedSource
+Outcome = Returned | NotLoaded | Loaded | Exceeded
+Ask = Callable[[Question], Answer]
+
+encode: Final = msgspec.msgpack.Encoder().encode
+decode_in_worker: Final = msgspec.msgpack.Decoder(Request | Answer).decode
+decode_in_gateway: Final = msgspec.msgpack.Decoder(Question | Outcome).decode

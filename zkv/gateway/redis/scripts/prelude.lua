@@ -1,0 +1,295 @@
+-- The environment of scripts. It runs once in a new Lua state, with the values that engine.py passes.
+-- Scripts never get an object of Python, and cannot change a table or a setting that a later script sees.
+local host = ...
+local error, type, pcall, xpcall, next, select, unpack = error, type, pcall, xpcall, next, select, unpack
+local rawget, rawset, setmetatable, loadstring, setfenv = rawget, rawset, setmetatable, loadstring, setfenv
+local concat, insert, floor, create, resume = table.concat, table.insert, math.floor, coroutine.create, coroutine.resume
+local sethook, exit = debug.sethook, os.exit
+local message_bytes, item_bytes = host.message_bytes, host.item_bytes
+
+local ending      -- why the running script must end: the name of a limit, or 'aborted'
+local version     -- of the protocol, for the replies that the script sees
+local registered  -- the functions of the library that is being loaded
+
+-- Errors ---------------------------------------------------------------------------------------------------------------
+
+local function stop(reason)
+  if reason == 'memory' and host.exit_status then exit(host.exit_status) end
+  ending = ending or reason
+  error(ending, 0)
+end
+
+-- Each protected call passes its results through here, so that no script catches its own end.
+local function unless_ending(is_done, ...)
+  if not is_done and ... == 'not enough memory' then stop('memory') end
+  if ending then stop(ending) end
+  return is_done, ...
+end
+
+local function raised(is_done, ...)
+  if not is_done then error((...), 0) end
+  return ...
+end
+
+local function of_python(is_done, ...)
+  if is_done then return ... end
+  local failure = ...
+  raised(unless_ending(false, type(failure) == 'string' and failure or host.error_text(failure)))
+end
+
+local function wrapped(run)
+  return function(...) return of_python(pcall(run, ...)) end
+end
+
+-- Read-only tables -----------------------------------------------------------------------------------------------------
+
+local is_read_only = {}
+local function refuse() error('Attempt to modify a readonly table', 2) end
+local function read_only(values)
+  local proxy = setmetatable({}, {__index = values, __newindex = refuse, __metatable = false})
+  is_read_only[proxy] = true
+  return proxy
+end
+
+local function raw_writer(write)
+  return function(target, ...)
+    if is_read_only[target] then error('Attempt to modify a readonly table', 2) end
+    return write(target, ...)
+  end
+end
+
+local function library(functions, made)
+  for name, run in next, functions do made[name] = wrapped(run) end
+  return read_only(made)
+end
+
+-- Random numbers: the generator of Redis, rand48, in two halves of 24 bits. That of C is shared by all states. ----------
+
+local high, low
+function math.randomseed(seed)
+  seed = floor(seed) % 2^32
+  high, low = floor(seed / 2^8), seed % 2^8 * 2^16 + 0x330E
+end
+
+function math.random(...)
+  local product = low * 0xECE66D + 11
+  high, low = (high * 0xECE66D + low * 0x5DE + floor(product / 2^24)) % 2^24, product % 2^24
+  local fraction, count = (high * 2^7 + floor(low / 2^17)) % (2^31 - 1) / (2^31 - 1), select('#', ...)
+  if count == 0 then return fraction end
+  if count > 2 then error('wrong number of arguments', 2) end
+  local first, last = ...
+  if count == 1 then first, last = 1, first end
+  first, last = math.modf(first), (math.modf(last))
+  if first > last then error('bad argument #' .. count .. " to 'random' (interval is empty)", 2) end
+  return floor(fraction * (last - first + 1)) + first
+end
+
+-- The table redis ------------------------------------------------------------------------------------------------------
+
+local execute = host.execute
+local function call(...)
+  if registered then return {err = 'ERR redis.call can only be called inside a script invocation'} end
+  local words, count = {...}, select('#', ...)
+  local bytes = count * item_bytes
+  for place = 1, count do
+    if type(words[place]) == 'string' then bytes = bytes + #words[place] end
+  end
+  if ending or bytes > message_bytes then stop('message') end
+  local is_aborted, reply = of_python(pcall(execute, version, ...))
+  if is_aborted then stop('aborted') end
+  return reply
+end
+
+local function register(name, callback)
+  if not registered then error('redis.register_function can only be called on FUNCTION LOAD command', 0) end
+  local description, given, flags = nil, {}, {}
+  if type(name) == 'table' then
+    name, callback, description, given = name.function_name, name.callback, name.description, name.flags or {}
+  end
+  if type(name) ~= 'string' then error('the name given to redis.register_function must be a string', 0) end
+  if type(callback) ~= 'function' then error('the callback given to redis.register_function must be a function', 0) end
+  if type(given) ~= 'table' then error('the flags given to redis.register_function must be a table', 0) end
+  if registered.by_name[name] then error('Function already exists in the library', 0) end
+  description = type(description) == 'string' and description or nil
+  local bytes = registered.bytes + 3 * item_bytes + #name + #(description or '')
+  for place, flag in ipairs(given) do
+    flags[place] = type(flag) == 'string' and flag or type(flag)
+    bytes = bytes + item_bytes + #flags[place]
+  end
+  if bytes > message_bytes then stop('message') end
+  registered.bytes, registered.by_name[name] = bytes, callback
+  insert(registered.listed, {name, description, flags})
+end
+
+local redis = read_only({
+  sha1hex = wrapped(host.sha1hex), LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  REPL_ALL = 3, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_NONE = 0, REDIS_VERSION = '7.2.4',
+  REDIS_VERSION_NUM = 0x00070204,
+  pcall = call,
+  call = function(...)
+    local reply = call(...)
+    if type(reply) == 'table' and reply.err ~= nil then error(reply, 0) end
+    return reply
+  end,
+  status_reply = function(text) return {ok = text} end,
+  error_reply = function(text)
+    if text:sub(1, 1) == '-' then text = text:sub(2) elseif not text:find(' ') then text = 'ERR ' .. text end
+    return {err = text}
+  end,
+  setresp = function(wanted)
+    if wanted ~= 2 and wanted ~= 3 then error('RESP version must be 2 or 3.', 0) end
+    version = wanted
+  end,
+  log = function() end, set_repl = function() end, replicate_commands = function() return true end,
+  breakpoint = function() return false end, debug = function() end,
+  acl_check_cmd = function() return true end,
+  register_function = register,
+})
+
+-- The global variables -------------------------------------------------------------------------------------------------
+
+string.dump = nil
+getmetatable('').__metatable = false
+table.insert = raw_writer(insert)
+function coroutine.resume(...) return unless_ending(resume(...)) end
+function coroutine.wrap(run)
+  local thread = create(run)
+  return function(...) return raised(unless_ending(resume(thread, ...))) end
+end
+
+local globals = {
+  redis = redis, server = redis, cjson = library(host.cjson, {null = host.null}), cmsgpack = library(host.cmsgpack, {}),
+  bit = library(host.bit, {}), struct = library(host.struct, {}), os = read_only({clock = os.clock, time = os.time}),
+  string = read_only(string), table = read_only(table), math = read_only(math), coroutine = read_only(coroutine),
+  rawset = raw_writer(rawset),
+  pcall = function(...) return unless_ending(pcall(...)) end,
+  xpcall = function(run, handle)
+    return unless_ending(xpcall(run, function(failure) return ending or handle(failure) end))
+  end,
+}
+for _, name in ipairs({'_VERSION', 'assert', 'collectgarbage', 'error', 'getmetatable', 'ipairs', 'next', 'pairs',
+                       'rawequal', 'rawget', 'select', 'setmetatable', 'tonumber', 'tostring', 'type', 'unpack'}) do
+  globals[name] = _G[name]
+end
+setmetatable(globals, {__index = function(_, name)
+  error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+end})
+local environment = read_only(globals)
+globals._G = environment
+
+local function load_text(text, name) -- only text: damaged bytecode could do anything
+  if type(text) ~= 'string' then error("bad argument #1 to 'loadstring' (string expected)", 2) end
+  if text:byte() == 27 then return nil, 'bytecode is not allowed' end
+  local run, message = loadstring(text, name)
+  if not run then return nil, select(2, unless_ending(false, message)) end
+  return setfenv(run, environment)
+end
+globals.loadstring = load_text
+globals.load = function(read, name)
+  local parts = {}
+  for part in read do
+    if part == '' then break end
+    parts[#parts + 1] = part
+  end
+  return load_text(concat(parts), name)
+end
+debug = nil -- lupa would make a traceback for each error
+
+-- Results: see Returned in messages.py. No metamethod runs here. ---------------------------------------------------------
+
+local kinds, values, count, bytes
+
+local function put(kind, value)
+  count, bytes = count + 1, bytes + item_bytes + (type(value) == 'string' and #value or 0)
+  if bytes > message_bytes then stop('message') end
+  kinds[count], values[count] = kind, value
+  return count
+end
+
+local function field(value, name, wanted)
+  local found = rawget(value, name)
+  return type(found) == wanted and found
+end
+
+local function flatten(value, depth)
+  local kind = type(value)
+  if kind == 'string' then return put('$', value) end
+  if kind == 'number' or value == true then return put(':', value == true and 1 or value) end
+  if kind ~= 'table' then return put('_', 0) end
+  if depth > host.depth_max then stop('depth') end
+  if field(value, 'err', 'string') then return put('-', value.err) end
+  if field(value, 'ok', 'string') then return put('+', value.ok) end
+  if field(value, 'double', 'number') then return put(',', value.double) end
+  local map, set, items = field(value, 'map', 'table'), field(value, 'set', 'table'), 0
+  local place = put(map and '%' or set and '~' or '*', 0)
+  if map or set then
+    for key, one in next, map or set do
+      if map and type(key) == 'table' then error('the key of a map in a result must not be a table', 0) end
+      flatten(key, depth + 1)
+      if map then flatten(one, depth + 1) end
+      items = items + (map and 2 or 1)
+    end
+  else
+    while rawget(value, items + 1) ~= nil do
+      items = items + 1
+      flatten(value[items], depth + 1)
+    end
+  end
+  values[place] = items
+end
+
+local function error_text(failure)
+  local text = type(failure) == 'table' and field(failure, 'err', 'string')
+  if not text then
+    text = (type(failure) == 'string' or type(failure) == 'number') and tostring(failure) or 'unknown error'
+    if not (text .. ' '):find('^%u[^%l ]* ') then text = 'ERR ' .. text end
+  end
+  if #text > message_bytes then stop('message') end
+  return text
+end
+
+-- Requests. Each returns the name of an exceeded limit or nil, and two results. -------------------------------------------
+
+local loaded = {} -- scripts, and the functions of libraries by name
+
+local function guarded(handle)
+  return function(...)
+    ending, version, registered = nil, 2, nil
+    if host.is_late then sethook(function() if host.is_late() then stop('time') end end, '', 100000) end
+    local is_done, first, second = pcall(handle, ...)
+    sethook()
+    kinds, values = nil, nil
+    if not is_done then pcall(stop, 'memory') end -- the handlers catch all other errors
+    if ending == 'aborted' then return nil, '_', {0} end
+    return ending, first, second
+  end
+end
+
+local function load(code, source, is_library)
+  local text = source:sub(1, 2) == '#!' and (source:match('\n.*') or '') or source
+  local run, message = load_text(is_library and text or 'local KEYS, ARGV = ...; ' .. text, '@user_script')
+  if not run then return error_text('ERR Error compiling script (new function): ' .. message) end
+  if not is_library then
+    loaded[code] = run
+    return nil, {}
+  end
+  registered = {by_name = {}, listed = {}, bytes = 0}
+  math.randomseed(0) -- each worker must get the same functions
+  local is_done, failure = unless_ending(pcall(run))
+  if not is_done then return error_text(failure) end
+  loaded[code] = registered.by_name
+  return nil, registered.listed
+end
+
+local function run(code, name, keys, arguments, seed)
+  local callback = loaded[code]
+  if name then callback = callback[name] end
+  math.randomseed(seed)
+  local is_done, result = unless_ending(pcall(callback, keys, arguments))
+  kinds, values, count, bytes = {}, {}, 0, 0
+  if is_done then is_done, result = unless_ending(pcall(flatten, result, 0)) end
+  if not is_done then return '-', {error_text(result)} end
+  return concat(kinds), values
+end
+
+return function(code) return loaded[code] ~= nil end, guarded(load), guarded(run)

@@ -40,6 +40,8 @@ DEEP_FUNCTIONS = {
 
 # Top level of a process, of a simulation or of a script: every error ends it and is reported as its result.
 TOP_LEVEL = {"zkv/server/run.py", "zkv/sim/run.py", "zkv/gateway/redis/scripts/workers.py"}
+# Top level of a client's command: every error becomes its reply and a line of the log.
+TOP_LEVEL |= {f"zkv/gateway/{folder}/connection.py" for folder in ("connections", "http", "mongo", "redis")}
 
 # Modules that are started by name (a console script, `python -m`, an entry point of pytest) and not imported.
 ENTRY_POINTS = {

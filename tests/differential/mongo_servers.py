@@ -100,7 +100,7 @@ class InMemory:
 
     def link(self, gateway: int = 0) -> Link:
         chosen = self._gateways[gateway % len(self._gateways)]
-        return MemoryLink(self.loop, Connection(chosen, _ADDRESS, on_end=lambda _: None))
+        return MemoryLink(self.loop, Connection(chosen, _ADDRESS))
 
 
 @contextmanager

@@ -4,12 +4,19 @@ import logging
 from pathlib import Path
 from typing import Final
 
+from zkv.errors import ZkvError
 from zkv.gateway import limits
 from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
 _TEXT_CHARACTERS_MAX: Final = 400
+
+
+class UnexpectedError(ZkvError):
+    """A command has met a bug of the gateway."""
+
+    advice = "check the effect of a write before you repeat it, and report the line of the log"
 
 
 def warn(kind: str, text: str) -> None:

@@ -3,4 +3,34 @@
 Read them at the time of use, as `limits.LOG_PAUSE_S`, so that tests can set small values.
 """
 
+# Connections of each protocol, with those in a TLS handshake. A further one gets the protocol's error or is closed.
+CONNECTIONS_MAX = 10_000
+# The memory of one connection: input, queued commands, unread replies and messages, and state such as subscriptions.
+# Above it, the connection is closed, or a command that adds state is refused.
+CONNECTION_BYTES_MAX = 128 * 1024 * 1024
+# The memory of one connection before its login, if the cluster has users. Above it, the connection is closed.
+BEFORE_LOGIN_BYTES_MAX = 1024 * 1024
+# One command or request body before a login, if the cluster has users. A larger one is refused.
+COMMAND_BEFORE_LOGIN_BYTES_MAX = 64 * 1024
+# The memory of all connections of a gateway. Above it, those without a login are closed first, then the largest.
+GATEWAY_BYTES_MAX = 256 * 1024 * 1024
+# The commands that a client sends before it reads its replies. Above it, the gateway reads no more until it does.
+READ_AHEAD_BYTES_MAX = 64 * 1024 * 1024
+
+# The time until the login of a Redis client, or the first command of a MongoDB client. Then the connection is closed.
+LOGIN_S_MAX = 30.0
+# The time that a client reads no reply while the gateway cannot read its input either, or that a request of HTTP or
+# MongoDB stays incomplete without further bytes. Then the connection is closed.
+STALLED_S_MAX = 30.0
+# The time that running commands have when a gateway stops. Then their connections are closed.
+STOP_S_MAX = 5.0
+
+# The time of a TLS handshake. Then the connection is closed.
+HANDSHAKE_S_MAX = 10.0
+# TLS handshakes at the same time. Further connections are closed.
+HANDSHAKES_MAX = 2_000
+# TLS handshakes of one client address at the same time. Further connections are closed.
+HANDSHAKES_PER_ADDRESS_MAX = 1_000
+
+TURN_S = 0.001  # how long the commands of one connection run before the other connections have their turns
 LOG_PAUSE_S = 60.0  # between two log lines of one kind that clients cause

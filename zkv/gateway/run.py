@@ -11,27 +11,27 @@ from contextlib import AsyncExitStack
 from functools import partial
 from importlib.util import find_spec
 from types import MappingProxyType
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import zkv
 from zkv.client.aio import AsyncClient
 from zkv.core.access.rules import AccessRules
-from zkv.errors import AccessDeniedError, ClusterReplaced, StartError, Timeout, Unavailable
+from zkv.errors import AccessDeniedError, ClusterReplaced, StartError, Timeout, Unavailable, ZkvError
+from zkv.gateway import client_log
 from zkv.gateway.access.access import Access, AccessOptions
-from zkv.gateway.access.tls_connections import Accept, accept_plain
-from zkv.gateway.client_log import RateLimit
+from zkv.gateway.access.tls_connections import Accept, NewProtocol, accept_plain
 from zkv.gateway.service import Listener, Service, load_service
 from zkv.server.exposure import is_loopback
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc
 
 log = logging.getLogger("zkv")
 T = TypeVar("T")
+_BACKLOG: Final = 2_048  # connections that wait while the gateway is busy; with more, clients wait seconds longer
 
 
 def run(serving: Coroutine[Any, Any, None]) -> None:
     """Run `serve`. If uvloop is installed, it saves CPU time for each connection."""
     raise_open_files_limit()  # each connection needs one
-    log.addFilter(RateLimit())
     if find_spec("uvloop") is None:
         asyncio.run(serving)
     else:
@@ -59,6 +59,8 @@ async def serve(
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stopping.set)
     async with AsyncExitStack() as stack:
+        log.addFilter(rate_limit := client_log.RateLimit())
+        stack.callback(log.removeFilter, rate_limit)
         if access_options.audit is not None:
             stack.callback(access_options.audit.close)
         connecting = asyncio.create_task(_connect(stack, cluster, timeout_s, access_options))
@@ -68,10 +70,13 @@ async def serve(
             connecting.cancel()
             return
         client, access = await connecting
+        services: list[Service] = []
+        stack.push_async_callback(_stop_all, services)
+        loop.set_exception_handler(_log_unhandled)
         for name, addresses in listeners.items():
             service = load_service(name)(client, addresses, access=access, **options.get(name, {}))
             await service.start()
-            stack.push_async_callback(service.stop)
+            services.append(service)
             for server in await listen_on_all(service, name, addresses, accept=access.accept, only_free=only_free):
                 stack.callback(server.close)  # without waiting: the service ends the connections
         _warn_if_exposed(listeners, access)
@@ -79,6 +84,21 @@ async def serve(
         log.info("ready")
         await ended
         log.info("stopping")
+
+
+async def _stop_all(services: Sequence[Service]) -> None:
+    """Stop the services side by side, so that their time limits do not add up."""
+    await asyncio.gather(*[service.stop() for service in services])
+
+
+def _log_unhandled(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Log what has reached the event loop, in one line."""
+    error = context.get("exception")
+    is_of_request = "future" in context and not isinstance(context["future"], asyncio.Task)
+    if error is None or isinstance(error, OSError):  # such as too many open files
+        client_log.warn("event loop", f"{context['message']}: {error}" if error else context["message"])
+    elif not (is_of_request and isinstance(error, ZkvError)):  # the client of a request can be gone
+        client_log.unexpected("gateway", error)
 
 
 def _warn_if_exposed(listeners: Mapping[str, Sequence[Listener]], access: Access) -> None:
@@ -145,7 +165,7 @@ async def listen_on_all(
     """Listen on the addresses. `only_free`: report those that are in use. Otherwise they raise StartError."""
     servers, in_use = [], []
     for address in addresses:
-        server = await _listen(service, address, accept, only_free=only_free)
+        server = await _listen(service, address, partial(accept, name), only_free=only_free)
         if server is None:
             in_use.append(address)
         else:
@@ -162,7 +182,9 @@ def warn_in_use(name: str, addresses: Sequence[Listener]) -> None:
     log.warning("%s: not at %s: in use; `zkv gateway --%s HOST:PORT` serves another port", name, in_use, name)
 
 
-async def _listen(service: Service, address: Listener, accept: Accept, *, only_free: bool) -> asyncio.Server | None:
+async def _listen(
+    service: Service, address: Listener, accept: Callable[[NewProtocol], asyncio.Protocol], *, only_free: bool
+) -> asyncio.Server | None:
     """Returns None if the address is in use and `only_free` is set. Raises StartError."""
     host = None if address.host == "*" else address.host.strip("[]")
     loop = asyncio.get_running_loop()
@@ -171,10 +193,10 @@ async def _listen(service: Service, address: Listener, accept: Accept, *, only_f
         return accept(lambda: service.connection(address))
 
     try:
-        return await loop.create_server(connection, host, address.port)
+        return await loop.create_server(connection, host, address.port, backlog=_BACKLOG)
     except OSError as error:
         if error.errno == errno.EADDRNOTAVAIL and host == "localhost":  # it also means ::1, which the host lacks
-            return await loop.create_server(connection, "127.0.0.1", address.port)
+            return await loop.create_server(connection, "127.0.0.1", address.port, backlog=_BACKLOG)
         if only_free and error.errno == errno.EADDRINUSE:
             return None
         is_name_error = isinstance(error, socket.gaierror)

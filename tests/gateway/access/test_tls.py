@@ -1,17 +1,21 @@
 import asyncio
 import logging
+import socket
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
+import uvloop
 
 from tests.gateway.access.certificates import client_context, write_certificate
 from zkv.errors import StartError
-from zkv.gateway.access import tls_connections
+from zkv.gateway import limits
 from zkv.gateway.access.certificate import Certificate
 from zkv.gateway.access.tls_connections import TlsConnections
+from zkv.gateway.connections.registry import Connections
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -19,19 +23,18 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 class Echo(asyncio.Protocol):
     """Sends back what it receives."""
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+    def connection_made(self, transport: Any) -> None:
         self.transport = transport
 
     def data_received(self, data: bytes) -> None:
-        assert isinstance(self.transport, asyncio.WriteTransport)
         self.transport.write(data)
 
 
 @asynccontextmanager
-async def serving(certificate: Certificate, *, handshake_s: float = 10.0) -> AsyncIterator[int]:
+async def serving(certificate: Certificate) -> AsyncIterator[int]:
     """Serve Echo with TLS. Yields the port."""
-    connections = TlsConnections(certificate, handshake_s=handshake_s)
-    server = await asyncio.get_running_loop().create_server(lambda: connections.accept(Echo), "127.0.0.1", 0)
+    connections = TlsConnections(certificate, Connections())
+    server = await asyncio.get_running_loop().create_server(lambda: connections.accept("echo", Echo), "127.0.0.1", 0)
     async with server:
         yield server.sockets[0].getsockname()[1]
 
@@ -63,6 +66,36 @@ async def connected_plainly(port: int) -> AsyncIterator[Streams]:
 async def echoed(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, text: bytes) -> bytes:
     writer.write(text)
     return await reader.readexactly(len(text))
+
+
+async def logged(caplog: pytest.LogCaptureFixture, count: int) -> None:
+    async with asyncio.timeout(30):
+        while len(caplog.messages) < count:
+            await asyncio.sleep(0.001)
+
+
+@pytest.mark.parametrize("run_loop", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_first_message_can_arrive_before_the_connection_is_accepted(tmp_path: Path, run_loop: Any) -> None:
+    def begin(port: int) -> ssl.SSLSocket:
+        plain = socket.create_connection(("127.0.0.1", port))
+        plain.setblocking(False)
+        secure = client_context().wrap_socket(plain, server_hostname="localhost", do_handshake_on_connect=False)
+        with suppress(ssl.SSLWantReadError):
+            secure.do_handshake()
+        return secure
+
+    def echo(secure: ssl.SSLSocket) -> bytes:
+        with secure:
+            secure.settimeout(30)
+            secure.do_handshake()
+            secure.sendall(b"a")
+            return secure.recv(1)
+
+    async def run() -> list[bytes]:
+        async with serving(Certificate(*write_certificate(tmp_path))) as port:
+            return [await asyncio.to_thread(echo, secure) for secure in [begin(port) for _ in range(3)]]
+
+    assert run_loop(run()) == [b"a"] * 3
 
 
 def test_new_certificate_is_used_without_ending_connections(tmp_path: Path) -> None:
@@ -102,10 +135,10 @@ def test_plain_client_is_refused_and_reported(tmp_path: Path, caplog: pytest.Log
                 async with connected_plainly(port) as (reader, writer):
                     writer.write(b"GET / HTTP/1.1\r\n\r\n")
                     assert b"HTTP" not in await reader.read()
+            await logged(caplog, 2)
 
     asyncio.run(run())
-    (warning,) = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
-    assert warning == "refused a connection from 127.0.0.1: the TLS handshake failed: http request"
+    assert caplog.messages == ["refused a connection from 127.0.0.1: the TLS handshake failed: http request"] * 2
 
 
 def test_old_versions_of_tls_are_refused(tmp_path: Path) -> None:
@@ -117,24 +150,33 @@ def test_old_versions_of_tls_are_refused(tmp_path: Path) -> None:
 def test_handshakes_that_never_end_are_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(tls_connections, "HANDSHAKES_PER_ADDRESS_MAX", 1)
+    monkeypatch.setattr(limits, "HANDSHAKES_PER_ADDRESS_MAX", 1)
+    monkeypatch.setattr(limits, "HANDSHAKE_S_MAX", 0.05)
 
     async def run() -> None:
         certificate = Certificate(*write_certificate(tmp_path))
-        async with serving(certificate, handshake_s=0.05) as port:
-            for _ in range(2):
+        async with serving(certificate) as port:
+            for count in (1, 2):
                 async with connected_plainly(port) as (reader, _):
                     assert await reader.read() == b""
+                await logged(caplog, count)
 
     asyncio.run(run())
-    (warning,) = caplog.messages  # one a minute
-    assert "the TLS handshake failed: SSL handshake is taking longer than 0.05 seconds" in warning
+    assert caplog.text.count("the TLS handshake failed: SSL handshake is taking longer than 0.05 seconds") == 2
 
 
+@pytest.mark.parametrize(
+    ("limit", "reason"),
+    [
+        ("HANDSHAKES_PER_ADDRESS_MAX", "too many TLS handshakes at the same time"),
+        ("HANDSHAKES_MAX", "too many TLS handshakes at the same time"),
+        ("CONNECTIONS_MAX", "there are 1 connections"),
+    ],
+)
 def test_handshakes_in_progress_are_bounded(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    limit: str, reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(tls_connections, "HANDSHAKES_PER_ADDRESS_MAX", 1)
+    monkeypatch.setattr(limits, limit, 1)
 
     async def run() -> None:
         async with (
@@ -145,7 +187,7 @@ def test_handshakes_in_progress_are_bounded(
             assert await reader.read() == b""
 
     asyncio.run(run())
-    assert caplog.messages == ["refused a connection from 127.0.0.1: too many TLS handshakes at the same time"]
+    assert caplog.messages[0] == f"refused a connection from 127.0.0.1: {reason}"
 
 
 @pytest.mark.parametrize("is_missing", [True, False])

@@ -3,11 +3,11 @@
 import asyncio
 from collections.abc import Callable
 
+from zkv.gateway.access.access import Access
 from zkv.gateway.http.connection import Answer, HttpConnection
 from zkv.gateway.http.messages import Request
 from zkv.gateway.http.problems import problem, refusal
 from zkv.gateway.http.server import HttpServer
-from zkv.gateway.request_metrics import RequestMetrics
 
 
 class FakeTransport(asyncio.Transport):
@@ -36,6 +36,12 @@ class FakeTransport(asyncio.Transport):
 
     abort = close
 
+    def is_closing(self) -> bool:
+        return self.is_closed
+
+    def get_write_buffer_size(self) -> int:
+        return 0
+
     @property
     def bodies(self) -> list[str]:
         """The bodies of the responses, which are lines of text."""
@@ -43,8 +49,8 @@ class FakeTransport(asyncio.Transport):
 
 
 def connect(handle: Callable[[Request], Answer]) -> tuple[HttpConnection, FakeTransport, HttpServer]:
-    """A new connection to a server that does not close idle connections by itself."""
-    server, transport = HttpServer(RequestMetrics(), failure=problem, refusal=refusal), FakeTransport()
+    """A new connection to a server without users."""
+    server, transport = HttpServer("http", Access(), failure=problem, refusal=refusal), FakeTransport()
     connection = server.connection(handle)
     connection.connection_made(transport)
     return connection, transport, server

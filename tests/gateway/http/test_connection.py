@@ -5,14 +5,13 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 
 import pytest
 
-from tests.gateway.http.connections import FakeTransport, connect, settle
+from tests.gateway.http.connections import connect, settle
 from zkv.errors import Overloaded
-from zkv.gateway.http import connection as module
-from zkv.gateway.http.connection import UNANSWERED_MAX, Answer, Pending
+from zkv.gateway.http import limits
+from zkv.gateway.http.connection import Answer, Pending
+from zkv.gateway.http.limits import UNANSWERED_MAX
 from zkv.gateway.http.messages import Request, Response
-from zkv.gateway.http.problems import problem, refusal
-from zkv.gateway.http.server import HttpServer
-from zkv.gateway.request_metrics import RequestMetrics
+from zkv.net import machine
 
 GET = b"GET /%d HTTP/1.1\r\nHost: h\r\n\r\n"
 
@@ -38,6 +37,7 @@ def test_responses_have_the_order_of_the_requests() -> None:
         slow = Slow()
         connection, transport, _ = connect(slow)
         connection.data_received(GET % 1 + GET % 2 + GET % 3)
+        await settle()
         for number in (2, 1):
             slow.futures[number].set_result("!")
         await settle()
@@ -53,9 +53,9 @@ def test_requests_beyond_the_limit_wait_until_earlier_ones_are_answered() -> Non
     async def test() -> None:
         slow = Slow()
         connection, transport, _ = connect(slow)
-        for number in range(UNANSWERED_MAX + 2):
-            connection.data_received(GET % number)
-        assert (len(slow.futures), transport.is_reading) == (UNANSWERED_MAX, False)
+        connection.data_received(b"".join([GET % number for number in range(UNANSWERED_MAX + 2)]))
+        await settle()
+        assert len(slow.futures) == UNANSWERED_MAX
         slow.futures[0].set_result("")
         slow.futures[1].set_result("")
         await settle()
@@ -79,10 +79,7 @@ def test_a_client_that_does_not_read_gets_no_further_parts_of_a_stream() -> None
 
     async def test() -> None:
         connection, transport, _ = connect(lambda request: Response(200, stream=parts()))
-        connection.pause_writing()
         connection.data_received(GET % 1)
-        assert sent == []  # not even the request is read
-        connection.resume_writing()
         connection.pause_writing()
         await settle()
         assert sent == [0]
@@ -100,7 +97,10 @@ def test_writes_keep_their_place_among_other_requests() -> None:
     async def test() -> None:
         slow = Slow()
         connection, transport, _ = connect(slow)
-        connection.data_received(GET % 1 + GET % 2 + b"DELETE /3 HTTP/1.1\r\n\r\n" * 2 + GET % 4 + b"nonsense\r\n")
+        connection.data_received(
+            GET % 1 + GET % 2 + b"DELETE /3 HTTP/1.1\r\nHost: h\r\n\r\n" * 2 + GET % 4 + b"nonsense\r\n"
+        )
+        await settle()
         for begun, answered in ((2, 0), (2, 1), (3, 2), (4, 3), (5, 4)):
             assert (len(slow.futures), len(transport.bodies)) == (begun, answered)
             slow.futures[answered].set_result("")
@@ -115,8 +115,9 @@ def test_writes_keep_their_place_among_other_requests() -> None:
 def test_many_pipelined_writes_need_no_deep_stack() -> None:
     async def test() -> None:
         connection, transport, _ = connect(lambda request: Response(200, b"x"))
-        connection.data_received(b"PUT / HTTP/1.1\r\n\r\n" * 10_000)
-        await settle()
+        connection.data_received(b"PUT / HTTP/1.1\r\nHost: h\r\n\r\n" * 10_000)
+        while connection.held_bytes:
+            await settle()
         assert transport.bodies == ["x"] * 10_000
 
     run(test)
@@ -125,7 +126,9 @@ def test_many_pipelined_writes_need_no_deep_stack() -> None:
 def test_head_gets_the_headers_and_close_is_obeyed() -> None:
     async def test() -> None:
         connection, transport, _ = connect(lambda request: Response(200, b"body"))
-        connection.data_received(b"HEAD / HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nConnection: close\r\n\r\n")
+        connection.data_received(
+            b"HEAD / HTTP/1.1\r\nHost: h\r\n\r\nGET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
+        )
         await settle()
         head, full = transport.written.decode().split("HTTP/1.1 ")[1:]
         assert "Content-Length: 4" in head
@@ -152,7 +155,9 @@ def test_continue_is_sent_in_the_order_of_the_responses() -> None:
     async def test() -> None:
         slow = Slow()
         connection, transport, _ = connect(slow)
-        connection.data_received(GET % 1 + b"PUT / HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n")
+        connection.data_received(
+            GET % 1 + b"PUT / HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n"
+        )
         await settle()
         assert transport.written == b""
         slow.futures[0].set_result("")
@@ -190,10 +195,10 @@ def test_connections_that_do_not_advance_are_closed(data: bytes, status: str) ->
         connection, transport, _ = connect(lambda request: Response(200))
         if data:
             connection.data_received(data)
-        now_s = asyncio.get_running_loop().time()
-        connection.end_if_stalled(now_s - 10, now_s - 10)
+        now_s = machine.monotonic_s()
+        connection.check_times(now_s + 10)
         assert not transport.is_closed
-        connection.end_if_stalled(now_s + 10, now_s + 10)
+        connection.check_times(now_s + 100)
         assert transport.is_closed
         assert status in transport.written.decode()
 
@@ -218,10 +223,11 @@ def test_a_client_that_has_sent_everything_gets_its_responses_but_not_forever() 
         connection, transport, _ = connect(slow)
         connection.data_received(GET % 1 + GET % 2)
         assert connection.eof_received()
+        await settle()
         slow.futures[0].set_result("")
         await settle()
         assert (transport.bodies, transport.is_closed) == (["/1"], False)
-        connection.end_if_gone()
+        connection.check_times(machine.monotonic_s() + 10)
         assert transport.is_closed
 
     run(test)
@@ -246,23 +252,32 @@ def test_a_server_that_stops_does_not_wait_for_an_endless_stream() -> None:
     run(test)
 
 
-def test_large_bodies_of_all_connections_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "LARGE_BYTES_MAX", 350_000)
+def test_a_head_that_arrives_byte_by_byte_has_a_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_s = [0.0]
+    monkeypatch.setattr(machine, "monotonic_s", lambda: now_s[0])
 
     async def test() -> None:
-        server = HttpServer(RequestMetrics(), failure=problem, refusal=refusal)
-        uploads = []
-        for _ in range(3):
-            connection, transport = server.connection(lambda request: Response(200)), FakeTransport()
-            connection.connection_made(transport)
-            connection.data_received(b"PUT /a HTTP/1.1\r\nHost: h\r\nContent-Length: 200000\r\n\r\n" + b"x" * 140_000)
-            uploads.append((connection, transport))
-        (first, first_transport), (second, _), (_, refused) = uploads
-        assert refused.written.startswith(b"HTTP/1.1 503 ")
-        first.data_received(b"x" * 60_000)
-        assert first_transport.written.startswith(b"HTTP/1.1 200 ")
-        second.connection_lost(None)
-        uploads[2][0].connection_lost(None)
-        assert server.large_bytes == 0
+        connection, transport, _ = connect(lambda request: Response(200))
+        connection.data_received(b"GET /")
+        while not transport.is_closed and now_s[0] < 2 * limits.HEAD_S_MAX:
+            now_s[0] += 5
+            connection.data_received(b"a")
+            connection.check_times(now_s[0])
+        assert transport.written.startswith(b"HTTP/1.1 408 ")
+
+    run(test)
+
+
+@pytest.mark.parametrize(
+    ("start", "status"),
+    [(b"GET /a HTTP/1.1\r\nPrefer: wait=30", b"503"), (b"PUT /v1/locks/a?ttl=1s&wait=1m HTTP/1.1", b"504")],
+)
+def test_a_server_that_stops_ends_requests_that_wait(start: bytes, status: bytes) -> None:
+    async def test() -> None:
+        connection, transport, _ = connect(Slow())
+        connection.data_received(start + b"\r\nHost: h\r\n\r\n")
+        connection.finish()
+        await settle()
+        assert (transport.written[9:12], transport.is_closed) == (status, True)
 
     run(test)

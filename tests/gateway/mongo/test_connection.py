@@ -9,7 +9,7 @@ import pytest
 import uvloop
 
 from tests.gateway.mongo.test_frames import message, section
-from zkv.gateway.mongo import connection as module
+from zkv.gateway import limits
 from zkv.gateway.mongo import frames
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
@@ -25,7 +25,7 @@ async def serving():
     """A gateway without a cluster; yields it and a function that connects."""
     gateway = Gateway(None, ReplicaSet(None, [ADDRESS]), fail_points=FailPoints())
     loop = asyncio.get_running_loop()
-    server = await loop.create_server(lambda: Connection(gateway, ADDRESS, on_end=lambda _: None), "127.0.0.1", 0)
+    server = await loop.create_server(lambda: Connection(gateway, ADDRESS), "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
     writers = []
 
@@ -96,7 +96,7 @@ def test_a_broken_frame_closes_its_connection_alone():
 
 
 def test_connections_above_the_limit_are_closed(monkeypatch):
-    monkeypatch.setattr(module, "CONNECTIONS_MAX", 1)
+    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 1)
 
     async def scenario(gateway, connect):
         reader, writer = await connect()

@@ -118,7 +118,7 @@ def port(access: Access) -> Iterator[int]:
 
     async def serve() -> None:
         def connection() -> Connection:
-            return Connection(gateway, "localhost:1", on_end=lambda _: None)
+            return Connection(gateway, "localhost:1")
 
         server = await loop.create_server(connection, "127.0.0.1", 0)
         ports.put(server.sockets[0].getsockname()[1])

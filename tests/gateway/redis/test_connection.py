@@ -8,7 +8,6 @@ from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.core.access.rules import Right
 from zkv.errors import NoSuchTable, Unavailable
-from zkv.gateway.redis import connection, limits, service
 from zkv.gateway.redis.plain_strings import PlainBatch
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
@@ -24,6 +23,11 @@ class Transport(asyncio.Transport):
 
     def close(self):
         self.is_closed.set()
+
+    abort = close
+
+    def can_write_eof(self):
+        return False
 
     def write(self, data):
         self.written += data
@@ -99,27 +103,6 @@ def test_single_gets_need_a_login_too():
     assert replies(sent, [ONE], access) == b"-NOAUTH Authentication required.\r\n+OK\r\n$1\r\n1\r\n"
 
 
-def test_connection_without_a_login_is_closed(monkeypatch):
-    monkeypatch.setattr(connection, "LOGIN_S", 0.0)
-
-    async def run():
-        access = access_of(rules_of(ada=(Right.WRITE, "redis-0")))
-        opened, transport = RedisServer(MemoryRows(), None, 6379, Channels(), access=access).connection(), Transport()
-        opened.connection_made(transport)
-        await transport.is_closed.wait()
-
-    asyncio.run(run())
-
-
-def test_connections_are_bounded(monkeypatch):
-    monkeypatch.setattr(service, "CONNECTIONS_MAX", 1)
-    server, transport = RedisServer(MemoryRows(), None, 6379, Channels()), Transport()
-    server.connection()
-    server.connection().connection_made(transport)
-    assert transport.written == b"-ERR max number of clients reached\r\n"
-    assert transport.is_closed.is_set()
-
-
 def test_large_commands_need_a_login():
     """So that a client without one needs little memory."""
     access = access_of(rules_of(ada=(Right.WRITE, "redis-0")))
@@ -128,6 +111,34 @@ def test_large_commands_need_a_login():
         b"-ERR Protocol error: the command is too large for a client without a login\r\n"
     )
     assert replies([part]) == b""
+
+
+def test_a_large_command_can_follow_its_login_at_once():
+    access = access_of(rules_of(ada=(Right.WRITE, "redis-0")))
+    exists = b"*2001\r\n$6\r\nEXISTS\r\n" + b"$1\r\na\r\n" * 2_000
+    assert replies([b"AUTH ada adaada\r\n" + exists[:-9], exists[-9:]], access=access) == b"+OK\r\n:0\r\n"
+
+
+@pytest.mark.parametrize(
+    "head",
+    [
+        b"POST / HTTP/1.1\r\n",
+        b"DEL /a HTTP/1.1\r\n",
+        b"post\r\n",
+        b"SET b 1\r\nHost: 127.0.0.1\r\n",
+        b"*1\r\n$4\r\nPING\r\nhost: a\r\n",
+    ],
+)
+def test_http_closes_the_connection_and_none_of_it_runs(head, caplog):
+    assert ended(head + b"\r\nSET a 1\r\n", lambda *_: None) == (b"", 0)
+    assert "it sent HTTP" in caplog.text
+
+
+def test_commands_before_a_protocol_error_are_answered_and_later_ones_are_not():
+    assert ended(b"INCR a\r\n*100000000\r\nINCR b\r\n", lambda *_: None) == (
+        b":1\r\n-ERR Protocol error: invalid multibulk length\r\n",
+        1,
+    )
 
 
 def pipeline(sent, rows):
@@ -215,29 +226,4 @@ def test_a_blocked_command_ends_when_the_client_closes_its_side():
 
 
 def test_a_connection_that_the_gateway_closes_executes_no_further_commands():
-    assert ended(INCREMENTS, lambda connection, transport: connection.close()) == (b"", 0)
-
-
-@pytest.mark.parametrize(("bytes_max", "is_read"), [(100_000, True), (20_000, False)])
-def test_a_client_can_send_a_long_pipeline_before_it_reads_a_reply(monkeypatch, bytes_max, is_read):
-    monkeypatch.setattr(limits, "READ_AHEAD_BYTES", bytes_max)
-    reading = [True]
-
-    async def run():
-        connection, transport = RedisServer(MemoryRows(), lambda *_: None, 6379, Channels()).connection(), Transport()
-        transport.pause_reading = lambda: reading.append(False)
-        transport.resume_reading = lambda: reading.append(True)
-        connection.connection_made(transport)
-        connection.data_received(b"GET a\r\n" * 2_000)
-        assert not reading[-1]
-        connection.pause_writing()
-        assert reading[-1]
-        connection.data_received(b"GET a\r\n" * 3_000)
-        assert reading[-1] == is_read
-        connection.resume_writing()
-        while connection.is_busy:
-            await asyncio.sleep(0)
-        return transport.written
-
-    assert asyncio.run(run()) == b"$-1\r\n" * 5_000
-    assert reading[-1]
+    assert ended(INCREMENTS, lambda connection, transport: connection.disconnect()) == (b"", 0)

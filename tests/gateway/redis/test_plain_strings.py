@@ -5,6 +5,7 @@ import pytest
 from zkv.core.client.request import READ, CommitRequest, ReplyInfo
 from zkv.core.shard.key_layout import pack_row
 from zkv.errors import Conflict, NoSuchTable, Unavailable
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.rows import encode_marker, encode_string
 from zkv.gateway.redis.plain_strings import PlainStrings
 
@@ -34,9 +35,12 @@ class Client:
         elif request.single:
             future.set_result(request.convert(row, REPLY))
         else:
-            for _ in request.items if self.has_shards else "1":
-                request.convert([row], REPLY)
-            future.set_result(dict.fromkeys(request.items, row))
+            rows = []
+            for count in [1] * len(request.items) if self.has_shards else [len(request.items)]:
+                rows += request.convert([row] * count, REPLY)
+                request.remaining -= count
+            self.kept = len([*filter(None, rows)])
+            future.set_result(dict(zip(request.items, rows, strict=True)))
         return future
 
 
@@ -77,6 +81,18 @@ def test_sets_of_several_keys_are_a_transaction():
     client = Client()
     assert run("SET a 1|GET a|SET b 2|SET a 2|GET a", client)[1] == [OK, b"$1\r\n1\r\n", OK, OK, b"$1\r\n2\r\n"]
     assert [type(request) for request in client.requests] == [CommitRequest]
+
+
+def test_large_values_end_a_request_of_gets(monkeypatch):
+    monkeypatch.setattr(limits, "PLAIN_REPLY_BYTES", 2_500)
+    client = Client(value=encode_string(bytes(1_000)), has_shards=True)
+    assert run("|".join([f"GET {number}" for number in range(100)]), client) == (100, [])
+    assert client.kept == 2
+    assert len(run("GET a|" * 99 + "GET a", client)[1]) == 3
+
+
+def test_gets_of_a_value_that_was_just_set_are_bounded():
+    assert run(f"SET a {'x' * 1_000_000}" + "|GET a" * 100, Client())[0] == 3
 
 
 def test_gets_of_several_shards_need_an_execution_if_a_row_changes():

@@ -13,6 +13,7 @@ from zkv.errors import AccessDeniedError, ZkvError
 from zkv.gateway.access.certificate import Certificate
 from zkv.gateway.access.logins import Login, Logins
 from zkv.gateway.access.tls_connections import Accept, TlsConnections, accept_plain
+from zkv.gateway.connections.registry import Connections
 from zkv.server.audit import AuditLog
 
 log = logging.getLogger("zkv")
@@ -44,9 +45,10 @@ class Access:
         self.logins = Logins(options.audit)
         self.on_change: list[Callable[[], None]] = []  # called when the rules have changed
         self._read = read
+        self.connections = Connections()
         self.accept: Accept = accept_plain
         if options.certificate is not None:
-            self.accept = TlsConnections(options.certificate).accept
+            self.accept = TlsConnections(options.certificate, self.connections).accept
         self._following: asyncio.Task[None] | None = None
 
     def permits(self, login: Login | None, right: Right, table: str) -> bool:

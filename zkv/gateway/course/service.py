@@ -25,7 +25,6 @@ from zkv.gateway.http.reader import Refused
 from zkv.gateway.http.rights import Guard
 from zkv.gateway.http.router import Router, is_foreign
 from zkv.gateway.http.server import HttpServer
-from zkv.gateway.request_metrics import request_metrics
 from zkv.gateway.service import Listener
 
 _MAP_S: Final = 0.5  # how often the nodes are looked at
@@ -43,7 +42,7 @@ class CourseService:
         self._members = Members(client, self._first.port)
         self._nodes: dict[int, CourseNode] = {}
         self._routers = {listener.port: self._router(listener.port) for listener in listeners}
-        self._server = HttpServer(request_metrics("course"), failure=_failure, refusal=_refusal)
+        self._server = HttpServer("course", self._access, failure=_failure, refusal=_refusal)
         self._later: list[asyncio.Server] = []  # for nodes that joined later
         self._following: asyncio.Task[None] | None = None
 
@@ -115,7 +114,7 @@ class CourseService:
         host = None if listener.host == "*" else listener.host.strip("[]")
 
         def connection() -> asyncio.Protocol:
-            return self._access.accept(lambda: self.connection(listener))
+            return self._access.accept("course", lambda: self.connection(listener))
 
         try:
             server = await asyncio.get_running_loop().create_server(connection, host, port)

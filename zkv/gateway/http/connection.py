@@ -5,21 +5,24 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from zkv.errors import ZkvError
+from zkv.errors import Effect, Unavailable, ZkvError
+from zkv.gateway import limits as gateway_limits
+from zkv.gateway.connections.connection import Connection
+from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Request, Response, encode
-from zkv.gateway.http.reader import SLICE_BYTES, Refused, RequestReader
+from zkv.gateway.http.problems import LOGIN_HEADERS
+from zkv.gateway.http.reader import Refused, RequestReader
+from zkv.net import machine
 
 if TYPE_CHECKING:
     from zkv.gateway.http.server import HttpServer
 
-UNANSWERED_MAX: Final = 64  # requests; further ones are not read until some are answered
-UNANSWERED_BYTES_MAX: Final = 8 * 1024 * 1024  # of their bodies
-LARGE_BYTES: Final = 64 * 1024
-LARGE_BYTES_MAX: Final = 256 * 1024 * 1024  # of larger bodies that all connections are receiving
+_UNANSWERED_BYTES: Final = 16 * 1024 * 1024  # of requests; with more, further input is not parsed yet
+_JOINED_BYTES: Final = 256 * 1024  # of responses in one write
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
-_LINGER_S: Final = 2.0  # a client that still sends gets this long to read why its request was refused
 _SAFE: Final = ("GET", "HEAD", "OPTIONS")  # methods that change nothing, so that such requests can run side by side
 _GONE_S: Final = 5.0  # after the end of the requests: as long as a request without waits takes at most
 _NO_REQUEST: Final = Request("", b"/", {})
@@ -38,12 +41,16 @@ Handler = Callable[[Request], Answer]
 
 
 class _Reply:
-    """The place of one response in the order of the requests. `data` is None until the response is known."""
+    """The place of one response in the order of the requests. `data` is None until the response is known.
 
-    __slots__ = ("data", "endless", "future", "request", "started_s", "stream")
+    `size`: the memory of the request.
+    """
 
-    def __init__(self, request: Request, started_s: float, data: bytes | None = None) -> None:
+    __slots__ = ("data", "endless", "future", "request", "size", "started_s", "stream")
+
+    def __init__(self, request: Request, size: int, started_s: float, data: bytes | None = None) -> None:
         self.request = request
+        self.size = size
         self.started_s = started_s
         self.data = data
         self.stream: AsyncGenerator[bytes, None] | None = None
@@ -51,187 +58,170 @@ class _Reply:
         self.future: asyncio.Future[Any] | None = None
 
 
-class HttpConnection(asyncio.Protocol):
+class HttpConnection(Connection):
     """Reads requests, and writes each response as soon as all earlier ones are written."""
 
-    _transport: asyncio.Transport
-
     def __init__(self, server: "HttpServer", handle: Handler) -> None:
+        super().__init__(server.connections)
         self._server = server
         self._handle = handle
-        self._loop = asyncio.get_running_loop()
         self._reader = RequestReader()
         self._replies: deque[_Reply] = deque()
-        self._unanswered_bytes = 0
-        self._large_bytes = 0  # of a large body that is being received
-        self._unread = b""  # has arrived, but waits until earlier requests are answered
+        self._reply_bytes = 0  # of the responses that wait for earlier ones
         self._refused: Refused | None = None  # what follows the requests that have arrived cannot be read
-        self._is_beginning = False
-        self._is_paused = False  # the socket is not read
-        self._is_closing = False  # no further request is read
-        self._writable: asyncio.Future[None] | None = None  # set while the client does not read
-        self._writing: asyncio.Handle | None = None
         self._streaming: asyncio.Task[None] | None = None
-        self._active_s = self._loop.time()  # when the last bytes arrived or left
+        self._head_s: float | None = None  # since when the head of a request is awaited
+        self._is_gone = False  # the client has closed its side
+        self._has_credentials = False  # a request had some, right or wrong
+        self._has_login = False  # a request had right ones
 
-    # Called by the event loop ---------------------------------------------------------------------------------------
+    @property
+    def is_admitted(self) -> bool:
+        """Whether a request had a login, or none is needed."""
+        return self._has_login or self._server.access.is_admitted(None)
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """The connection is open."""
-        self._transport = cast(asyncio.Transport, transport)  # those of uvloop have other classes
-        if not self._server.add(self):
-            self._refuse(Refused(503, "the gateway has too many connections"))
+    @property
+    def is_busy(self) -> bool:
+        """Whether a request lacks its response."""
+        return bool(self._replies or self._reader.requests)
+
+    def _bytes_max(self) -> int:
+        """A password is checked only after the body has arrived."""
+        has_credentials = self._has_credentials or b"authorization" in self._reader.headers
+        return gateway_limits.CONNECTION_BYTES_MAX if has_credentials else super()._bytes_max()
+
+    def _command_bytes(self) -> int:
+        return self._reader.held_bytes + self._reader.unfinished_bytes + self._reply_bytes
+
+    # The end of the connection --------------------------------------------------------------------------------------
 
     def connection_lost(self, error: Exception | None) -> None:
         """The connection has ended. Requests in progress are cancelled; they may still take effect."""
-        self._is_closing = True
-        self._count_large_body(0)
-        self._server.remove(self)
-        if self._writable is not None:
-            self._writable.cancel()
+        self.stop_input()
+        self._drop_commands()
+        super().connection_lost(error)
+
+    def _drop_commands(self) -> None:
         if self._streaming is not None:
             self._streaming.cancel()
         for reply in self._replies:
             if reply.future is not None:
                 reply.future.cancel()
         self._replies.clear()
-        self._reader.requests.clear()
+        self._reader.clear()
+        self._reader.held_bytes = self._reply_bytes = 0
+        self._refused = None
 
-    def data_received(self, data: bytes) -> None:
-        """Read requests."""
-        if self._is_closing:
-            return
-        self._active_s = self._loop.time()
-        if self._unread:
-            self._unread += data
-        elif len(data) <= SLICE_BYTES and not self._is_busy():
-            self._read(data)
+    def _input_ended(self) -> None:
+        self._is_gone, self.active_s = True, machine.monotonic_s()
+
+    def _turn_away(self) -> None:
+        self._refuse(Refused(503, "the gateway has too many connections"))
+
+    def _refuse_memory(self, reason: str) -> None:
+        if self._replies or not self.can_write or not self.is_open():
+            self.abort()
         else:
-            self._unread = data
-        self._read_on()
+            self._refuse(Refused(503, f"the gateway has no memory for this request: {reason}"))
 
-    def eof_received(self) -> bool:
-        """The client sends no more requests. It may be gone, or still wait for responses."""
-        self._is_closing = True
-        self._loop.call_later(_GONE_S, self.end_if_gone)
-        has_tls = self._transport.get_extra_info("ssl_object") is not None  # which cannot be half closed
-        return bool(self._replies) and not has_tls
+    def _check_times(self, now_s: float) -> None:
+        reader, quiet_s = self._reader, now_s - self.active_s
+        is_stalled = quiet_s > gateway_limits.STALLED_S_MAX
+        if self.is_busy or not self.can_write:
+            self._head_s = None if self._head_s is None else now_s
+            waits = bool(self._replies) and self._replies[0].data is None
+            if (self._is_gone and waits and quiet_s > _GONE_S) or (is_stalled and not self.can_write):
+                self.abort()
+        elif reader.is_between_requests:
+            if quiet_s > limits.IDLE_S_MAX:
+                self.close()
+        elif is_stalled or (self._head_s is not None and now_s > self._head_s + limits.HEAD_S_MAX):
+            self._refuse(Refused(408, "the request did not arrive in time"))
 
-    def pause_writing(self) -> None:
-        """The client does not read."""
-        self._writable = self._loop.create_future()
-
-    def resume_writing(self) -> None:
-        """The client reads again."""
-        writable, self._writable = self._writable, None
-        if writable is not None and not writable.done():
-            writable.set_result(None)
-        self._active_s = self._loop.time()
-        self._read_on()
-
-    # Called by the server -------------------------------------------------------------------------------------------
-
-    def end_if_stalled(self, before_s: float, idle_before_s: float) -> None:
-        """End the connection if a half-sent request or a half-read response has not advanced since `before_s`.
-
-        Between two requests, the limit is `idle_before_s`.
-        """
-        if self._writable is not None:
-            if self._active_s < before_s:
-                self._transport.abort()
-        elif not self._replies and not self._reader.is_between_requests:
-            if self._active_s < before_s and self._refused is None:
-                self._refuse(Refused(408, "the request did not arrive in time"))
-        elif not self._replies and self._active_s < idle_before_s:
-            self._transport.close()
-
-    def end_if_gone(self) -> None:
-        """The client has sent nothing more for a while. End requests that wait for something, such as a lock."""
-        if self._replies and self._replies[0].data is None:
-            self._transport.abort()
-
-    def finish(self) -> None:
-        """Close the connection after the responses in progress, because the gateway stops."""
-        self._is_closing = True
-        if not self._replies or self._replies[0].endless:
-            self._transport.close()
+    def _finish(self) -> None:
+        if self._reader.requests or not self._reader.is_between_requests:
+            self.stop_input()
+            self._reader.clear()
+        for reply in [*self._replies]:
+            if reply.future is not None and _waits(reply.request) and reply.future.cancel():
+                reply.future = None
+                effect: Effect = "none" if reply.request.method in _SAFE else "unknown"
+                stopping = Unavailable("the gateway stops", effect=effect, advice="send the request again")
+                self._complete(reply, self._server.failure(stopping))
+        if self._replies and self._replies[0].endless:
+            self._drop_commands()
 
     # Requests -------------------------------------------------------------------------------------------------------
 
-    def _is_busy(self) -> bool:
-        """Whether earlier requests must be answered before more are read."""
-        is_full = len(self._replies) >= UNANSWERED_MAX or self._unanswered_bytes > UNANSWERED_BYTES_MAX
-        return is_full or bool(self._reader.requests) or self._writable is not None
+    def _wants_input(self) -> bool:
+        is_full = len(self._replies) >= limits.UNANSWERED_MAX or self._reader.held_bytes > _UNANSWERED_BYTES
+        return not is_full and not self._reader.requests and self.can_write
 
-    def _read_on(self) -> None:
-        """Read what has arrived, until too many requests wait. Then stop reading from the socket."""
-        while self._unread and not self._is_busy() and not self._is_closing:
-            data, self._unread = self._unread[:SLICE_BYTES], self._unread[SLICE_BYTES:]
-            self._read(data)
-        must_pause = bool(self._unread) or self._is_busy()
-        if self._is_closing or must_pause == self._is_paused:
-            return
-        self._is_paused = must_pause
-        if must_pause:
-            self._transport.pause_reading()
-        else:
-            self._transport.resume_reading()
-
-    def _read(self, data: bytes) -> None:
+    def _parse(self, data: bytes) -> None:
+        reader = self._reader
         try:
-            self._reader.feed(data)
+            reader.feed(data)
+            if reader.body_bytes > gateway_limits.COMMAND_BEFORE_LOGIN_BYTES_MAX and self._lacks_credentials():
+                raise Refused(401, "this gateway serves only users of the cluster")
         except Refused as error:
             self._refused = error
-        if self._large_bytes or self._reader.unfinished_bytes > LARGE_BYTES:
-            self._count_large_body(self._reader.unfinished_bytes)
-        self._begin_requests()
+            self.stop_input()
+        if not reader.is_in_head:
+            self._head_s = None
+        elif self._head_s is None or reader.requests:
+            self._head_s = machine.monotonic_s()
 
-    def _count_large_body(self, size: int) -> None:
-        """Large bodies of all connections have a limit, because they are read before the login is checked."""
-        self._server.large_bytes += size - self._large_bytes
-        self._large_bytes = size
-        if size and self._server.large_bytes > LARGE_BYTES_MAX:
-            self._refused = Refused(503, "the gateway receives too many large requests at the same time")
-            self._count_large_body(0)
+    def _lacks_credentials(self) -> bool:
+        return b"authorization" not in self._reader.headers and not self._server.access.is_admitted(None)
 
-    def _begin_requests(self) -> None:
+    def _proceed(self) -> None:
         """Begin the requests that have arrived. A write waits for all earlier requests, and later ones wait for it."""
-        reader, replies = self._reader, self._replies
-        if self._is_beginning:
-            return
-        self._is_beginning = True
-        while reader.requests and (
-            not replies or (replies[0].request.method in _SAFE and reader.requests[0].method in _SAFE)
-        ):
-            self._begin(reader.requests.popleft())
-        self._is_beginning = False
-        if reader.requests or self._is_closing:
+        replies, requests = self._replies, self._reader.requests
+        if replies and replies[0].data is not None:
+            self._write()
+        while requests and self.can_write and not self._is_scheduled:
+            is_parallel = not replies or (replies[0].request.method in _SAFE and requests[0][0].method in _SAFE)
+            if not is_parallel or len(replies) >= limits.UNANSWERED_MAX:
+                return
+            began_s = machine.monotonic_s()
+            self._begin_request(*requests.popleft(), began_s)
+            if requests and self.is_turn_over(machine.monotonic_s() - began_s):
+                self.advance_later()
+        if requests:
             return
         if self._refused is not None:
             self._refuse(self._refused)
-        elif reader.wants_continue:
-            reader.wants_continue = False
-            replies.append(_Reply(_NO_REQUEST, 0.0, _CONTINUE))
-            self._write()
+        elif self._reader.wants_continue:
+            self._reader.wants_continue = False
+            self._add_reply(_CONTINUE)
 
     def _refuse(self, refused: Refused) -> None:
         """Answer a request that cannot be read, and close."""
-        self._refused, self._is_closing = refused, True
+        self._refused = None
+        self.stop_input()
+        self._reader.clear()
         response = self._server.refusal(refused)
-        self._replies.append(_Reply(_NO_REQUEST, 0.0, encode(response, date=self._server.date, connection="close")))
+        if refused.status == HTTPStatus.UNAUTHORIZED:
+            response = response._replace(headers=LOGIN_HEADERS)
+        self._add_reply(encode(response, date=self._server.date, connection="close"))
+        self.advance()
+
+    def _add_reply(self, data: bytes) -> None:
+        self._replies.append(_Reply(_NO_REQUEST, 0, 0.0, data))
+        self._reply_bytes += len(data)
         self._write()
 
-    def _begin(self, request: Request) -> None:
-        reply = _Reply(request, self._active_s)
+    def _begin_request(self, request: Request, size: int, began_s: float) -> None:
+        reply = _Reply(request, size, began_s)
         if b"authorization" in request.headers:
-            request.host = (self._transport.get_extra_info("peername") or ("",))[0]
-        self._is_closing = self._is_closing or not request.keep_alive
-        self._unanswered_bytes += len(request.body)
+            request.host, self._has_credentials = self.host, True
+        if not request.keep_alive:
+            self.stop_input(lingers=False)
         self._replies.append(reply)
         try:
             answer = self._handle(request)
-        except ZkvError as error:
-            answer = self._server.failure(error)
+        except Exception as error:
+            answer = self._failure(error)
         if isinstance(answer, Response):
             self._complete(reply, answer)
             return
@@ -242,97 +232,106 @@ class HttpConnection(asyncio.Protocol):
 
     def _finished(self, reply: _Reply, pending: Pending, future: "asyncio.Future[Any]") -> None:
         """The outcome of a request is known."""
-        reply.future = None
+        is_wanted, reply.future = reply.future is not None and bool(self._replies), None
         if future.cancelled():
+            if is_wanted:
+                self.abort()
             return
         error = future.exception()
-        if error is not None and not isinstance(error, ZkvError):
-            self._fail(error)
+        if not is_wanted:
             return
         try:
-            if error is None:
-                response = pending.convert(future.result())
+            if isinstance(error, ZkvError) and pending.failure is not None:
+                response = pending.failure(error)
             else:
-                response = (pending.failure or self._server.failure)(error)
-        except BaseException:  # a bug: the client must not wait for a response
-            self._transport.abort()
-            raise
+                response = pending.convert(future.result())
+        except Exception as raised:
+            response = self._failure(raised)
         self._complete(reply, response)
+        if len(self._replies) > 1:  # other responses may be complete in the same turn of the event loop
+            self._count_memory()
+            self.advance_later()
+        else:
+            self.advance()
 
-    def _fail(self, error: BaseException) -> None:
-        """A bug: log it, and end the connection."""
-        self._transport.abort()
-        self._loop.call_exception_handler({"message": "internal error in an HTTP request", "exception": error})
+    def _failure(self, error: Exception) -> Response:
+        return self._server.failure(error if isinstance(error, ZkvError) else self.unexpected(error))
 
     # Responses ------------------------------------------------------------------------------------------------------
 
     def _complete(self, reply: _Reply, response: Response) -> None:
         request = reply.request
-        is_head, is_http_10 = request.method == "HEAD", request.is_http_10
-        close = not request.keep_alive or (response.stream is not None and is_http_10)
-        self._is_closing = self._is_closing or close
-        connection = "close" if close else "keep-alive" if is_http_10 else ""
-        chunked, date = not is_http_10, self._server.date
-        reply.data = encode(response, date=date, connection=connection, chunked=chunked, is_head=is_head)
-        reply.stream = None if is_head else response.stream
-        reply.endless = response.endless
-        self._server.answered(request, response.status, self._loop.time() - reply.started_s)
+        try:
+            reply.data = self._encoded(request, response)
+        except Exception as error:
+            response = self._failure(error)
+            reply.data = self._encoded(request, response)
+        reply.stream = None if request.method == "HEAD" else response.stream
+        reply.endless = response.endless and reply.stream is not None
+        self._reply_bytes += len(reply.data)
+        self._has_login = self._has_login or request.caller is not None
+        self._metrics.add(request.method, str(response.status), machine.monotonic_s() - reply.started_s)
         if len(self._replies) == 1:
             self._write()
-        elif self._writing is None:  # other responses may be complete in the same iteration of the event loop
-            self._writing = self._loop.call_soon(self._write)
+
+    def _encoded(self, request: Request, response: Response) -> bytes:
+        is_http_10, is_head = request.is_http_10, request.method == "HEAD"
+        close = not request.keep_alive or (response.stream is not None and is_http_10)
+        if close:
+            self.stop_input(lingers=False)
+        connection = "close" if close else "keep-alive" if is_http_10 else ""
+        return encode(response, date=self._server.date, connection=connection, chunked=not is_http_10, is_head=is_head)
 
     def _write(self) -> None:
         """Write the responses that are known, up to the first that is not."""
-        self._writing = None
-        replies, ready = self._replies, []
-        while replies and replies[0].data is not None and self._streaming is None:
-            ready.append(replies[0].data)
+        replies, ready, size = self._replies, [], 0
+        while replies and (data := replies[0].data) is not None and self._streaming is None:
+            ready.append(data)
+            size += len(data)
             if replies[0].stream is None:
-                self._unanswered_bytes -= len(replies.popleft().request.body)
+                self._reader.held_bytes -= replies.popleft().size
             else:
                 self._streaming = self._loop.create_task(self._stream(replies[0].request, replies[0].stream))
                 self._streaming.add_done_callback(self._streamed)
-        if ready:
-            self._transport.write(b"".join(ready) if len(ready) > 1 else ready[0])
-            self._active_s = self._loop.time()
-        if self._reader.requests and ready:
-            self._begin_requests()
-        if self._is_closing and not replies and not self._reader.requests:
-            self._close()
-        elif self._is_paused:
-            self._read_on()
+        if not ready:
+            return
+        self._reply_bytes -= size
+        self.active_s = machine.monotonic_s()
+        for data in [b"".join(ready)] if len(ready) > 1 and size < _JOINED_BYTES else ready:
+            self.write(data)
 
     async def _stream(self, request: Request, parts: AsyncGenerator[bytes, None]) -> None:
         """Write a body of unknown length, no faster than the client reads it."""
         async with aclosing(parts):
             async for part in parts:
-                self._transport.write(part if request.is_http_10 else b"%x\r\n%b\r\n" % (len(part), part))
-                self._active_s = self._loop.time()
-                if self._writable is not None:
-                    await self._writable
+                self.write(part if request.is_http_10 else b"%x\r\n%b\r\n" % (len(part), part))
+                before_s, self.active_s = self.active_s, machine.monotonic_s()
+                if not self.can_write:
+                    await self.writable()
+                elif self.is_turn_over(self.active_s - before_s):
+                    await asyncio.sleep(0)
         if not request.is_http_10:
-            self._transport.write(b"0\r\n\r\n")
+            self.write(b"0\r\n\r\n")
 
     def _streamed(self, task: "asyncio.Task[None]") -> None:
-        """A stream has ended. Continue with the responses after it."""
-        if task.cancelled():
-            return
-        error = task.exception()
+        """A stream has ended. Continue with the responses after it. After an error, the body stays incomplete."""
+        error = None if task.cancelled() else task.exception()
         if error is not None:
-            self._fail(error)
-            return
-        self._streaming = None
-        self._replies.popleft()
-        self._write()
+            self.unexpected(error)
+            self.abort()
+        elif not task.cancelled() and self._replies:
+            self._streaming = None
+            reply = self._replies.popleft()
+            self._reader.held_bytes -= reply.size
+            if reply.request.is_http_10:  # only the end of the connection ends its body
+                self._drop_commands()
+            self.advance()
 
-    def _close(self) -> None:
-        """Close after the last response. If the client still sends, an immediate close could destroy that response."""
-        if self._refused is not None and self._transport.can_write_eof():
-            self._transport.write_eof()
-            self._loop.call_later(_LINGER_S, self._transport.abort)
-        else:
-            self._transport.close()
+
+def _waits(request: Request) -> bool:
+    """Whether the client has asked to wait for something, such as a change or a lock."""
+    query = request.target.partition(b"?")[2]
+    return (request.method in _SAFE and b"prefer" in request.headers) or b"&wait=" in b"&" + query
 
 
 def _unchanged(response: Response) -> Response:

@@ -6,6 +6,7 @@ from typing import Final
 
 from zkv import errors
 from zkv.errors import InvalidRequest, Overloaded, ZkvError
+from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.http.messages import Response, to_json
 from zkv.gateway.http.reader import Refused
 
@@ -22,6 +23,7 @@ class LoginRequired(ZkvError):
     advice = "send the user and the password with Basic authentication, or a token of `zkv user token`"
 
 
+LOGIN_HEADERS: Final = {"WWW-Authenticate": 'Basic realm="zkv", charset="UTF-8"'}  # a browser then asks for a password
 _TYPE: Final = "application/problem+json"
 _STATUSES: Final[dict[type[ZkvError], HTTPStatus]] = {
     errors.InvalidRequest: HTTPStatus.BAD_REQUEST,
@@ -46,7 +48,7 @@ _RETRY_MS: Final = 1_000
 
 def status_of(error: ZkvError) -> HTTPStatus:
     """The status for an error. 504 if it is unknown whether the write took effect."""
-    if error.effect == "unknown":
+    if error.effect == "unknown" and not isinstance(error, UnexpectedError):
         return HTTPStatus.GATEWAY_TIMEOUT
     return _STATUSES.get(type(error), HTTPStatus.INTERNAL_SERVER_ERROR)
 
@@ -77,7 +79,7 @@ def problem(error: ZkvError, status: int | None = None) -> Response:
 def headers_of(error: ZkvError, status: int) -> dict[str, str]:
     """The headers that say when or how to send the request again."""
     if isinstance(error, LoginRequired):
-        return {"WWW-Authenticate": 'Basic realm="zkv", charset="UTF-8"'}  # a browser then asks for the password
+        return dict(LOGIN_HEADERS)
     retry_ms = _retry_ms(error, status)
     return {} if retry_ms is None else {"Retry-After": str(ceil(retry_ms / 1_000))}
 

@@ -5,13 +5,12 @@ from typing import Final
 
 import httptools
 
-from zkv import limits
+from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Request
 
-SLICE_BYTES: Final = 16 * 1024  # read at once at most
-HEAD_BYTES_MAX: Final = 32 * 1024  # URL and headers behind the first slice; a percent-encoded key has up to 12 KiB
-BODY_BYTES_MAX: Final = 2 * limits.BATCH_BYTES_MAX  # a batch with its values in base64
 _LENGTH_DIGITS_MAX: Final = 18
+_REQUEST_BYTES: Final = 512  # the memory of a request beside its content
+_HEADER_BYTES: Final = 128  # the same for a header
 
 
 class Refused(Exception):
@@ -24,103 +23,150 @@ class Refused(Exception):
 
 
 class RequestReader:
-    """Call `feed` with the bytes that arrive, and take the complete requests from `requests`."""
+    """Call `feed` with the bytes that arrive, and take the complete requests with their memory from `requests`.
+
+    `headers`, `body_bytes`: what has arrived of the request after these.
+    """
 
     def __init__(self) -> None:
-        self.requests: deque[Request] = deque()
+        self.requests: deque[tuple[Request, int]] = deque()
+        self.held_bytes = 0  # of the complete requests; the caller subtracts those that it has answered
+        self.headers: dict[bytes, bytes] = {}
+        self.body_bytes = 0
         self.wants_continue = False  # the client waits for `100 Continue` before it sends the body
         self.is_ended = False  # the last request ends the connection, so further bytes are ignored
         self.is_between_requests = True
+        self.is_in_head = False
+        self._head_bytes = 0  # of the URL and of the fields that are complete
+        self._silent_bytes = 0  # of the last slices in which no request began, and no head or part of a body ended
+        self._body: bytes | bytearray = b""
+        self._head_again = b""  # of a request whose body the parser has skipped
         self._refused: Refused | None = None
-        self._start_parser()
+        self._parser = httptools.HttpRequestParser(self)
 
     @property
     def unfinished_bytes(self) -> int:
-        """The size of the body that is being received."""
-        return 0 if self.is_between_requests else self._body_bytes
+        """The memory of the request that is being received."""
+        if self.is_between_requests:
+            return 0
+        return self.body_bytes + max(self._head_bytes, self._silent_bytes) + _HEADER_BYTES * len(self.headers)
 
     def feed(self, data: bytes) -> None:
-        """Read more bytes, at most SLICE_BYTES. Raises Refused."""
-        if self.is_ended:
-            return
-        if self._is_in_head:
-            self._take_head(len(data))
+        """Read more bytes, fewer than HEAD_BYTES_MAX. Raises Refused."""
+        self._silent_bytes += len(data)
+        while data and not self.is_ended:
+            data = self._parse(data)
+        if self._silent_bytes > limits.HEAD_BYTES_MAX and not self.is_ended:  # the parser keeps an unfinished field
+            self._refuse_head()
+
+    def clear(self) -> None:
+        """Forget the requests that were not taken, and the unfinished one. Further bytes are ignored."""
+        self.held_bytes -= sum([size for _, size in self.requests])
+        self.requests.clear()
+        self.headers, self._body, self.body_bytes = {}, b"", 0
+        self.is_ended = self.is_between_requests = True
+        self.wants_continue = False
+
+    def _parse(self, data: bytes) -> bytes:
+        """Returns what is left to parse."""
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserUpgrade as upgrade:  # the offer of another protocol is ignored
-            self._start_parser()
-            self.feed(data[upgrade.args[0] :])
+            head, self._head_again = self._head_again, b""
+            self._parser = httptools.HttpRequestParser(self)
+            return head + data[upgrade.args[0] :]
         except httptools.HttpParserError as error:
             if not self.is_ended:  # otherwise there are bytes after the last request
                 raise self._refused or Refused(400, f"this is not a valid HTTP/1.1 request: {error}") from None
-
-    def _start_parser(self) -> None:
-        self._parser = httptools.HttpRequestParser(self)
-        self._is_in_head = False
+        return b""
 
     def _refuse(self, status: int, what: str) -> None:
         self._refused = Refused(status, what)
         raise self._refused
 
-    def _take_head(self, size: int) -> None:
-        self._head_bytes += size
-        if self._head_bytes > HEAD_BYTES_MAX:
-            self._refuse(431, f"the URL and the headers have more than {HEAD_BYTES_MAX} bytes")
+    def _refuse_head(self) -> None:
+        self._refuse(431, f"the URL, headers and trailers have more than {limits.HEAD_BYTES_MAX} bytes")
+
+    def _head_without_upgrade(self) -> bytes:
+        method, version = self._parser.get_method(), self._parser.get_http_version().encode()
+        fields = [b"%b:%b\r\n" % field for field in self.headers.items() if field[0] != b"upgrade"]
+        return b"%b %b HTTP/%b\r\n%b\r\n" % (method, self._target, version, b"".join(fields))
 
     # Called by the parser -------------------------------------------------------------------------------------------
 
     def on_message_begin(self) -> None:
         """The first byte of a request has arrived."""
         self.is_between_requests = False
-        self._is_in_head = True
-        self._head_bytes = 0  # until the end of the head: the bytes that arrived after the first ones
+        self.is_in_head = True
+        self._head_bytes = self._silent_bytes = 0
         self._target = b""
-        self._headers: dict[bytes, bytes] = {}
-        self._body: list[bytes] = []
-        self._body_bytes = 0
 
     def on_url(self, part: bytes) -> None:
         """A part of the URL."""
         self._target += part
+        self._head_bytes += len(part)
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """A header. Several of one name are a list."""
+        """A header. Several of one name are a list. A trailer is dropped: it must not pass for a header."""
+        self._head_bytes += len(name) + len(value) + 4
+        if self._head_bytes > limits.HEAD_BYTES_MAX:
+            self._refuse_head()
+        if not self.is_in_head:
+            return
         name = name.lower()
-        before = self._headers.get(name)
-        self._headers[name] = value if before is None else before + b", " + value
+        before = self.headers.get(name)
+        if before is not None and name == b"host":
+            self._refuse(400, "the request has two headers `Host`")
+        self.headers[name] = value if before is None else before + b", " + value
 
     def on_headers_complete(self) -> None:
         """The body follows, if there is one."""
-        self._is_in_head = False
-        headers = self._headers
-        if len(headers) == 1 and b"host" in headers:
+        self.is_in_head, self._silent_bytes = False, 0
+        headers, parser = self.headers, self._parser
+        if b"host" not in headers:
+            if self._head_bytes > limits.HEAD_BYTES_MAX:
+                self._refuse_head()
+            if parser.get_http_version() != "1.0":
+                self._refuse(400, "the request has no header `Host`")
+        elif len(headers) == 1:
             return
         length = headers.get(b"content-length", b"0")
-        if len(length) > _LENGTH_DIGITS_MAX or int(length) > BODY_BYTES_MAX:
-            self._refuse(413, f"the body has {length.decode()} bytes; the maximum is {BODY_BYTES_MAX}")
-        if self._parser.should_upgrade() and (int(length) or b"transfer-encoding" in headers):
-            self._refuse(400, "a request with a body cannot offer another protocol with `Upgrade`")
+        if len(length) > _LENGTH_DIGITS_MAX or int(length) > limits.BODY_BYTES_MAX:
+            self._refuse(413, f"the body has {length[:40].decode()} bytes; the maximum is {limits.BODY_BYTES_MAX}")
+        if parser.should_upgrade() and (int(length) or b"transfer-encoding" in headers):
+            if parser.get_method() == b"CONNECT":
+                self._refuse(400, "CONNECT cannot have a body")
+            self._head_again = self._head_without_upgrade()
         expected = headers.get(b"expect")
         if expected is not None and expected.lower() != b"100-continue":
             self._refuse(417, "the only expectation that can be met is `100-continue`")
-        self.wants_continue = expected is not None and self._parser.get_http_version() != "1.0"
+        self.wants_continue = expected is not None and parser.get_http_version() != "1.0"
 
     def on_body(self, part: bytes) -> None:
         """A part of the body."""
-        self.wants_continue = False
-        self._body_bytes += len(part)
-        if self._body_bytes > BODY_BYTES_MAX:  # of a body in chunks, which has no length in its headers
-            self._refuse(413, f"the body has more than {BODY_BYTES_MAX} bytes")
-        self._body.append(part)
+        self.wants_continue, self._silent_bytes = False, 0
+        self.body_bytes += len(part)
+        if self.body_bytes > limits.BODY_BYTES_MAX:  # of a body in chunks, which has no length in its headers
+            self._refuse(413, f"the body has more than {limits.BODY_BYTES_MAX} bytes")
+        if not self._body:
+            self._body = part
+        elif isinstance(self._body, bytearray):
+            self._body += part
+        else:
+            self._body = bytearray(self._body + part)
 
     def on_message_complete(self) -> None:
         """The request is complete."""
-        parser, body = self._parser, self._body
-        content = b"".join(body) if len(body) != 1 else body[0]
-        request = Request(parser.get_method().decode("latin-1"), self._target, self._headers, content)
+        parser, headers, self.headers = self._parser, self.headers, {}
+        if self._head_again:
+            return
+        request = Request(parser.get_method().decode("latin-1"), self._target, headers, bytes(self._body))
         request.is_http_10 = parser.get_http_version() == "1.0"
         request.keep_alive = parser.should_keep_alive()
+        size = _REQUEST_BYTES + self._head_bytes + _HEADER_BYTES * len(headers) + self.body_bytes
+        self._body, self.body_bytes = b"", 0
         self.wants_continue = False
         self.is_ended = not request.keep_alive
         self.is_between_requests = True
-        self.requests.append(request)
+        self.held_bytes += size
+        self.requests.append((request, size))

@@ -18,7 +18,6 @@ from zkv.gateway.http.router import Router, Routes, is_foreign
 from zkv.gateway.http.server import HttpServer
 from zkv.gateway.http.tables import Tables
 from zkv.gateway.http.transactions import Transactions
-from zkv.gateway.request_metrics import request_metrics
 from zkv.gateway.service import Listener
 
 
@@ -52,8 +51,9 @@ class HttpService:
 
     def __init__(self, client: AsyncClient, listeners: Sequence[Listener], *, access: Access | None = None) -> None:
         del listeners  # all have the same routes
-        self._router = Router(Guard(access or Access()).protected(routes(client), RULES))
-        self._server = HttpServer(request_metrics("http"), failure=problem, refusal=refusal)
+        access = access or Access()
+        self._router = Router(Guard(access).protected(routes(client), RULES))
+        self._server = HttpServer("http", access, failure=problem, refusal=refusal)
 
     async def start(self) -> None:
         """Prepare the service."""

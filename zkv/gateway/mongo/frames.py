@@ -11,7 +11,7 @@ from bson.raw_bson import RawBSONDocument
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.errors import BadFrame
-from zkv.gateway.mongo.limits import MESSAGE_BYTES_MAX
+from zkv.gateway.mongo import limits
 
 OP_REPLY: Final = 1
 OP_QUERY: Final = 2004
@@ -29,6 +29,8 @@ _MESSAGE: Final = Struct("<iiiiIB")  # the header, flags, kind of the section
 _LEGACY_REPLY: Final = Struct("<iiiiiqii")  # the header, flags, cursor, first document, number of documents
 _AWAIT_CAPABLE: Final = 8
 _EMPTY_DOCUMENT_BYTES: Final = 5
+_SEQUENCES_MAX: Final = 2  # of one message, as in MongoDB
+ENVELOPE_BYTES: Final = HEADER.size + _FLAGS.size
 
 # Dates that Python cannot represent stay as they are. `tz_aware` is False: a date is milliseconds in UTC.
 OPTIONS: Final[CodecOptions[dict[str, Any]]] = CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO)
@@ -54,9 +56,8 @@ class Request(NamedTuple):
 class InvalidCommand(Exception):
     """A complete frame whose content cannot be a command. The reply is an error; the connection stays open."""
 
-    def __init__(self, request_id: int, cause: DocumentError) -> None:
+    def __init__(self, cause: DocumentError) -> None:
         super().__init__(cause.what)
-        self.request_id = request_id
         self.cause = cause
 
 
@@ -67,9 +68,16 @@ def frame_length(buffer: bytes | bytearray, start: int) -> int:
     length, _, _, operation = HEADER.unpack_from(buffer, start)
     if operation not in (OP_MSG, OP_QUERY):
         raise BadFrame(f"operation {operation} is not supported")
-    if not HEADER.size < length <= MESSAGE_BYTES_MAX:
+    if not HEADER.size < length <= limits.MESSAGE_BYTES_MAX:
         raise BadFrame(f"a frame of {length} bytes")
     return int(length)
+
+
+def envelope_of(frame: bytes | bytearray) -> Request:
+    """A request without its content, to which an error can be sent. It needs only the first ENVELOPE_BYTES."""
+    _, request_id, _, operation = HEADER.unpack_from(frame)
+    flags = int.from_bytes(frame[HEADER.size : ENVELOPE_BYTES], "little") if operation == OP_MSG else 0
+    return Request(request_id, "", {}, {}, flags, is_legacy=operation == OP_QUERY)
 
 
 def parse_request(frame: bytes) -> Request:
@@ -80,9 +88,9 @@ def parse_request(frame: bytes) -> Request:
     except (error, IndexError, ValueError) as cause:
         raise BadFrame(f"a section ends past the frame: {cause}") from cause
     except BSONError as cause:
-        raise InvalidCommand(request_id, DocumentError(str(cause), Code.InvalidBSON)) from cause
+        raise InvalidCommand(DocumentError(str(cause), Code.InvalidBSON)) from cause
     except DocumentError as cause:
-        raise InvalidCommand(request_id, cause) from cause
+        raise InvalidCommand(cause) from cause
 
 
 def _parse_message(frame: bytes, request_id: int) -> Request:
@@ -103,7 +111,10 @@ def _parse_message(frame: bytes, request_id: int) -> Request:
             body = frame[at + 1 : section_end]
         else:
             name_end = frame.index(0, at + 5, section_end)
-            sequences[frame[at + 5 : name_end].decode()] = _split(frame, name_end + 1, section_end)
+            name = frame[at + 5 : name_end].decode()
+            if name in sequences or len(sequences) >= _SEQUENCES_MAX:
+                raise DocumentError(f"a repeated or surplus sequence of documents: {name[:100]}", Code.FailedToParse)
+            sequences[name] = _split(frame, name_end + 1, section_end)
         at = section_end
     if not body:
         raise BadFrame("a message without a body")
@@ -111,25 +122,35 @@ def _parse_message(frame: bytes, request_id: int) -> Request:
 
 
 def _split(frame: bytes, at: int, end: int) -> list[bytes]:
-    """The documents of a sequence. Raises BadFrame."""
-    documents = []
+    """The documents of a sequence. Raises BadFrame and DocumentError."""
+    documents: list[bytes] = []
     while at < end:
         (length,) = _LENGTH.unpack_from(frame, at)
         if length < _EMPTY_DOCUMENT_BYTES or at + length > end:
             raise BadFrame(f"a document of {length} bytes in a sequence")
+        if len(documents) >= limits.SEQUENCE_DOCUMENTS_MAX:
+            what = f"Write batch sizes must be between 1 and {limits.WRITE_BATCH_MAX}. Got over {len(documents)}."
+            raise DocumentError(what, Code.InvalidLength)
         documents.append(frame[at : at + length])
         at += length
     return documents
 
 
 def _request(request_id: int, raw: bytes, sequences: dict[str, list[bytes]], flags: int) -> Request:
-    body = bson.decode(raw, OPTIONS)
+    body = _decoded(raw)
     name = next(iter(body), "")
     if name == "insert" and "documents" in body:
         # Bytes that were stored and read again are those that the client sent.
         sequences["documents"] = _raw_documents(raw)
         del body["documents"]
     return Request(request_id, name, body, sequences, flags)
+
+
+def _decoded(raw: bytes) -> dict[str, Any]:
+    if len(raw) > limits.COMMAND_BYTES_MAX:
+        what = f"the command has {len(raw)} bytes; the maximum is {limits.COMMAND_BYTES_MAX}"
+        raise DocumentError(what, Code.BSONObjectTooLarge)
+    return bson.decode(raw, OPTIONS)
 
 
 def _raw_documents(raw: bytes) -> list[bytes]:
@@ -148,8 +169,8 @@ def _parse_query(frame: bytes, request_id: int) -> Request:
         raise BadFrame("queries of this form are not supported, only commands")
     start = name_end + 9  # after the numbers of documents to skip and to return
     (length,) = _LENGTH.unpack_from(frame, start)
-    body = bson.decode(frame[start : start + length], OPTIONS)
-    if "$query" in body:
+    body = _decoded(frame[start : start + length])
+    if isinstance(body.get("$query"), dict):
         body = body["$query"]
     body["$db"] = database
     return Request(request_id, next(iter(body)), body, {}, 0, is_legacy=True)

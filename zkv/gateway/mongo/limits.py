@@ -2,14 +2,16 @@
 
 from typing import Final
 
-MESSAGE_BYTES_MAX: Final = 48_000_000
+# One message of a driver. Above it, the connection is closed.
+MESSAGE_BYTES_MAX = 48_000_000
 WRITE_BATCH_MAX: Final = 1_000  # statements of one command
 
-CONNECTIONS_MAX: Final = 4_000
-PIPELINED_MAX: Final = (
-    64  # requests of one connection that wait for their turn; above it or MESSAGE_BYTES_MAX, others stay unread
-)
-UNSENT_BYTES_MAX: Final = 1024 * 1024  # of one connection; above this, its next request waits
+# One command without the documents that are sent beside it. Above it, the error is BSONObjectTooLarge.
+COMMAND_BYTES_MAX = 16 * 1024 * 1024 + 16 * 1024
+# The documents that are sent beside one command. Above it, the error is InvalidLength.
+SEQUENCE_DOCUMENTS_MAX = 10_000
+# The name of the application in `hello`. Above it, `hello` fails.
+APPLICATION_BYTES_MAX = 128
 
 CURSORS_MAX = 10_000
 CURSOR_IDLE_S = 600.0
@@ -22,11 +24,12 @@ FIRST_AWAIT_MS: Final = 50  # the same for the first request, after which a driv
 
 REQUEST_S = 20.0  # of one request to the cluster; a failover of a shard takes 2 s
 ORPHANED_WRITE_S = 600.0  # how long a command that writes goes on after its connection has closed
-STOP_S = 5.0  # how long commands go on when the gateway stops
 HOUSEKEEPING_S = 10.0  # between two rounds of expiry, of index builds and of garbage collection
 
 SESSION_MINUTES: Final = 30
-HELLO_WAIT_S_MAX: Final = 60.0
+# The time that `hello` waits for a change, whatever its maxAwaitTimeMS. Then it replies.
+HELLO_WAIT_S_MAX = 60.0
+HELLO_STREAM_S = 0.5  # the least time between two replies of a streamed `hello` without a change
 
 TRANSACTIONS_MAX: Final = 1_000
 TRANSACTION_IDLE_S: Final = 60.0

@@ -122,8 +122,10 @@ class ReplicaSet:
         """Return when the view has changed since `changes`, or after `timeout_s`."""
         if self.changes == changes:
             changed = asyncio.ensure_future(self._changed.wait())
-            await asyncio.wait({changed}, timeout=timeout_s)
-            changed.cancel()
+            try:
+                await asyncio.wait({changed}, timeout=timeout_s)
+            finally:
+                changed.cancel()
 
     async def _follow(self) -> None:
         """Read the rows whenever they change."""

@@ -6,8 +6,8 @@ from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.errors import StartError
+from zkv.gateway import limits
 from zkv.gateway.access.access import Access
-from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
@@ -50,7 +50,7 @@ class MongoService:
         replica_set = ReplicaSet(client, list(self._addresses.values()))
         fail_points = FailPoints() if has_test_commands else None
         self._gateway = Gateway(client, replica_set, access=access or Access(), fail_points=fail_points)
-        self._connections: set[Connection] = set()
+        self._connections = self._gateway.access.connections.of("mongo")
         self._housekeeping: asyncio.Task[None]
 
     async def start(self) -> None:
@@ -60,17 +60,14 @@ class MongoService:
 
     def connection(self, listener: Listener) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
-        connection = Connection(self._gateway, self._addresses[listener], on_end=self._connections.discard)
-        self._connections.add(connection)
-        return connection
+        return Connection(self._gateway, self._addresses[listener])
 
     async def stop(self) -> None:
         """Refuse further commands, finish or interrupt those in progress, and close the connections."""
         self._gateway.is_stopping = True
         self._housekeeping.cancel()
         await self._gateway.replica_set.stop()
-        if ending := [asyncio.ensure_future(connection.end()) for connection in self._connections]:
-            await asyncio.wait(ending, timeout=limits.STOP_S)
+        await self._connections.drain(limits.STOP_S_MAX)
         self._gateway.is_stopped = True
-        if ending:
-            await asyncio.wait(ending, timeout=_REPLY_S)
+        await self._connections.drain(_REPLY_S)
+        self._connections.abort()

@@ -1,157 +1,168 @@
 """One client: parses its commands, executes them in order and writes the replies."""
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Final, cast
+from itertools import islice
+from typing import Any, Final
 
-import hiredis
-
+from zkv.gateway import client_log
+from zkv.gateway import limits as gateway_limits
+from zkv.gateway.connections.connection import Connection
+from zkv.gateway.connections.registry import ConnectionSet
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.execution import error_reply
+from zkv.gateway.redis.parser import CommandParser, SpeaksHttp, Words
 from zkv.gateway.redis.plain_strings import PlainBatch, outcome_of
 from zkv.gateway.redis.replies import RedisError, encode
 from zkv.gateway.redis.sessions.session import Session, Wire, command_names
-from zkv.gateway.request_metrics import RequestMetrics
 from zkv.net import machine
 
-log = logging.getLogger("zkv")
+_PENDING_COMMANDS: Final = 1_000  # with more, or with more bytes, further input is not parsed yet
+_PENDING_BYTES: Final = 4 * 1024 * 1024
 
-_UNPARSED_BYTES_MAX: Final = 8 * 1024 * 1024  # of one command
-_PENDING_MAX: Final = 1_000  # commands that wait; with more, see `_is_full`
-_INLINE_BYTES_MAX: Final = 64 * 1024
-LOGIN_S: Final = 30.0  # a connection without a login is closed, if there are users
-_BYTES: Final = {bytes}
-_BYTES_BEFORE_LOGIN_MAX: Final = 64 * 1024  # of one command
-
-Words = Sequence[bytes]
 Start = Callable[[int, int, Iterable[Words | RedisError]], PlainBatch | None]  # see PlainStrings.start
 
 
-class RedisConnection(asyncio.Protocol):
+class RedisConnection(Connection):
     """`new_session` makes the state of the connection.
 
     `start` starts the commands at the front of a pipeline that need no execution.
     """
 
-    def __init__(
-        self,
-        new_session: Callable[[Wire], Session],
-        start: Start,
-        closed: Callable[["RedisConnection"], None],
-        metrics: RequestMetrics,
-    ) -> None:
+    _session: Session
+
+    def __init__(self, connections: ConnectionSet, new_session: Callable[[Wire], Session], start: Start) -> None:
+        super().__init__(connections)
         self._new_session = new_session
         self._start = start
-        self._closed = closed
-        self._metrics = metrics
-        self._reader = hiredis.Reader()
-        self._unparsed = 0  # bytes of a command of which a part is missing; at least 1 if there is one
-        self._line = b""  # the begin of an inline command
         self._pending: deque[Words | RedisError] = deque()
-        self._is_paused = False
-        self._ahead_bytes = 0  # received while _PENDING_MAX commands were waiting
+        self._parser = CommandParser(self._pending)
+        self._pending_bytes = 0
+        self._sizes: deque[tuple[int, int]] = deque()  # for each slice: `_done` after its commands, and their memory
+        self._done = 0  # commands that were answered
         self._task: asyncio.Task[None] | None = None
-        self._login_timer: asyncio.TimerHandle | None = None
         self._is_waiting = False  # for commands without a task
         self._to_execute = 0  # pending commands that were started without an execution, and need one
-        self._is_lost = False
-        self._can_write = asyncio.Event()
-        self._can_write.set()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin a session."""
-        transport = self._transport = cast(asyncio.Transport, transport)  # those of uvloop have other classes
-        peer = transport.get_extra_info("peername") or ("", 0)
-        wire = Wire(self._write, lambda: not transport.is_closing(), self.close, f"{peer[0]}:{peer[1]}")
-        self._session = self._new_session(wire)
-        if self._session.rights.is_limited:
-            self._login_timer = asyncio.get_running_loop().call_later(LOGIN_S, self._end_without_login)
+        self._together_max: int | None = None  # commands that are started together, since their replies were large
+        self._was_admitted = False
 
     @property
-    def _lacks_login(self) -> bool:
+    def is_admitted(self) -> bool:
+        """Whether the client has logged in, or does not need to."""
         rights = self._session.rights
-        return rights.is_limited and not rights.is_admitted
-
-    def _end_without_login(self) -> None:
-        if self._lacks_login:
-            self.close()
-
-    def eof_received(self) -> bool:
-        """The client has closed its side. Its commands are still executed and answered."""
-        self._session.input_ended.set()
-        return self.is_busy and self._transport.get_extra_info("sslcontext") is None  # TLS has no half-open state
-
-    def connection_lost(self, error: Exception | None) -> None:
-        """End the session after the commands that have arrived."""
-        if self._login_timer is not None:
-            self._login_timer.cancel()
-        self._is_lost = True
-        self._session.input_ended.set()
-        self._can_write.set()
-        self._end_if_idle()
-
-    def _end_if_idle(self) -> None:
-        if self.is_busy or not self._session.input_ended.is_set():
-            return
-        if self._is_lost:
-            self._session.end()
-            self._closed(self)
-        else:
-            self._transport.close()
+        return not rights.is_limited or rights.is_admitted
 
     @property
     def is_busy(self) -> bool:
         """Whether a command is in progress."""
         return self._is_waiting or self._task is not None
 
-    def close(self) -> None:
-        """Close the connection, and execute no further commands."""
+    def _begin(self) -> None:
+        wire = Wire(self.write, self.is_open, self.disconnect, f"{self.host}:{self.port}", self.hold)
+        self._session = self._new_session(wire)
+
+    def _turn_away(self) -> None:
+        self.write(b"-ERR max number of clients reached\r\n")
+        self.close()
+
+    def _check_times(self, now_s: float) -> None:
+        self._was_admitted = self._was_admitted or self.is_admitted
+        if not self._was_admitted and now_s > self.opened_s + gateway_limits.LOGIN_S_MAX:
+            self.disconnect()
+
+    def _input_ended(self) -> None:
+        self._session.input_ended.set()
+
+    def _finish(self) -> None:
         self._session.is_closing = True
-        self._transport.close()
+        self._session.input_ended.set()
+        if len(self._pending) > 1 or self._parser.unfinished_bytes:
+            self.stop_input()
+
+    def _end(self) -> None:
+        self._session.end()
+
+    def disconnect(self) -> None:
+        """Close the connection, and execute no further commands. A client that does not read loses its replies."""
+        if self.can_write:
+            self._drop_commands()
+            self.close()
+        else:
+            self.abort()
+
+    def _drop_commands(self) -> None:
+        if not self._is_member:
+            return
+        self._session.is_closing = True
+        self._pending.clear()
+        self._sizes.clear()
+        self._parser, self._pending_bytes = CommandParser(self._pending), 0
         if self._task is not None:
             self._task.cancel()
 
-    def _write(self, data: bytes) -> None:
-        if not self._transport.is_closing():
-            self._transport.write(data)
+    def _command_bytes(self) -> int:
+        return self._pending_bytes + self._parser.unfinished_bytes
 
-    def pause_writing(self) -> None:
-        """The client reads too slowly: execute no further commands."""
-        self._can_write.clear()
-        self._resume_reading()
+    # Input ----------------------------------------------------------------------------------------------------------
 
-    def resume_writing(self) -> None:
-        """The client has read the replies."""
-        self._can_write.set()
+    def _wants_input(self) -> bool:
+        if not self._pending:
+            return True
+        has_room = len(self._pending) < _PENDING_COMMANDS and self._pending_bytes < _PENDING_BYTES
+        return has_room and self.can_write and self.is_admitted
 
-    def data_received(self, data: bytes) -> None:
-        """Parse commands, and execute them unless others are in progress."""
-        self._ahead_bytes = self._ahead_bytes + len(data) if len(self._pending) > _PENDING_MAX else 0
+    def _parse(self, data: bytes) -> None:
         try:
-            self._parse(data)
-        except (hiredis.ProtocolError, RedisError) as error:
+            size = self._parser.feed(data)
+            is_large = self._parser.unfinished_bytes > gateway_limits.COMMAND_BEFORE_LOGIN_BYTES_MAX
+            if is_large and not self._pending and not self.is_admitted:  # a pending command can be the login
+                raise RedisError("the command is too large for a client without a login")
+        except RedisError as error:  # the next command cannot be found
             self._pending.append(RedisError(f"ERR Protocol error: {error}"))
-        if self._task is None and not self._is_waiting and self._pending and not self._start_plain():
-            self._start_task()
-        if self._pending and not self._is_paused and self._is_full(_PENDING_MAX):
-            self._is_paused = True
-            self._transport.pause_reading()
+            self.stop_input()
+        except SpeaksHttp:
+            what = f"redis: closed the connection of {self.host}:{self.port}: it sent HTTP, as a web page can do"
+            client_log.warn("redis http", what)
+            self.abort()
+        else:
+            if self._pending and size:
+                self._sizes.append((self._done + len(self._pending), size))
+                self._pending_bytes += size
 
-    def _is_full(self, commands_max: int) -> bool:
-        """Whether no further commands are to be read. Many clients read no reply until they have sent a pipeline."""
-        if self._lacks_login:
-            return bool(self._pending)
-        if len(self._pending) <= commands_max:
-            return False
-        return self._can_write.is_set() or self._ahead_bytes > limits.READ_AHEAD_BYTES
+    def _remove(self, count: int) -> None:
+        """The commands at the front have their replies."""
+        pending, sizes = self._pending, self._sizes
+        if count >= len(pending):
+            pending.clear()
+            sizes.clear()
+            self._pending_bytes = 0
+            return
+        for _ in range(count):
+            pending.popleft()
+        self._done += count
+        while sizes and sizes[0][0] <= self._done:
+            self._pending_bytes -= sizes.popleft()[1]
+
+    # Execution ------------------------------------------------------------------------------------------------------
+
+    def _proceed(self) -> None:
+        if not self._pending or self._is_waiting or self._task is not None or self._session.is_closing:
+            return
+        if self._to_execute or not self._start_plain():
+            self._task = self._loop.create_task(self._run())
+            self._task.add_done_callback(self._ended)
+
+    def _front(self) -> Iterable[Words | RedisError]:
+        """The commands that may be started together."""
+        return self._pending if self._together_max is None else islice(self._pending, self._together_max)
 
     def _start_plain(self) -> bool:
         """Start the pending commands that need no execution. They need no task either, which saves a third."""
-        if not self._session.is_plain or self._session.is_closing or not self._can_write.is_set():
+        if not self._session.is_plain or not self.can_write:
             return False
-        batch = self._start(self._session.database, self._session.version, self._pending)
+        batch = self._start(self._session.database, self._session.version, self._front())
         if batch is None:
             return False
         self._is_waiting = True
@@ -162,102 +173,83 @@ class RedisConnection(asyncio.Protocol):
         """Write the replies, and continue. Without replies, execute the commands."""
         self._is_waiting = False
         if request.cancelled():
-            self.close()
-        replies = None if request.cancelled() else batch.replies()
+            self.abort()
+            return
+        try:
+            replies = batch.replies()
+        except Exception as error:
+            replies = [self._failed(error)] * len(batch)
         if replies is None:
             self._to_execute = len(batch)
         else:
-            self._write(b"".join(replies))
             seconds = machine.monotonic_s() - began_s
             for (name, outcome), count in batch.counts(replies).items():
                 self._metrics.add(name, outcome, seconds, count)
-            if len(replies) == len(self._pending):
-                self._pending.clear()
-            for _ in replies if self._pending else ():
-                self._pending.popleft()
-            self._resume_reading()
-        if not self._pending or self._session.is_closing:
-            self._end_if_idle()
-        elif self._to_execute or not self._start_plain():
-            self._start_task()
+            self._answer(replies)
+        self.advance()
 
-    def _start_task(self) -> None:
-        self._task = asyncio.get_running_loop().create_task(self._run())
-        self._task.add_done_callback(self._ended)
-
-    def _resume_reading(self) -> None:
-        if self._is_paused and not self._is_lost and not self._is_full(_PENDING_MAX // 2):
-            self._is_paused = False
-            self._transport.resume_reading()
-
-    def _parse(self, data: bytes) -> None:
-        data, self._line = self._line + data, b""
-        while not self._unparsed and data and data[:1] != b"*":  # an inline command, as of telnet and redis-benchmark
-            line, newline, data = data.partition(b"\n")
-            if len(line) > _INLINE_BYTES_MAX:
-                raise RedisError("too big inline request")
-            if not newline:
-                self._line = line
-                return
-            if words := line.split():
-                self._pending.append(words)
-        if not data:
-            return
-        self._reader.feed(data)
-        self._unparsed += len(data)
-        while self._unparsed and (words := self._reader.gets()) is not False:
-            self._unparsed = int(self._reader.has_data())  # the rest is another command, or a part of one
-            if type(words) is not list:
-                raise RedisError("expected an array of bulk strings")
-            for word in words:
-                if type(word) is not bytes:
-                    raise RedisError("expected an array of bulk strings")
-            if words:
-                self._pending.append(words)
-        if self._unparsed > _BYTES_BEFORE_LOGIN_MAX and self._lacks_login:
-            raise RedisError("the command is too large for a client without a login")
-        if self._unparsed > _UNPARSED_BYTES_MAX:
-            raise RedisError(f"the command is larger than {_UNPARSED_BYTES_MAX} bytes, the maximum of zkv")
+    def _answer(self, replies: Sequence[bytes]) -> None:
+        """Send the replies of the commands at the front. After large ones, fewer commands are started together."""
+        data = b"".join(replies)
+        self._remove(len(replies))
+        self.write(data)
+        if not replies or len(data) > limits.PLAIN_REPLY_BYTES:
+            self._together_max = max(len(replies) * limits.PLAIN_REPLY_BYTES // (len(data) + 1), 1)
+        elif self._together_max is not None and 2 * len(data) <= limits.PLAIN_REPLY_BYTES:
+            self._together_max = 2 * self._together_max if self._together_max < _PENDING_COMMANDS else None
 
     async def _run(self) -> None:
         """Execute commands until none is pending, or until some can start that need no execution."""
-        while self._pending and not self._session.is_closing:
-            await self._can_write.wait()
-            if not self._to_execute and self._start_plain():
+        session, is_first = self._session, True  # `_proceed` has tried to start the first without an execution
+        while self._pending and not session.is_closing:
+            if not self.can_write:
+                await self.writable()
+                is_first = False
+                continue
+            if not is_first and not self._to_execute and self._start_plain():
                 break
-            began_s = machine.monotonic_s()
+            began_s, is_first = machine.monotonic_s(), False
             replies = await self._execute_next()
-            self._write(b"".join(replies))
-            self._count([self._pending.popleft() for _ in replies], replies, machine.monotonic_s() - began_s)
+            seconds = machine.monotonic_s() - began_s
+            self._count(replies, seconds)
+            self._answer(replies)
             self._to_execute = max(self._to_execute - len(replies), 0)
-            self._resume_reading()
+            if self._pending:
+                self.advance()
+            if self._pending and self.is_turn_over(machine.monotonic_s() - began_s):
+                await asyncio.sleep(0)
         self._task = None
-        if self._session.is_closing:
-            self._transport.close()
+        if session.is_closing:
+            self.stop_input(lingers=bool(self._pending))
+        self.advance()
 
     async def _execute_next(self) -> list[bytes]:
         """Execute the next command, or several that can be committed together. Returns the reply of each."""
-        calls = self._session.calls_together(self._pending) if len(self._pending) > 1 else []
-        return await self._session.handle_together(calls) if len(calls) > 1 else [await self._execute(self._pending[0])]
+        words, session, count = self._pending[0], self._session, 1
+        if isinstance(words, RedisError):
+            return [encode(words, session.version)]
+        try:
+            calls = session.calls_together(self._front()) if len(self._pending) > 1 else []
+            count = max(len(calls), 1)
+            return await session.handle_together(calls) if count > 1 else [await session.handle(words)]
+        except Exception as error:
+            return [self._failed(error)] * count
 
-    def _count(self, commands: Iterable[Words | RedisError], replies: Sequence[bytes], seconds: float) -> None:
-        for words, reply in zip(commands, replies, strict=True):
+    def _failed(self, error: Exception) -> bytes:
+        return encode(error_reply(self.unexpected(error)), 2)
+
+    def _count(self, replies: Sequence[bytes], seconds: float) -> None:
+        for words, reply in zip(self._pending, replies, strict=False):
             if not isinstance(words, RedisError):
-                name = words[0].decode("latin-1").lower()
+                name = words[0][:32].decode("latin-1").lower()
                 self._metrics.add(name if name in command_names() else "unknown", outcome_of(reply), seconds)
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
-        """Close the connection after a fault of the gateway. The other connections go on."""
-        if task is self._task:
-            self._task = None
-        if task.cancelled() or task.exception() is not None:
-            self.close()
-        if not task.cancelled() and task.exception() is not None:
-            log.error("a Redis command failed", exc_info=task.exception())
-        self._end_if_idle()
-
-    async def _execute(self, words: Words | RedisError) -> bytes:
-        if isinstance(words, RedisError):  # after a protocol error, the next command cannot be found
-            self._session.is_closing = True
-            return encode(words, self._session.version)
-        return await self._session.handle(words)
+        """Close the connection if its task was cancelled, or has failed outside a command."""
+        if task is not self._task:
+            return
+        self._task = None
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self.unexpected(error)
+        self.disconnect()
+        self.advance()

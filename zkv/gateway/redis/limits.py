@@ -3,6 +3,13 @@
 Read them at the time of use, as `limits.PAGE_BYTES`, so that tests and simulations can set small values.
 """
 
+# The arguments of one command. Above it, the client gets a protocol error and its connection is closed.
+COMMAND_BYTES_MAX = 8 * 1024 * 1024
+# The number of arguments of one command. Above it, the client gets a protocol error and its connection is closed.
+COMMAND_WORDS_MAX = 1024 * 1024
+# One inline command, as telnet sends it. Above it, the client gets a protocol error and its connection is closed.
+INLINE_BYTES_MAX = 64 * 1024
+
 PAGE_BYTES = 4_096  # a page of a collection with more is split
 PAGES_AHEAD = 64  # loaded together with the first page that a command needs; then as many as it has read
 DELETED_PAGES_MAX = 500  # in the commit that deletes a key; the sweeper deletes the others
@@ -17,8 +24,9 @@ SCAN_ROWS_MAX = 1_000  # in one request
 COMMANDS_OF_KEY_MAX = 200  # commands of different clients on one key, in one commit
 PIPELINE_COMMANDS_MAX = 100  # commands of a pipeline in one commit
 PIPELINE_BYTES_MAX = 256 * 1024
-READ_AHEAD_BYTES = 32 * 1024 * 1024  # of the commands of a client that does not read its replies yet
 PLAIN_COMMANDS_MAX = 1_000  # GETs or SETs of a pipeline in one request
+PLAIN_REPLY_BYTES = 4 * 1024 * 1024  # of the values of these GETs; with more, fewer GETs share a request
+PLAIN_REPLIES_BYTES = 64 * 1024 * 1024  # the same for all such requests in progress
 PLAIN_COMMANDS_MIN = 8  # fewer GETs before a SET, or SETs before a GET, are executed together with it
 
 PIPELINE_CONFLICTS_MAX = 2  # then the commands of a pipeline are executed in two halves

@@ -4,8 +4,10 @@ The GETs at the front of a pipeline see one moment, and its SETs are one commit.
 """
 
 import asyncio
+from bisect import bisect
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import accumulate
 from typing import Any, Final
 
 from zkv.client.aio import AsyncClient
@@ -59,7 +61,10 @@ class PlainBatch:
         self._request.add_done_callback(call)
 
     def replies(self) -> list[bytes] | None:
-        """The replies in order. None: nothing was done, and the commands need an execution."""
+        """The replies in order. None: nothing was done, and the commands need an execution.
+
+        With large values, only the first GETs have replies, or none has. The others must be started again.
+        """
         try:
             found: list[bytes] | None = self._request.result()
         except ZkvError as error:
@@ -73,12 +78,54 @@ class PlainBatch:
     def counts(self, replies: list[bytes]) -> Mapping[tuple[str, str], int]:
         """The number of commands by name and outcome."""
         written = self._stored.count(_OK) if self._stored else 0
+        if not replies:
+            return {}
         if self._request.exception() is not None:
             names = ["set"] * written + ["get"] * (self._count - written)
             return Counter(zip(names, map(outcome_of, replies), strict=True))
         wrong = replies.count(_WRONG_TYPE)
         counts = {("set", "ok"): written, ("get", "error"): wrong, ("get", "ok"): len(replies) - written - wrong}
         return {one: count for one, count in counts.items() if count}
+
+
+class _Total:
+    """The size of the rows that the GETs of all connections have got, while they wait for further ones."""
+
+    size = 0
+
+
+class _BoundedReader(RowReader):
+    """Ends its request when the rows exceed their limit. Then `is_full` is set, and the result is incomplete."""
+
+    def __init__(self, total: _Total) -> None:
+        super().__init__()
+        self.size = 0
+        self.is_full = False
+        self._total = total
+        self._request: KeyRequest[dict[bytes, bytes | None]] | None = None
+
+    def close(self) -> None:
+        """The request has ended. It refers to this reader, so its rows would stay until a garbage collection."""
+        self._total.size -= self.size
+        self._request = None
+
+    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
+        """The request for these rows."""
+        self._request = super().request(database, keys)
+        return self._request
+
+    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
+        request, size = self._request, sum(map(len, filter(None, rows)))
+        if request is None:
+            return rows
+        is_large = self.size + size > limits.PLAIN_REPLY_BYTES or self._total.size > limits.PLAIN_REPLIES_BYTES
+        if self.is_full or (is_large and len(rows) < request.remaining):
+            self.is_full = True
+            request.deadline_ms = request.submitted_ms  # its other parts are not sent again
+            return [None] * len(rows)
+        self.size += size
+        self._total.size += size
+        return super()._count(rows, reply)
 
 
 class PlainStrings:
@@ -88,6 +135,7 @@ class PlainStrings:
         self._client = client
         self._rows = rows or ClusterRows(client)
         self._groups: dict[str, WriteGroups] = {}  # by table
+        self._total = _Total()
 
     def start(self, database: int, version: int, pipeline: Iterable[Words | RedisError]) -> PlainBatch | None:
         """Start GETs, or SETs. None: the first command needs an execution. `version`: of the protocol.
@@ -108,6 +156,7 @@ class PlainStrings:
                     reads.append(key)
                 elif key in writes:
                     stored.append(bulk(writes[key]))
+                    size += len(stored[-1])
                 else:
                     alternates = True
                     break
@@ -145,13 +194,29 @@ class PlainStrings:
         return self._client.ask(write, timeout_s=limits.REQUEST_S)
 
     async def _read(self, database: int, keys: Sequence[bytes], null: bytes) -> list[bytes] | None:
-        reader = RowReader()
-        rows = await self._client.ask(reader.request(database, tuple(dict.fromkeys(keys))), timeout_s=limits.REQUEST_S)
+        reader = _BoundedReader(self._total)
+        try:
+            request = reader.request(database, tuple(dict.fromkeys(keys)))
+            rows = await self._client.ask(request, timeout_s=limits.REQUEST_S)
+        except ZkvError:
+            if not reader.is_full:
+                raise
+        finally:
+            reader.close()
+        if reader.is_full:
+            return []
         if reader.replies > 1:
             versions = {RowAddress(database, key): unpack_row(row).version if row else 0 for key, row in rows.items()}
             if not await self._rows.hold(versions):
                 return None
-        return _replies([rows[key] for key in keys], null)
+        return _replies(_first_rows([rows[key] for key in keys]), null)
+
+
+def _first_rows(rows: list[bytes | None]) -> list[bytes | None]:
+    """The rows up to the first that exceeds the size of a reply. Many GETs can ask for the same one."""
+    if sum(map(len, filter(None, rows))) <= limits.PLAIN_REPLY_BYTES:
+        return rows
+    return rows[: bisect([*accumulate([len(row or b"") for row in rows])], limits.PLAIN_REPLY_BYTES) + 1]
 
 
 def _is_set(words: Words) -> bool:

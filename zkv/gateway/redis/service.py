@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Final, cast
 
 from zkv.client.aio import AsyncClient
 from zkv.gateway.access.access import Access
@@ -21,11 +20,9 @@ from zkv.gateway.redis.sessions import connection, server, subscriptions, transa
 from zkv.gateway.redis.sessions.session import Session, Sessions, Wire
 from zkv.gateway.redis.sweeper import Sweeper
 from zkv.gateway.redis.table_drops import TableDrops
-from zkv.gateway.request_metrics import request_metrics
 from zkv.gateway.service import Listener
 
 COMMAND_MODULES = (connection, server, subscriptions, transactions)  # each adds its commands to the table
-CONNECTIONS_MAX: Final = 10_000
 
 
 class RedisServer:
@@ -53,28 +50,17 @@ class RedisServer:
         self.lua = Lua(new_worker)
         self._executor = Executor(rows, self._relay, self._channels.count, self.lua)
         self._start = start
-        self._metrics = request_metrics("redis")
-        self._connections: dict[RedisConnection, None] = {}
+        self.connections = self._access.connections.of("redis")
         self._sessions = Sessions()
-        self._info = ServerInfo(port, lambda: len(self._connections))
+        self._info = ServerInfo(port, lambda: len(self.connections))
 
     def connection(self) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
-        if len(self._connections) >= CONNECTIONS_MAX:
-            return _Surplus()
-        made = RedisConnection(self.new_session, self._start, self._closed, self._metrics)
-        self._connections[made] = None
-        self._metrics.connections = len(self._connections)
-        return made
-
-    def _closed(self, connection: RedisConnection) -> None:
-        self._connections.pop(connection, None)
-        self._metrics.connections = len(self._connections)
+        return RedisConnection(self.connections, self.new_session, self._start)
 
     def close(self) -> None:
-        """Close all connections."""
-        for one in [*self._connections]:
-            one.close()
+        """Close all connections at once."""
+        self.connections.abort()
 
     def _review_rights(self) -> None:
         for session in [*self._sessions.by_number.values()]:
@@ -90,14 +76,6 @@ class RedisServer:
         """Return the state of a new connection."""
         rights = Rights(self._access, wire.address.rpartition(":")[0])
         return Session(self._executor, self._channels, self._relay, self._info, self._sessions, wire, rights)
-
-
-class _Surplus(asyncio.Protocol):
-    """A connection above the limit."""
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        cast(asyncio.Transport, transport).write(b"-ERR max number of clients reached\r\n")
-        transport.close()
 
 
 class RedisService:
@@ -139,8 +117,8 @@ class RedisService:
         return self._server.connection()
 
     async def stop(self) -> None:
-        """Close all connections."""
+        """Finish the commands in progress, and close all connections."""
+        await self._server.connections.stop()
         for task in self._tasks:
             task.cancel()
-        self._server.close()
         self._server.lua.pool.close()

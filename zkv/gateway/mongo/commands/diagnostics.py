@@ -13,7 +13,7 @@ from bson import Int64
 import zkv
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import DOCUMENT_BYTES_MAX
-from zkv.gateway.mongo import limits
+from zkv.gateway import limits as gateway_limits
 from zkv.gateway.mongo.call import Call, Command, Reply
 from zkv.gateway.mongo.commands.logins import MECHANISM
 from zkv.net import machine
@@ -92,7 +92,7 @@ async def server_status(call: Call) -> Reply:
         "localTime": datetime.fromtimestamp(machine.wall_s(), UTC),
         "connections": {
             "current": counters.connections,
-            "available": limits.CONNECTIONS_MAX - counters.connections,
+            "available": gateway_limits.CONNECTIONS_MAX - counters.connections,
             "totalCreated": Int64(counters.connections_created),
         },
         "opcounters": operations | {"command": Int64(total - sum(operations.values()))},

@@ -5,10 +5,12 @@ from typing import Any, Final
 
 from bson import Int64, Timestamp
 
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import DOCUMENT_BYTES_MAX
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Command, Reply
 from zkv.gateway.mongo.commands.logins import speculative
+from zkv.gateway.mongo.frames import EXHAUST_ALLOWED
 from zkv.gateway.mongo.replica_set import NAME
 
 MAX_WIRE_VERSION: Final = 21  # of MongoDB 7.0
@@ -23,18 +25,33 @@ async def hello(call: Call) -> Reply:
     _remember_client(call)
     replica_set = call.gateway.replica_set
     known = call.command.get("topologyVersion")
-    wait_ms = call.number("maxAwaitTimeMS", 0)
-    if wait_ms and isinstance(known, dict) and known.get("processId") == replica_set.process:
-        await replica_set.wait_for_change(known.get("counter", 0), min(wait_ms / 1_000, limits.HELLO_WAIT_S_MAX))
+    wait_s = _wait_s(call)
+    if wait_s and isinstance(known, dict) and known.get("processId") == replica_set.process:
+        await replica_set.wait_for_change(known.get("counter", 0), wait_s)
     is_legacy = call.name != "hello"
     return _state(call, "ismaster" if is_legacy else "isWritablePrimary") | _abilities(call, is_legacy=is_legacy)
+
+
+def _wait_s(call: Call) -> float:
+    """How long the reply may wait for a change. A stream always waits, or it would send replies without a pause."""
+    wait_s = min(call.number("maxAwaitTimeMS", 0) / 1_000, limits.HELLO_WAIT_S_MAX)
+    if not call.request.flags & EXHAUST_ALLOWED:
+        return wait_s
+    if "maxAwaitTimeMS" not in call.command:
+        raise DocumentError("An isMaster or hello request with exhaust must specify 'maxAwaitTimeMS'", 51756)
+    return max(wait_s, limits.HELLO_STREAM_S)
 
 
 def _remember_client(call: Call) -> None:
     client = call.command.get("client")
     application = client.get("application") if isinstance(client, dict) else None
     if isinstance(application, dict):
-        call.peer.application = str(application.get("name", ""))
+        name = application.get("name", "")
+        if not isinstance(name, str):
+            raise DocumentError("the field 'application.name' must be a string", Code.TypeMismatch)
+        if len(name.encode()) > limits.APPLICATION_BYTES_MAX:
+            raise DocumentError(f"the field 'application.name' has more than {limits.APPLICATION_BYTES_MAX} bytes", 185)
+        call.peer.application = name
 
 
 def _state(call: Call, primary_field: str) -> dict[str, Any]:

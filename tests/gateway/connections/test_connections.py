@@ -1,0 +1,368 @@
+"""What all protocols share: the number of connections, their memory, their turns, and their end."""
+
+import asyncio
+import functools
+import itertools
+import logging
+
+import pytest
+
+from tests.gateway.access.policies import access_of, rules_of
+from tests.gateway.connections.clients import (
+    PING,
+    PONG,
+    PROTOCOLS,
+    MemoryGateway,
+    command,
+    documents,
+    settle,
+    until,
+    upload,
+)
+from zkv.core.access.rules import Right
+from zkv.gateway import client_log, limits
+from zkv.gateway.http.connection import Pending
+from zkv.gateway.http.messages import Response
+from zkv.gateway.mongo import connection as mongo_connection
+from zkv.gateway.mongo import limits as mongo_limits
+from zkv.gateway.mongo.frames import EXHAUST_ALLOWED, MORE_TO_COME
+from zkv.gateway.redis import limits as redis_limits
+from zkv.gateway.redis.plain_strings import PlainBatch
+from zkv.gateway.redis.sessions.session import Session
+from zkv.net import machine
+
+each_protocol = pytest.mark.parametrize("protocol", PROTOCOLS)
+
+
+def in_loop(test):
+    @functools.wraps(test)
+    def run(*arguments, **named):
+        asyncio.run(test(*arguments, **named))
+
+    return run
+
+
+def with_users():
+    return MemoryGateway(access_of(rules_of(ada=(Right.WRITE, "*"))))
+
+
+@each_protocol
+@in_loop
+async def test_a_connection_above_the_limit_gets_the_error_of_its_protocol(monkeypatch, protocol):
+    monkeypatch.setattr(limits, "CONNECTIONS_MAX", 1)
+    gateway = MemoryGateway()
+    first, second = gateway.connect(protocol), gateway.connect(protocol)
+    error = {"http": b"HTTP/1.1 503 ", "redis": b"-ERR max number of clients reached\r\n", "mongo": b""}[protocol]
+    assert (second.is_closed, second.written[: len(error) or None]) == (True, error)
+    first.close()
+    await settle()
+    third = gateway.connect(protocol)
+    await third.send(PING[protocol])
+    assert PONG[protocol] in third.written
+
+
+@each_protocol
+@in_loop
+async def test_a_long_pipeline_lets_other_connections_run(monkeypatch, protocol):
+    readings = itertools.count()
+    monkeypatch.setattr(machine, "monotonic_s", lambda: next(readings) * limits.TURN_S / 20)
+    client, counts = MemoryGateway().connect(protocol), [0]
+    client.connection.data_received(PING[protocol] * 700)
+    while counts[-1] < 700:
+        counts.append(client.written.count(PONG[protocol]))
+        await asyncio.sleep(0)
+    assert max([after - before for before, after in itertools.pairwise(counts)]) <= 50
+
+
+@each_protocol
+@in_loop
+async def test_a_client_can_send_a_long_pipeline_before_it_reads(monkeypatch, protocol):
+    monkeypatch.setattr(limits, "READ_AHEAD_BYTES_MAX", 1_000_000)
+    gateway, request = MemoryGateway(), upload(protocol, 20_000) + b"\0"
+    gateway.handle = lambda request: Response(200, request.body)
+    request = {"redis": request[:-1] + b"\n", "mongo": command(**{"a" * 20_000: 1})}.get(protocol, request)
+    client = gateway.connect(protocol, reads=False)
+    assert await client.send(request * 40) == b""
+    rest = await client.send(request * 40)
+    assert rest
+    assert gateway.connections.held_bytes < 1_500_000
+    client.begin_to_read()
+    while rest or gateway.connections.held_bytes:
+        await settle()
+        rest = await client.send(rest)
+    if protocol == "mongo":
+        assert len(documents(client.written)) == 80
+    else:
+        assert client.written.count(bytes(20_000)) == 80
+
+
+@in_loop
+async def test_a_client_that_neither_reads_nor_can_send_is_closed(monkeypatch):
+    monkeypatch.setattr(limits, "READ_AHEAD_BYTES_MAX", 100_000)
+    client, echo = MemoryGateway().connect("redis", reads=False), upload("redis", 70_000) + b"\n"
+    await client.send(echo)
+    client.connection.check_times(machine.monotonic_s() + 2 * limits.STALLED_S_MAX)
+    assert not client.is_closed
+    await client.send(echo * 5)
+    client.connection.check_times(machine.monotonic_s() + 2 * limits.STALLED_S_MAX)
+    assert client.is_closed
+
+
+@each_protocol
+@in_loop
+async def test_the_largest_connections_are_closed_above_the_budget_of_the_gateway(monkeypatch, protocol):
+    monkeypatch.setattr(limits, "GATEWAY_BYTES_MAX", 1_000_000)
+    gateway = MemoryGateway()
+    large, middle, small = gateway.connect(protocol), gateway.connect("mongo"), gateway.connect("redis")
+    await large.send(upload(protocol, 600_000))
+    await middle.send(upload("mongo", 350_000))
+    await small.send(upload("redis", 100_000) + b"\n")
+    assert [large.is_closed, middle.is_closed, small.is_closed] == [True, False, False]
+    assert bytes(100_000) in small.written
+    assert large.written.startswith(b"HTTP/1.1 503 ") == (protocol == "http")
+    middle.close()
+    await settle()
+    assert gateway.connections.held_bytes == 0
+
+
+@in_loop
+async def test_connections_without_a_login_are_closed_first(monkeypatch):
+    monkeypatch.setattr(limits, "GATEWAY_BYTES_MAX", 1_000_000)
+    gateway = with_users()
+    user, stranger = gateway.connect("redis"), gateway.connect("http")
+    await user.send(b"AUTH ada adaada\r\n")
+    await until(lambda: user.written)
+    await user.send(upload("redis", 700_000))
+    await stranger.send(upload("http", 400_000, b"Authorization: wrong\r\n"))
+    assert (user.is_closed, stranger.is_closed) == (False, True)
+
+
+@each_protocol
+@in_loop
+async def test_a_large_request_needs_a_login(protocol):
+    gateway = with_users()
+    client = gateway.connect(protocol)
+    await client.send(upload(protocol, 200_000))
+    error = {"http": b"WWW-Authenticate: Basic", "redis": b"without a login", "mongo": b"requires authentication"}
+    assert error[protocol] in client.written
+    assert gateway.connections.held_bytes == 0
+
+
+@pytest.mark.parametrize(("protocol", "first"), [("redis", b"AUTH ada adaada\r\n"), ("mongo", PING["mongo"])], ids=len)
+@in_loop
+async def test_a_connection_without_a_login_or_first_command_is_closed(protocol, first):
+    gateway = with_users()
+    silent, other = gateway.connect(protocol), gateway.connect(protocol)
+    await other.send(first)
+    await until(lambda: other.written)
+    for client in (silent, other):
+        client.connection.check_times(machine.monotonic_s() + 2 * limits.LOGIN_S_MAX)
+    assert (silent.is_closed, other.is_closed) == (True, False)
+
+
+@pytest.mark.parametrize("listen", [b"SUBSCRIBE news\r\n", b"MONITOR\r\n"])
+@in_loop
+async def test_a_listener_that_does_not_read_is_closed(monkeypatch, listen):
+    monkeypatch.setattr(limits, "CONNECTION_BYTES_MAX", 100_000)
+    gateway = MemoryGateway()
+    slow, fast, sender = gateway.connect("redis", reads=False), gateway.connect("redis"), gateway.connect("redis")
+    await slow.send(listen)
+    await fast.send(listen)
+    for _ in range(20):
+        await sender.send(b"PUBLISH news %b\r\n" % (b"x" * 10_000))
+    assert (slow.is_closed, fast.is_closed, fast.written.count(b"x" * 10_000)) == (True, False, 20)
+
+
+@in_loop
+async def test_empty_arguments_count_with_their_objects(monkeypatch):
+    monkeypatch.setattr(limits, "CONNECTION_BYTES_MAX", 200_000)
+    client = MemoryGateway().connect("redis")
+    await client.send(b"*1000000\r\n" + b"$0\r\n\r\n" * 10_000)
+    assert client.is_closed
+
+
+@in_loop
+async def test_a_command_of_many_small_documents_counts_with_its_objects(monkeypatch):
+    monkeypatch.setattr(limits, "CONNECTION_BYTES_MAX", 1_000_000)
+    client = MemoryGateway().connect("mongo")
+    await client.send(command(ping=1, comment=[{}] * 20_000) + PING["mongo"])
+    assert [reply.get("code") for reply in documents(client.written)] == [146, None]
+
+
+@in_loop
+async def test_state_counts_until_it_is_released_or_the_connection_ends(monkeypatch):
+    monkeypatch.setattr(limits, "CONNECTION_BYTES_MAX", 100_000)
+    gateway = MemoryGateway()
+    client = gateway.connect("redis")
+    assert [client.connection.hold(size) for size in (60_000, 60_000, -30_000, 60_000)] == [True, False, True, True]
+    assert gateway.connections.held_bytes == 90_000
+    client.close()
+    await settle()
+    assert gateway.connections.held_bytes == 0
+
+
+@in_loop
+async def test_responses_that_wait_for_an_earlier_one_count(monkeypatch):
+    monkeypatch.setattr(limits, "CONNECTION_BYTES_MAX", 100_000)
+    gateway, first = MemoryGateway(), asyncio.Future()
+    answers = [Pending(first, Response), *[Response(200, bytes(30_000))] * 5]
+    gateway.handle = lambda request: answers.pop(0)
+    client = gateway.connect("http")
+    await client.send(PING["http"] * 6)
+    assert (client.is_closed, first.cancelled()) == (True, True)
+
+
+@in_loop
+async def test_fewer_gets_share_a_request_after_large_values(monkeypatch):
+    monkeypatch.setattr(redis_limits, "PLAIN_REPLY_BYTES", 50)
+    counts = []
+
+    def start(database, version, pipeline):
+        counts.append(len([*pipeline]))
+        request = asyncio.Future()
+        request.set_result([] if counts[-1] > 5 else [b"$4\r\nabcd\r\n"] * counts[-1])
+        return PlainBatch(request, counts[-1], b"")
+
+    client = MemoryGateway(start=start).connect("redis")
+    await client.send(b"GET a\r\n" * 20)
+    assert (counts, client.written.count(b"abcd")) == ([20, 1, 2, 4, 4, 4, 4, 1], 20)
+
+
+@in_loop
+async def test_a_long_reply_is_sent_whole_before_the_connection_closes():
+    client = MemoryGateway().connect("redis", reads=False)
+    await client.send(upload("redis", 3_000_000) + b"\nQUIT\r\n")
+    assert len(client.written) < 500_000
+    client.begin_to_read()
+    await until(lambda: client.is_closed)
+    assert client.written == b"$3000000\r\n%b\r\n+OK\r\n" % bytes(3_000_000)
+
+
+def delay_commands(monkeypatch, gateway, wait):
+    """Each command of each protocol awaits this function first."""
+    handle, reply_to = Session.handle, mongo_connection.reply_to
+
+    async def redis(*arguments):
+        await wait()
+        return await handle(*arguments)
+
+    async def mongo(*arguments):
+        await wait()
+        return await reply_to(*arguments)
+
+    async def http(request):
+        await wait()
+        return Response(200)
+
+    monkeypatch.setattr(Session, "handle", redis)
+    monkeypatch.setattr(mongo_connection, "reply_to", mongo)
+    gateway.handle = http
+
+
+@each_protocol
+@in_loop
+async def test_a_stop_finishes_running_commands(monkeypatch, protocol):
+    gateway, go_on = MemoryGateway(), asyncio.Event()
+    delay_commands(monkeypatch, gateway, go_on.wait)
+    busy, idle = gateway.connect(protocol), gateway.connect(protocol)
+    await busy.send(PING[protocol])
+    stopping = asyncio.create_task(gateway.connections.of(protocol).stop())
+    await settle()
+    assert (busy.is_closed, idle.is_closed, stopping.done()) == (False, True, False)
+    go_on.set()
+    await stopping
+    assert (busy.is_closed, PONG[protocol] in busy.written) == (True, True)
+
+
+@each_protocol
+@in_loop
+async def test_a_stop_does_not_wait_for_ever(monkeypatch, protocol):
+    monkeypatch.setattr(limits, "STOP_S_MAX", 0.01)
+    gateway = MemoryGateway()
+    delay_commands(monkeypatch, gateway, asyncio.Event().wait)
+    client = gateway.connect(protocol)
+    await client.send(PING[protocol])
+    await gateway.connections.of(protocol).stop()
+    assert client.is_closed
+
+
+@in_loop
+async def test_a_stop_ends_a_blocked_command_at_once():
+    client = MemoryGateway().connect("redis")
+    await client.send(b"BLPOP l 0\r\n")
+    client.connection.finish()
+    await settle()
+    assert (client.is_closed, client.written) == (True, b"")
+
+
+@each_protocol
+@in_loop
+async def test_an_unexpected_error_gives_a_reply_and_one_line(monkeypatch, caplog, protocol):
+    gateway, errors = MemoryGateway(), [ZeroDivisionError("two\nlines")]
+
+    async def fail_once():
+        if errors:
+            raise errors.pop()
+
+    delay_commands(monkeypatch, gateway, fail_once)
+    client = gateway.connect(protocol)
+    await client.send(PING[protocol])
+    start = {"http": b"HTTP/1.1 500 ", "redis": b"-UNKNOWN ", "mongo": b"InternalError"}[protocol]
+    effect = {"http": b'"effect":"unknown"', "redis": b"may have been done", "mongo": b"may or may not"}[protocol]
+    assert (start in client.written, effect in client.written) == (True, True)
+    (record,) = caplog.records
+    assert record.exc_info is None
+    assert record.message.startswith(f"{protocol}: unexpected error at connections/test_connections.py:")
+    assert record.message.endswith(": ZeroDivisionError: two\\nlines")
+    await client.send(PING[protocol])
+    assert PONG[protocol] in client.written
+
+
+@each_protocol
+@in_loop
+async def test_a_reply_that_cannot_be_encoded_gives_an_error(monkeypatch, protocol):
+    async def reply(*arguments):
+        return {"ok": object()}
+
+    monkeypatch.setattr(Session, "_dispatch", reply)
+    monkeypatch.setattr(mongo_connection, "reply_to", reply)
+    gateway = MemoryGateway()
+    gateway.handle = lambda request: Response(200, headers={"A": "\u20ac"})
+    client = gateway.connect(protocol)
+    await client.send(PING[protocol])
+    assert (b"unexpected error" in client.written, client.is_closed) == (True, False)
+
+
+@in_loop
+async def test_lines_of_one_kind_are_logged_once_a_minute_with_their_number(monkeypatch, caplog):
+    now_s, gateway = [0.0], MemoryGateway()
+    monkeypatch.setattr(machine, "monotonic_s", lambda: now_s[0])
+    monkeypatch.setattr(logging.getLogger("zkv"), "filters", [client_log.RateLimit()])
+    for now_s[0] in range(0, 61, 10):
+        await gateway.connect("mongo").send(b"this is no frame of MongoDB, %s")
+    await gateway.connect("redis").send(b"POST / HTTP/1.1\r\n")
+    first, second, other = caplog.messages
+    assert second == f"{first} (5 more of this kind since the last such line)"
+    assert other.startswith("redis: ")
+
+
+@pytest.mark.parametrize(("wait", "code"), [({}, 51756), ({"maxAwaitTimeMS": 0}, None), ({"maxAwaitTimeMS": 1}, None)])
+@in_loop
+async def test_a_streamed_hello_waits(monkeypatch, wait, code):
+    monkeypatch.setattr(mongo_limits, "HELLO_STREAM_S", 60.0)
+    gateway = MemoryGateway()
+    client = gateway.connect("mongo")
+    await client.send(command(EXHAUST_ALLOWED, hello=1, topologyVersion={}, **wait))
+    await asyncio.sleep(0.02)
+    assert [reply.get("code") for reply in documents(client.written)] == [code]
+    client.close()
+    await settle()
+    assert (len(gateway.connections.of("mongo")), len(asyncio.all_tasks())) == (0, 1)
+
+
+@in_loop
+async def test_an_invalid_command_gets_a_reply_only_if_the_client_reads_one():
+    client = MemoryGateway().connect("mongo")
+    for flags in (MORE_TO_COME, 0):
+        await client.send(command(flags, insert="a", documents=1))
+    assert [reply["codeName"] for reply in documents(client.written)] == ["TypeMismatch"]

@@ -1,0 +1,395 @@
+"""The part of a connection that is the same for all protocols. Only it uses the transport.
+
+Input stays as it has arrived until the protocol wants more, and is parsed in slices. So a long pipeline costs its own
+size in memory, and other connections have their turns between its parts.
+"""
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections import deque
+from typing import Final, cast
+
+from zkv.gateway import client_log, limits
+from zkv.gateway.client_log import UnexpectedError
+from zkv.gateway.connections.registry import SMALL_BYTES, ConnectionSet
+from zkv.gateway.connections.unsent import PART_BYTES, Unsent
+from zkv.net import machine
+
+SLICE_BYTES: Final = 16 * 1024  # parsed at once at most
+_OBJECT_BYTES: Final = 64  # the memory of a slice beside its content
+_UNREAD_BYTES: Final = 64 * 1024  # with more, the socket is not read
+_PARTS_PER_TURN: Final = 8
+_LINGER_S: Final = 2.0  # a client that still sends gets this long to read the last reply
+
+
+class Connection(asyncio.Protocol, ABC):
+    """One client. A protocol implements the abstract methods, and calls `advance` when a command has ended.
+
+    `held_bytes`: its part of the budget. `can_write`: the client reads its replies, so further commands may begin.
+    `active_s`: when bytes last arrived, or the client was seen to read.
+    """
+
+    _transport: asyncio.Transport
+    _loop: asyncio.AbstractEventLoop
+
+    def __init__(self, connections: ConnectionSet) -> None:
+        self.held_bytes = 0
+        self.can_write = True
+        self.host, self.port = "", 0  # of the client
+        self.opened_s = self.active_s = machine.monotonic_s()
+        self._connections = connections
+        self._metrics = connections.metrics
+        self._unread: deque[bytes] = deque()
+        self._unread_bytes = 0
+        self._unsent = Unsent()
+        self._buffered_bytes = 0  # in the transport, while it takes no more
+        self._state_bytes = 0  # see `hold`
+        self._worked_s = 0.0  # since the last time that it let the others run
+        self._writable: asyncio.Event | None = None
+        self._is_member = False
+        self._is_reading = True
+        self._is_advancing = False
+        self._is_scheduled = False  # `advance` runs in the next turn of the event loop
+        self._has_input = True  # further bytes can arrive, and are used
+        self._lingers = False  # input was dropped, so the client may still be sending
+        self._is_closed = False  # no further replies are accepted
+        self._is_lost = False
+
+    # Implemented by each protocol -----------------------------------------------------------------------------------
+
+    @property
+    @abstractmethod
+    def is_admitted(self) -> bool:
+        """Whether the client has logged in, or does not need to."""
+
+    @property
+    @abstractmethod
+    def is_busy(self) -> bool:
+        """Whether a command is in progress, or waits for its turn."""
+
+    @abstractmethod
+    def _wants_input(self) -> bool:
+        """Whether there is room for further commands."""
+
+    @abstractmethod
+    def _parse(self, data: bytes) -> None:
+        """Read the next bytes, at most SLICE_BYTES."""
+
+    @abstractmethod
+    def _proceed(self) -> None:
+        """Begin the commands that can begin."""
+
+    @abstractmethod
+    def _command_bytes(self) -> int:
+        """The memory of the commands that are unfinished, queued or running, and of their replies."""
+
+    @abstractmethod
+    def _drop_commands(self) -> None:
+        """Forget the commands that have not begun. The connection is closed at once."""
+
+    @abstractmethod
+    def _finish(self) -> None:
+        """The gateway stops: begin no further command, and end those that only wait. Can be called again."""
+
+    @abstractmethod
+    def _check_times(self, now_s: float) -> None:
+        """Apply the time limits that depend on the protocol."""
+
+    @abstractmethod
+    def _input_ended(self) -> None:
+        """The client has closed its side, or the connection is lost. Can be called again."""
+
+    def _begin(self) -> None:
+        """The connection is open."""
+
+    def _turn_away(self) -> None:
+        """There are too many connections. Called in place of `_begin`."""
+        self.abort()
+
+    def _refuse_memory(self, reason: str) -> None:
+        """The connection holds too much."""
+        self.abort()
+
+    def _end(self) -> None:
+        """The connection and its commands have ended."""
+
+    def _bytes_max(self) -> int:
+        return limits.CONNECTION_BYTES_MAX if self.is_admitted else limits.BEFORE_LOGIN_BYTES_MAX
+
+    # Called by the event loop ---------------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Count the connection, or refuse it."""
+        self._transport = cast(asyncio.Transport, transport)  # those of uvloop have other classes
+        self._loop = asyncio.get_running_loop()
+        self.host, self.port, *_ = transport.get_extra_info("peername") or ("", 0)
+        self._is_member = self._connections.add(self)
+        if self._is_member:
+            self._begin()
+        else:
+            self.stop_input()
+            self._turn_away()
+
+    def data_received(self, data: bytes) -> None:
+        """Keep the bytes, and parse as many as the protocol wants."""
+        if not self._has_input:
+            return
+        self.active_s = machine.monotonic_s()
+        if len(data) <= SLICE_BYTES and not self._unread and self._wants_input():  # the usual case, for speed
+            self.advance(data)
+            return
+        slices = [data[at : at + SLICE_BYTES] for at in range(0, len(data), SLICE_BYTES)]
+        self._unread += slices
+        self._unread_bytes += len(data) + _OBJECT_BYTES * len(slices)
+        self.advance()
+
+    def eof_received(self) -> bool:
+        """The client has closed its side. The commands that have arrived are still executed and answered."""
+        self._has_input = self._lingers = False
+        if self._is_member:
+            self._input_ended()
+        if self._is_closed and not self._unsent.size:
+            return False
+        self.advance()
+        return self._transport.get_extra_info("ssl_object") is None  # TLS has no half-open state
+
+    def connection_lost(self, error: Exception | None) -> None:
+        """End the connection after the commands that have arrived."""
+        self._is_lost = self._is_closed = True
+        self._has_input = False
+        if self._is_member:
+            self._input_ended()
+        self._drop_replies()
+        self.advance()
+
+    def pause_writing(self) -> None:
+        """The client reads too slowly."""
+        self.can_write = False
+        self.active_s = machine.monotonic_s()
+        self._buffered_bytes = max(self._transport.get_write_buffer_size(), 1)
+        self.advance_later()
+
+    def resume_writing(self) -> None:
+        """The client has read. asyncio fails if its transport is closed within this call."""
+        self.active_s = machine.monotonic_s()
+        self._buffered_bytes = 0
+        self._loop.call_soon(self._flush_on)
+
+    # Called by the set of connections -------------------------------------------------------------------------------
+
+    def check_times(self, now_s: float) -> None:
+        """Close the connection if it has exceeded a time limit."""
+        if self._is_lost:
+            return
+        is_stuck = self._is_closed or not (self.can_write or (self._is_reading and self._has_input))
+        if is_stuck and now_s > self.active_s + limits.STALLED_S_MAX:
+            self.abort()
+        elif not self._is_closed:
+            self._check_times(now_s)
+
+    def finish(self) -> None:
+        """Close the connection after the commands in progress, because the gateway stops."""
+        self._finish()
+        self.stop_input(lingers=bool(self._unread))
+        self.advance()
+
+    def evict(self, reason: str) -> None:
+        """Close the connection to free its memory."""
+        protocol = self._connections.protocol
+        what = f"{protocol}: closed the connection of {self.host}:{self.port} with {self.held_bytes} bytes: {reason}"
+        client_log.warn(f"{protocol} memory", what)
+        self._refuse_memory(reason)
+        self._set_held()
+
+    # Input ----------------------------------------------------------------------------------------------------------
+
+    def advance(self, data: bytes = b"") -> None:
+        """Parse input and begin commands as far as possible. Then count the memory, and read on, pause or end."""
+        if self._is_advancing:
+            return
+        self._is_advancing = True
+        try:
+            if data:
+                self._parse(data)
+            if self._unread:
+                self._parse_unread()
+            self._proceed()
+        except Exception as error:
+            self.unexpected(error)
+            self.abort()
+        finally:
+            self._is_advancing = False
+        if self._unread or not self._is_reading:
+            self._control_input()
+        self._count_memory()
+        if not self._has_input and not self._unread and not self.is_busy:
+            self._close_idle()
+
+    def advance_later(self) -> None:
+        """Advance after the other connections have had their turns."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon(self._advance_scheduled)
+
+    def _advance_scheduled(self) -> None:
+        self._is_scheduled = False
+        self.advance()
+
+    def is_turn_over(self, seconds: float) -> bool:
+        """Count time that the connection has used. True: let the other connections run before it goes on."""
+        self._worked_s += seconds
+        if self._worked_s < limits.TURN_S:
+            return False
+        self._worked_s = 0.0
+        return True
+
+    def stop_input(self, *, lingers: bool = True) -> None:
+        """Ignore all further input, and close after the commands that are parsed. `lingers`: more can be arriving."""
+        self._lingers = self._lingers or (lingers and self._has_input)
+        self._has_input = False
+        self._unread.clear()
+        self._unread_bytes = 0
+
+    def _parse_unread(self) -> None:
+        while self._unread and not self._is_scheduled and self._wants_input():
+            began_s, data = machine.monotonic_s(), self._unread.popleft()
+            self._unread_bytes -= len(data) + _OBJECT_BYTES
+            self._parse(data)
+            if self.is_turn_over(machine.monotonic_s() - began_s):
+                self.advance_later()
+
+    def _control_input(self) -> None:
+        """Stop reading while much input waits. But many clients read no reply until they have sent a whole pipeline."""
+        if self._unread and self._wants_input():
+            self.advance_later()
+        reads_ahead = self._buffered_bytes and self.is_admitted
+        must_read = self._unread_bytes <= (limits.READ_AHEAD_BYTES_MAX if reads_ahead else _UNREAD_BYTES)
+        if must_read == self._is_reading or self._transport.is_closing():
+            return
+        self._is_reading = must_read
+        if must_read:
+            self._transport.resume_reading()
+        else:
+            self._transport.pause_reading()
+
+    # Output ---------------------------------------------------------------------------------------------------------
+
+    def is_open(self) -> bool:
+        """Whether the client can still get replies."""
+        return not self._is_closed and not self._transport.is_closing()
+
+    def write(self, data: bytes) -> None:
+        """Send bytes. What the client does not read counts against the budget."""
+        if self._is_closed or self._transport.is_closing():
+            return
+        if self.can_write and len(data) <= PART_BYTES:
+            self._transport.write(data)
+            return
+        self._unsent.add(data)
+        if self.can_write:
+            self._flush()
+        self._count_memory()
+
+    async def writable(self) -> None:
+        """Wait until the client has read its replies, or is gone."""
+        while not self.can_write:
+            self._writable = self._writable or asyncio.Event()
+            await self._writable.wait()
+
+    def _flush(self) -> None:
+        """Give the transport as much as it takes. It gets no long reply at once: with TLS, it would hide its size."""
+        for _ in range(_PARTS_PER_TURN):
+            if self._unsent.size and not self._buffered_bytes and not self._transport.is_closing():
+                self.active_s = machine.monotonic_s()
+                self._transport.write(self._unsent.take())
+        self.can_write = not self._unsent.size and not self._buffered_bytes
+        if self._unsent.size and not self._buffered_bytes and not self._transport.is_closing():
+            self._loop.call_soon(self._flush_on)
+
+    def _flush_on(self) -> None:
+        had_unsent = bool(self._unsent.size)
+        self._flush()
+        if self._is_closed and had_unsent and not self._unsent.size:
+            self._close_transport()
+        self._wake_writers()
+        self.advance()
+
+    def _wake_writers(self) -> None:
+        if self.can_write and self._writable is not None:
+            self._writable.set()
+            self._writable = None
+
+    def _drop_replies(self) -> None:
+        self._unsent, self._buffered_bytes, self.can_write = Unsent(), 0, True
+        self._wake_writers()
+
+    def unexpected(self, error: BaseException) -> UnexpectedError:
+        """Log an exception that is a bug. Returns the error that the client gets in place of its reply."""
+        return UnexpectedError(client_log.unexpected(self._connections.protocol, error), effect="unknown")
+
+    # Memory ---------------------------------------------------------------------------------------------------------
+
+    def hold(self, size: int) -> bool:
+        """Add the bytes of some state to the budget, or release them. False: they do not fit, and nothing was added."""
+        if size > 0 and self.held_bytes + size > self._bytes_max():
+            return False
+        self._state_bytes = max(self._state_bytes + size, 0)
+        self._count_memory()
+        return True
+
+    def _set_held(self) -> int:
+        """Returns the growth."""
+        held = self._unread_bytes + self._unsent.size + self._buffered_bytes + self._state_bytes + self._command_bytes()
+        growth = (held if self._is_member else 0) - self.held_bytes
+        self.held_bytes += growth
+        self._connections.process.held_bytes += growth
+        return growth
+
+    def _count_memory(self) -> None:
+        if self._set_held() <= 0:
+            return
+        if self.held_bytes > SMALL_BYTES and self.held_bytes > self._bytes_max():
+            self.evict(f"a connection can hold {self._bytes_max()} bytes")
+        elif self._connections.process.held_bytes > limits.GATEWAY_BYTES_MAX:
+            self._connections.process.make_room(self)
+
+    # The end --------------------------------------------------------------------------------------------------------
+
+    def close(self) -> None:
+        """Close the connection after the replies that were written."""
+        self.stop_input(lingers=False)
+        if not self._is_closed:
+            self._is_closed = True
+            self.active_s = machine.monotonic_s()
+            if not self._unsent.size:
+                self._close_transport()
+
+    def abort(self) -> None:
+        """Close the connection at once. Its unread replies and the commands that have not begun are dropped."""
+        self.stop_input()
+        self._is_closed, self._state_bytes = True, 0
+        self._drop_replies()
+        self._drop_commands()
+        if not self._is_lost:
+            self._transport.abort()
+        self.advance_later()
+
+    def _close_transport(self) -> None:
+        """If the client still sends, an immediate close resets the connection, which can destroy the last reply."""
+        if self._transport.is_closing():
+            return
+        if self._lingers and self._transport.can_write_eof():
+            self._control_input()
+            self._transport.write_eof()
+            self._loop.call_later(_LINGER_S, self._transport.close)
+        else:
+            self._transport.close()
+
+    def _close_idle(self) -> None:
+        if not self._is_lost:
+            self.close()
+        elif self._is_member:
+            self._is_member = False
+            self._end()
+            self._set_held()
+            self._connections.remove(self)

@@ -1,0 +1,113 @@
+"""All connections of a gateway process: their number by protocol, the memory that they hold, and their time limits."""
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from zkv.gateway import client_log, limits
+from zkv.gateway.request_metrics import request_metrics
+from zkv.net import machine
+
+if TYPE_CHECKING:
+    from zkv.gateway.connections.connection import Connection
+
+_TICK_S: Final = 1.0
+_POLL_S: Final = 0.02
+SMALL_BYTES: Final = 16 * 1024  # a connection that holds no more is not closed to free memory
+_EVICTED_SHARE: Final = 0.1  # of the budget is freed at once, so that the connections are seldom sorted
+
+
+class Connections:
+    """The connections of all protocols. `held_bytes`: the sum of what they hold."""
+
+    def __init__(self) -> None:
+        self.held_bytes = 0
+        self._sets: dict[str, ConnectionSet] = {}
+        self._is_evicting = False
+
+    def of(self, protocol: str) -> "ConnectionSet":
+        """The connections of one protocol."""
+        if protocol not in self._sets:
+            self._sets[protocol] = ConnectionSet(protocol, self)
+        return self._sets[protocol]
+
+    def make_room(self, grown: "Connection") -> None:
+        """The budget is exceeded. Close those without a login first, and then those that hold most."""
+        if self._is_evicting or grown.held_bytes <= SMALL_BYTES:
+            return
+        large = [one for some in self._sets.values() for one in some.members if one.held_bytes > SMALL_BYTES]
+        self._is_evicting = True
+        try:
+            for one in sorted(large, key=lambda one: (one.is_admitted, -one.held_bytes)):
+                if self.held_bytes <= limits.GATEWAY_BYTES_MAX * (1 - _EVICTED_SHARE):
+                    break
+                one.evict(f"all connections hold more than {limits.GATEWAY_BYTES_MAX} bytes")
+        finally:
+            self._is_evicting = False
+
+
+class ConnectionSet:
+    """The connections of one protocol. One that has closed is a member until its commands have ended.
+
+    `handshakes`: the number of further connections, whose TLS handshake is in progress.
+    """
+
+    def __init__(self, protocol: str, process: Connections) -> None:
+        self.protocol = protocol
+        self.process = process
+        self.metrics = request_metrics(protocol)
+        self.members: dict[Connection, None] = {}
+        self.handshakes = 0
+        self._timer: asyncio.TimerHandle | None = None
+
+    def __len__(self) -> int:
+        return len(self.members)
+
+    @property
+    def has_room_for_handshake(self) -> bool:
+        """Whether a further connection can begin TLS."""
+        return len(self.members) + self.handshakes < limits.CONNECTIONS_MAX
+
+    def add(self, connection: "Connection") -> bool:
+        """A connection has begun. Returns False if there are too many."""
+        if len(self.members) >= limits.CONNECTIONS_MAX:
+            what = f"{self.protocol}: refused a connection: there are {limits.CONNECTIONS_MAX}"
+            client_log.warn(f"{self.protocol} connections", what)
+            return False
+        self.members[connection] = None
+        self.metrics.connections = len(self.members)
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(_TICK_S, self.check_times)
+        return True
+
+    def remove(self, connection: "Connection") -> None:
+        """A connection and its commands have ended."""
+        self.members.pop(connection, None)
+        self.metrics.connections = len(self.members)
+
+    def check_times(self) -> None:
+        """End the connections that have exceeded a time limit. It runs each second while there are any."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = asyncio.get_running_loop().call_later(_TICK_S, self.check_times) if self.members else None
+        now_s = machine.monotonic_s()
+        for connection in [*self.members]:
+            connection.check_times(now_s)
+
+    async def drain(self, timeout_s: float) -> None:
+        """Let each connection finish its running commands and close. Returns after `timeout_s` at the latest."""
+        loop = asyncio.get_running_loop()
+        end_s = loop.time() + timeout_s
+        while self.members and loop.time() < end_s:
+            for connection in [*self.members]:  # each time, because a handshake can have ended since
+                connection.finish()
+            await asyncio.sleep(_POLL_S)
+
+    def abort(self) -> None:
+        """Close all connections at once."""
+        for connection in [*self.members]:
+            connection.abort()
+
+    async def stop(self) -> None:
+        """Drain the connections, and close those that remain."""
+        await self.drain(limits.STOP_S_MAX)
+        self.abort()

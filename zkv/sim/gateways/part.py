@@ -140,6 +140,8 @@ class _Log(logging.Handler):
         self._report = report
 
     def emit(self, record: logging.LogRecord) -> None:
+        if getattr(asyncio._get_running_loop(), "is_ended", False):  # a killed process: its requests were cancelled
+            return
         self._world.log(f"a gateway logs: {record.getMessage()}")
         if record.levelno >= logging.ERROR:
             self._report.fail(f"a gateway logs an error: {record.getMessage()}")

@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 from bson import Decimal128, Int64, ObjectId, encode
 
-from zkv.documents.aggregation import Find, Pipeline, compile_pipeline, stage
+from zkv.documents import limits
+from zkv.documents.aggregation import Find, Pipeline, compile_pipeline
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
 
@@ -312,7 +313,7 @@ def test_merge_combines_old_and_new_document() -> None:
 
 @pytest.mark.parametrize("last", [{"$sort": {"s": 1}}, {"$group": {"_id": None, "all": {"$push": "$s"}}}], ids=str)
 def test_stage_past_its_memory_is_refused(last: Document, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stage, "MEMORY_BYTES_MAX", 1_000)
+    monkeypatch.setattr(limits, "STAGE_BYTES_MAX", 1_000)
     pipeline = compile_pipeline([{"$addFields": {"x": 1}}, last])
     assert len(list(pipeline.run([{"s": "x" * 100}] * 5, {}, ENVIRONMENT))) in (1, 5)
     with pytest.raises(DocumentError) as caught:

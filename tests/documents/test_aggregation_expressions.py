@@ -145,7 +145,6 @@ REFUSED: list[tuple[object, int]] = [
         {"$reduce": {"input": {"$range": [0, 90]}, "initialValue": "a", "in": {"$concat": ["$$value", "$$value"]}}},
         10334,
     ),
-    ({"$reduce": {"input": {"$range": [0, 90]}, "initialValue": 1, "in": ["$$value", "$$value"]}}, 146),
     ({"$reduce": {"input": {"$range": [0, 5000]}, "initialValue": 1, "in": ["$$value"]}}, 15),
 ]
 

@@ -239,7 +239,7 @@ class AsyncClient:
         from zkv.client.documents import new_store
 
         if self._documents is None:
-            self._documents = new_store(computes_apart=True)
+            self._documents = new_store()
         return AsyncDatabase(self, self._documents, database)
 
     def transaction(self, *, timeout_s: float | None = None) -> AsyncTransaction:

@@ -2,8 +2,10 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from zkv.client.async_metering import run_metered
 from zkv.client.documents import BATCH_DOCUMENTS, Document, Within
 from zkv.client.transaction import pauses
 from zkv.core.client.request import Request
@@ -21,10 +23,9 @@ from zkv.documents.methods import (
 from zkv.documents.store.bson_codec import decode
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.parallel import Computation, Together
+from zkv.documents.store.parallel import Together
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
-from zkv.errors import ZkvError
 from zkv.net import machine
 
 if TYPE_CHECKING:
@@ -38,25 +39,13 @@ async def run(client: "AsyncClient | Within[AsyncClient]", steps: Steps[T]) -> T
     if isinstance(client, Within):
         async with client.running:
             return await run(client.client, client.transaction.within(steps))
-    try:
-        request = next(steps)
-        while True:
-            try:
-                result = await _answer(client, request)
-            except ZkvError as error:
-                request = steps.throw(error)
-            else:
-                request = steps.send(result)
-    except StopIteration as end:
-        return end.value  # type: ignore[no-any-return]  # a generator's return value has no type here
+    return await run_metered(steps, partial(_answer, client))
 
 
-async def _answer(client: "AsyncClient", request: Request[Any]) -> Any:
-    if isinstance(request, Computation):
-        return await asyncio.to_thread(request.run)
+def _answer(client: "AsyncClient", request: Request[Any]) -> Awaitable[Any]:
     if not isinstance(request, Together):
-        return await client.ask(request)
-    return await asyncio.gather(*map(client.ask, request.requests), return_exceptions=True)
+        return client.ask(request)
+    return asyncio.gather(*map(client.ask, request.requests), return_exceptions=True)
 
 
 class AsyncDatabase:

@@ -11,7 +11,8 @@ from bson import ObjectId
 from zkv.client.transaction import pauses
 from zkv.core.client.request import Request
 from zkv.documents.environment import Environment
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
+from zkv.documents.meter import CURRENT, Meter
 from zkv.documents.methods import (
     CollectionMethods,
     DeleteResult,
@@ -46,9 +47,9 @@ def environment() -> Environment:
     return Environment(int(machine.wall_s() * 1_000), ObjectId, machine.random)
 
 
-def new_store(*, computes_apart: bool = False) -> DocumentStore:
-    """The document store of one client. `computes_apart`: see DocumentStore."""
-    return DocumentStore(environment, runs_together=True, computes_apart=computes_apart)
+def new_store() -> DocumentStore:
+    """The document store of one client."""
+    return DocumentStore(environment, runs_together=True)
 
 
 class Within(NamedTuple, Generic[C]):
@@ -63,6 +64,7 @@ def run(client: "Client | Within[Client]", steps: Steps[T]) -> T:
     """Execute an operation: send each request that it yields, and return its result to it."""
     if isinstance(client, Within):
         client, steps = client.client, client.transaction.within(steps)
+    token = CURRENT.set(Meter())
     try:
         request = next(steps)
         while True:
@@ -74,6 +76,10 @@ def run(client: "Client | Within[Client]", steps: Steps[T]) -> T:
                 request = steps.send(result)
     except StopIteration as end:
         return end.value  # type: ignore[no-any-return]  # a generator's return value has no type here
+    except LIMITS_OF_PYTHON as exceeded:
+        raise refusal_for(exceeded) from None
+    finally:
+        CURRENT.reset(token)
 
 
 def _answer(client: "Client", request: Request[Any]) -> Any:

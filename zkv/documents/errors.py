@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from enum import IntEnum
 from types import MappingProxyType
+from typing import Final
 
 from zkv.errors import Effect, TooLarge, ZkvError
 
@@ -101,3 +102,13 @@ class DocumentError(ZkvError):
 
 class DocumentTooLarge(DocumentError, TooLarge):
     """A document or its write exceeds a limit of size. The code is BSONObjectTooLarge."""
+
+
+LIMITS_OF_PYTHON: Final = (RecursionError, MemoryError)
+
+
+def refusal_for(error: BaseException) -> DocumentError:
+    """Return MongoDB's error for a request that has exceeded one of the `LIMITS_OF_PYTHON`."""
+    if isinstance(error, RecursionError):
+        return DocumentError("the request or a value that it computes is too deeply nested", Code.Overflow)
+    return DocumentError("the process has too little memory for the request", Code.ExceededMemoryLimit)

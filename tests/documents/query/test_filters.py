@@ -8,8 +8,8 @@ import pytest
 from bson import DBRef, Decimal128, Int64, MaxKey, MinKey, Regex
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.limits import DOCUMENT_LEVELS_MAX
 from zkv.documents.query import compile_filter
-from zkv.documents.query.filter import DEPTH_MAX
 
 NAN = float("nan")
 
@@ -129,7 +129,7 @@ def nested(levels: int, wrap: Callable[[Any], Any]) -> Any:
 
 
 def test_depth_of_filters_is_bounded() -> None:
-    assert compile_filter(nested(DEPTH_MAX - 1, lambda spec: {"$and": [spec]})).matches({"a": 1})
+    assert compile_filter(nested(DOCUMENT_LEVELS_MAX - 1, lambda spec: {"$and": [spec]})).matches({"a": 1})
     for wrap in (lambda spec: {"$or": [spec]}, lambda spec: {"a": {"$elemMatch": spec}}, lambda spec: {"$not": spec}):
         with pytest.raises(DocumentError) as error:
             compile_filter({"a": {"$elemMatch": nested(1_000, wrap)}})

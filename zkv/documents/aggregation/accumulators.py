@@ -10,6 +10,11 @@ from zkv.documents.aggregation.stage import Memory, Scope
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions.evaluation import is_null
 from zkv.documents.expressions.objects import merge
+from zkv.documents.meter import Hold, each
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+    hold,
+)
 from zkv.documents.scalars.sums import Deviation, Sum
 from zkv.documents.scalars.types import shown
 from zkv.documents.values import MISSING, sort_key
@@ -34,7 +39,7 @@ class _Extreme:
             return
         key = sort_key(value)
         if self._key is None or self._is_better(key, self._key):
-            self._value, self._key = value, key
+            self._value, self._key, self._hold = value, key, hold(key if isinstance(value, dict | list) else value)
 
     def result(self) -> Any:
         return self._value
@@ -47,7 +52,7 @@ class _First:
 
     def add(self, value: Any) -> None:
         if self._is_empty:
-            self._value, self._is_empty = value, False
+            self._value, self._is_empty, self._hold = value, False, hold(value)
 
     def result(self) -> Any:
         return None if self._value is MISSING else self._value
@@ -58,7 +63,7 @@ class _Last:
         self._value: Any = None
 
     def add(self, value: Any) -> None:
-        self._value = value
+        self._value, self._hold = value, hold(value)
 
     def result(self) -> Any:
         return None if self._value is MISSING else self._value
@@ -86,7 +91,7 @@ class _Distinct:
     def add(self, value: Any) -> None:
         key = sort_key(value)
         if value is not MISSING and key not in self._values:
-            self._memory.add(value)
+            self._memory.add(value, OBJECT_BYTES)
             self._values[key] = value
 
     def result(self) -> Any:
@@ -96,12 +101,14 @@ class _Distinct:
 class _Merged:
     def __init__(self) -> None:
         self._value: dict[str, Any] = {}
+        self._holds: dict[str, Hold | None] = {}
 
     def add(self, value: Any) -> None:
-        self._value = merge(self._value, value)
+        for name, item in each(merge(value).items()):
+            self._value[name], self._holds[name] = item, hold((name, item))
 
     def result(self) -> Any:
-        return self._value
+        return dict(self._value)
 
 
 class _Deviation(Deviation):

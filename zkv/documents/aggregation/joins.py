@@ -1,10 +1,16 @@
 """Documents of another collection by the value of a field."""
 
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from typing import Any
 
 from zkv.documents.expressions import Evaluate
+from zkv.documents.meter import Hold, each, ordered
 from zkv.documents.query import compile_filter
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+    check_array_size,
+    size_of,
+)
 from zkv.documents.values import lookup, sort_key
 
 _NULL = sort_key(None)
@@ -18,6 +24,7 @@ def local_values(document: Mapping[str, Any], path: str) -> list[Any]:
 def _elements(document: Mapping[str, Any], path: str) -> list[Any]:
     found: list[Any] = []
     for value in lookup(document, path):
+        check_array_size("$lookup", len(found) + (len(value) if isinstance(value, list) else 1))
         found += value if isinstance(value, list) else [value]
     return found
 
@@ -34,6 +41,8 @@ def equal_parts(stages: Any, variables: Container[str]) -> tuple[str, str] | Non
         operands = part.get("$eq") if isinstance(part, Mapping) else None
         if not isinstance(operands, list) or not all(isinstance(operand, str) for operand in operands):
             continue
+        if len(operands) != 2:
+            continue
         variable, path = sorted(operands, key=lambda operand: not operand.startswith("$$"))
         name = variable.removeprefix("$$").partition(".")[0]
         if variable.startswith("$$") and name in variables and path.startswith("$") and not path.startswith("$$"):
@@ -41,13 +50,21 @@ def equal_parts(stages: Any, variables: Container[str]) -> tuple[str, str] | Non
     return None
 
 
+def _key_bytes(value: Any) -> int:
+    """Return the memory for finding a document by this value, and by its elements."""
+    return OBJECT_BYTES + 4 * size_of(value).in_memory
+
+
 class EqualDocuments:
     """The documents by the value of an expression."""
 
     def __init__(self, documents: Iterable[Any], value: Evaluate) -> None:
         self._groups: dict[Any, list[Any]] = {}
+        self._hold = Hold()
         for document in documents:
-            self._groups.setdefault(sort_key(value(document, {})), []).append(document)
+            found = value(document, {})
+            self._hold.add(_key_bytes(found))
+            self._groups.setdefault(sort_key(found), []).append(document)
 
     def find(self, value: Any) -> list[Any]:
         """Return the documents for which the expression equals the value."""
@@ -61,7 +78,9 @@ class ForeignIndex:
         self._documents = list(documents)
         self._places: dict[Any, list[int]] = {}
         is_null = compile_filter({path: None}).matches  # or missing, also in one of several documents
+        self._hold = Hold()
         for place, document in enumerate(self._documents):
+            self._hold.add(_key_bytes(lookup(document, path)))
             keys = dict.fromkeys(self._keys(document, path))
             if is_null(document):
                 keys[_NULL] = None
@@ -73,14 +92,14 @@ class ForeignIndex:
         for value in lookup(document, path):
             yield sort_key(value)
             if isinstance(value, list):
-                yield from map(sort_key, value)
+                yield from map(sort_key, each(value))
 
-    def _find(self, values: Iterable[Any]) -> list[int]:
-        keys = dict.fromkeys(map(sort_key, values))
-        places = [self._places.get(key, []) for key in keys]
-        return places[0] if len(places) == 1 else sorted({place for group in places for place in group})
+    def _find(self, values: Collection[Any]) -> list[int]:
+        keys = dict.fromkeys(map(sort_key, each(values)))
+        places = [self._places.get(key, []) for key in each(keys)]
+        return places[0] if len(places) == 1 else ordered({place for group in places for place in each(group)})
 
-    def find(self, values: Iterable[Any]) -> list[Any]:
+    def find(self, values: Collection[Any]) -> list[Any]:
         """Return the documents that have one of the values, in their own order."""
         return [self._documents[place] for place in self._find(values)]
 
@@ -91,6 +110,6 @@ class ForeignIndex:
         while values and (max_depth is None or depth <= max_depth):
             new = [place for place in self._find(values) if place not in depths]
             depths |= dict.fromkeys(new, depth)
-            values = [value for place in new for value in _elements(self._documents[place], link)]
+            values = [value for place in each(new) for value in _elements(self._documents[place], link)]
             depth += 1
         return [(self._documents[place], depth) for place, depth in depths.items()]

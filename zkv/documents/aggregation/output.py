@@ -9,6 +9,7 @@ from zkv.documents.aggregation.transformation import compile_transformation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import compile_expression, variables_of
+from zkv.documents.scalars.sizes import check_result
 from zkv.documents.scalars.types import type_name
 
 _WHEN_MATCHED: Final = ("merge", "replace", "keepExisting", "fail")
@@ -116,6 +117,6 @@ def _pipeline(
     def combine(old: Document, new: Document, environment: Environment) -> Document:
         known = variables_of(environment)
         values = {name: value(new, known) for name, value in defined.items()}
-        return transform(old, {**known, **values})
+        return check_result(transform(old, {**known, **values}))
 
     return combine

@@ -7,11 +7,12 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.aggregation.leading import Count, Find, ParsedStages, counting_stage, leading_find
 from zkv.documents.aggregation.output import Output, compile_output
 from zkv.documents.aggregation.reads import Join, Read, join_of
-from zkv.documents.aggregation.stage import Chain, Context, Document, Scope, Stage, Stages, parse_stage
+from zkv.documents.aggregation.stage import Chain, Context, Document, Scope, Stage, Stages, check_length, parse_stage
 from zkv.documents.aggregation.stages import grouping, joining, selecting, shaping, windowing
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, define_variables, variables_of
+from zkv.documents.meter import each
 from zkv.documents.scalars.depth import check_depth
 
 STAGES: Final[dict[str, Callable[[Any, Scope], Stage]]] = {
@@ -136,6 +137,7 @@ def compile_event_stages(stages: Any, names: Iterable[str]) -> Stages:
 def _parse(stages: Any) -> ParsedStages:
     if not isinstance(stages, list):
         raise DocumentError("A pipeline must be an array of objects", Code.TypeMismatch)
+    check_length(stages)
     return list(map(parse_stage, stages))
 
 
@@ -146,7 +148,7 @@ def _compile_stages(stages: Any, scope: Scope) -> Stages:
 
 def _compile(stages: ParsedStages, scope: Scope) -> Stages:
     compiled: list[Stage] = []
-    for place, (name, spec) in enumerate(stages):
+    for place, (name, spec) in enumerate(each(stages)):
         _check_place(name, place, len(stages), scope.within)
         before = stages[place - 1] if place else ("", None)
         if name == "$limit" and before[0] == "$sort":
@@ -155,7 +157,7 @@ def _compile(stages: ParsedStages, scope: Scope) -> Stages:
             compiled.append(STAGES[name](spec, scope))
         elif name not in _OUTPUTS and name not in SOURCES:
             raise DocumentError(f"the stage {name} is not supported", Code.NotImplemented)
-    return lambda context: Chain([stage(context) for stage in compiled])
+    return lambda context: Chain([stage(context) for stage in each(compiled)])
 
 
 def _check_place(name: str, place: int, count: int, within: str) -> None:

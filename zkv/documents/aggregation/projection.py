@@ -9,6 +9,7 @@ from zkv.documents.aggregation.shape import Fate, Shape
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import Evaluate, is_true
 from zkv.documents.expressions.compiler import OPERATORS, check_path
+from zkv.documents.meter import each, tick
 from zkv.documents.scalars.types import shown, type_name
 
 Compile = Callable[[Any], Evaluate]
@@ -25,6 +26,7 @@ def compile_project(spec: Any, compile_value: Compile) -> Shape:
     is_inclusion: bool | None = None
     keeps_id = True
     for path, value in _paths(spec, ""):
+        tick()
         parts = _field_path(path)
         part = _fate_or_expression(value, compile_value)
         if parts == ["_id"] and type(part) is Fate:
@@ -115,7 +117,7 @@ def compile_unset(spec: Any) -> Shape:
     if not paths:
         raise DocumentError("$unset specification must be a string or an array with at least one field", 31119)
     tree: _Tree = {}
-    for path in paths:
+    for path in each(paths):
         if not isinstance(path, str):
             message = "$unset specification must be a string or an array containing only string values"
             raise DocumentError(message, 31120)

@@ -9,8 +9,13 @@ from zkv.documents.aggregation.stage import Memory, Scope
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.arrays import greatest, least
+from zkv.documents.meter import Hold, each, ordered
 from zkv.documents.query import compile_sort
+from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.scalars.numbers import is_number, to_double, to_integer
+from zkv.documents.scalars.sizes import (
+    hold,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
 
@@ -26,14 +31,18 @@ class _Chosen:
         self._choose = choose
         self._values: list[Any] = []
         self._counted = 0
+        self._holds: list[Hold | None] = []  # for the values that have replaced others
 
     def add(self, value: Any) -> None:
         """Count a value. Only those that stay need memory."""
         value = None if value is MISSING else value
         self._values.append(value)
-        if len(self._values) > self._limit + _SPARE:
+        if len(self._values) > 2 * self._limit + _SPARE:
             self._values = self._choose(self._values)
-        if len(self._values) > self._counted:
+            self._holds = [hold(self._values)]
+        elif self._counted == self._limit:
+            self._holds.append(hold(value))
+        else:
             self._counted += 1
             self._memory.add(value.output if type(value) is _Ranked else value)
 
@@ -60,7 +69,7 @@ def _arguments(name: str, argument: Any, codes: Mapping[str, int]) -> Mapping[st
 
 
 def _count(spec: Any, scope: Scope) -> int:
-    count = to_integer(scope.compile(spec)(None, {}))
+    count = to_integer(scope.compile(spec)(None, NO_VARIABLES))
     if count is None or count <= 0:
         raise DocumentError("parameter 'n' must be coercible to a positive 64-bit integer", 7548606)
     return count
@@ -88,8 +97,8 @@ def _of_order(*, is_top: bool, is_single: bool) -> Callable[[str, Any, Scope], F
         key, output = compile_sort(parts["sortBy"]), scope.compile(parts["output"])
 
         def choose(values: list[_Ranked]) -> list[_Ranked]:
-            ordered = sorted(values, key=lambda value: value.key)
-            return ordered[:count] if is_top else ordered[-count:]
+            found = ordered(values, lambda value: value.key)
+            return found[:count] if is_top else found[-count:]
 
         class Outputs(_Chosen):
             def result(self) -> Any:
@@ -122,8 +131,8 @@ class _Quantiles:
             self._values.append(to_double(value))
 
     def result(self) -> Any:
-        values = sorted(self._values)
-        places = [max(0, math.ceil(share * len(values)) - 1) for share in self._shares]
+        values = ordered(self._values)
+        places = [max(0, math.ceil(share * len(values)) - 1) for share in each(self._shares)]
         found = [values[place] if values else None for place in places]
         return found[0] if self._is_single else found
 
@@ -136,15 +145,15 @@ def _compile_median(name: str, argument: Any, scope: Scope) -> Field:
 
 def _compile_percentile(name: str, argument: Any, scope: Scope) -> Field:
     parts = _arguments(name, argument, {"input": 40414, "p": 40414, "method": 40414})
-    shares = scope.compile(parts["p"])(None, {})
+    shares = scope.compile(parts["p"])(None, NO_VARIABLES)
     if not isinstance(shares, list) or not shares:
         message = f"The $percentile 'p' field must be an array of numbers from [0.0, 1.0], but found: {shown(shares)}"
         raise DocumentError(message, 7750301)
-    for share in shares:
+    for share in each(shares):
         if not is_number(share) or not 0 <= to_double(share) <= 1:
             message = f"The $percentile 'p' field must be an array of numbers from [0.0, 1.0], found {type_name(share)}"
             raise DocumentError(f"{message}: {shown(share)}", 7750303)
-    wanted = list(map(to_double, shares))
+    wanted = list(map(to_double, each(shares)))
     return Field(scope.compile(parts["input"]), lambda memory: _Quantiles(memory, wanted, is_single=False))
 
 

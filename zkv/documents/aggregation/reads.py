@@ -3,10 +3,15 @@
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
+from zkv.documents import limits
 from zkv.documents.aggregation.joins import equal_parts, local_values
 from zkv.documents.aggregation.leading import ParsedStages
 from zkv.documents.aggregation.stage import Context, Document, Scope, Stages
 from zkv.documents.expressions import Evaluate, Variables
+from zkv.documents.meter import each
+from zkv.documents.scalars.sizes import (
+    size_of,
+)
 from zkv.documents.values import MISSING, sort_key
 
 _VALUES_MAX: Final = 1_000  # for more, the whole collection is read
@@ -28,8 +33,13 @@ class Join(NamedTuple):
     def filter_for(self, documents: Iterable[Document], context: Context) -> Mapping[str, Any]:
         """Return a filter that finds at least the documents that the `$lookup` joins with these ones."""
         found: dict[Any, Any] = {}
+        size = 0
         for document in self.before(context).run(documents):
-            found.update((sort_key(value), value) for value in self.values(document, context.variables))
+            values = self.values(document, context.variables)
+            size += size_of(values, most=limits.RESULT_BYTES_MAX).encoded
+            if size > limits.RESULT_BYTES_MAX:
+                return {}
+            found.update((sort_key(value), value) for value in each(values))
             if len(found) > _VALUES_MAX:
                 return {}
         if any(isinstance(value, Mapping) and next(iter(value), "").startswith("$") for value in found.values()):

@@ -1,10 +1,15 @@
 """Which fields a stage keeps, leaves out and computes, as a tree of field names."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from enum import Enum
 from typing import Any, NamedTuple
 
 from zkv.documents.expressions import Evaluate, Variables
+from zkv.documents.meter import each
+from zkv.documents.scalars.sizes import (
+    metered,
+    produced,
+)
 from zkv.documents.values import MISSING
 from zkv.documents.values.paths import as_document
 
@@ -27,14 +32,24 @@ class Shape(NamedTuple):
     computes: bool
 
 
-def shape_document(shape: Shape, document: Mapping[str, Any], root: Any, variables: Variables) -> dict[str, Any]:
+def shaping(shape: Shape) -> Callable[[Mapping[str, Any], Variables], dict[str, Any]]:
+    """Return the function that gives a document this shape."""
+
+    def transform(document: Mapping[str, Any], variables: Variables) -> dict[str, Any]:
+        return _shape_document(shape, document, document, variables)
+
+    is_flat = all(type(part) is Fate for part in shape.fields.values())
+    return transform if is_flat else metered(transform)
+
+
+def _shape_document(shape: Shape, document: Mapping[str, Any], root: Any, variables: Variables) -> dict[str, Any]:
     """Return the document in this shape. Expressions apply to `root`.
 
     Computed fields come after the kept ones. If all others are kept, a computed field keeps its old place.
     """
     fields, keeps_others = shape.fields, shape.keeps_others
     result: dict[str, Any] = {}
-    for name, value in document.items():
+    for name, value in each(document.items()):
         part = fields.get(name)
         if part is None:
             if keeps_others:
@@ -55,13 +70,13 @@ def shape_document(shape: Shape, document: Mapping[str, Any], root: Any, variabl
 def _compute(
     fields: Mapping[str, Any], document: Mapping[str, Any], result: dict[str, Any], root: Any, variables: Variables
 ) -> None:
-    for name, part in fields.items():
+    for name, part in each(fields.items()):
         if type(part) is Fate:
             continue
         if type(part) is not Shape:
             value = part(root, variables)
         elif part.computes and name not in document:
-            value = shape_document(part, {}, root, variables)
+            value = produced(_shape_document(part, {}, root, variables))
         else:
             continue
         if value is MISSING:
@@ -72,9 +87,9 @@ def _compute(
 
 def _shape_value(shape: Shape, value: Any, root: Any, variables: Variables) -> Any:
     if isinstance(value, list):
-        parts = [_shape_value(shape, item, root, variables) for item in value]
-        return [part for part in parts if part is not MISSING]
+        parts = [_shape_value(shape, item, root, variables) for item in each(value)]
+        return produced([part for part in parts if part is not MISSING])
     document = as_document(value)
     if document is None and not shape.computes:
         return value if shape.keeps_others else MISSING
-    return shape_document(shape, document or {}, root, variables)
+    return produced(_shape_document(shape, document or {}, root, variables))

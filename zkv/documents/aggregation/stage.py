@@ -4,12 +4,17 @@ Documents come in parts, so that a pipeline over many of them needs memory only 
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from bson import encode
-
+from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate, compile_expression
+from zkv.documents.meter import Hold, each, tick
+from zkv.documents.scalars.sizes import (
+    VALUE_BYTES,
+    size_of,
+)
 
 # The stages of MongoDB. Those without an implementation are refused as not supported, all other names as unknown.
 STAGE_NAMES: Final = frozenset(
@@ -60,7 +65,7 @@ STAGE_NAMES: Final = frozenset(
     )
 )
 
-MEMORY_BYTES_MAX = 100 * 1024 * 1024  # of the documents that one stage keeps
+_FEW_FIELDS: Final = 100  # a copy of a document with more counts for the process
 
 Document = dict[str, Any]
 
@@ -97,6 +102,18 @@ class Each(Step):
         return self._change(documents)
 
 
+def _passing() -> Callable[[Document], Document]:
+    """Return the function for each document on its way into a step, which refers to it until the next one."""
+    last: list[Hold | None] = [None]
+
+    def passes(document: Document) -> Document:
+        tick()
+        last[0] = Hold(VALUE_BYTES * len(document)) if len(document) > _FEW_FIELDS else None
+        return document
+
+    return passes
+
+
 class Chain(Step):
     """Steps one after the other. The caller must go through what `feed` and `finish` return."""
 
@@ -114,12 +131,12 @@ class Chain(Step):
 
     def _feed(self, documents: Iterable[Document], first: int) -> Iterable[Document]:
         for step in self._steps[first:]:
-            documents = step.feed(documents)
+            documents = step.feed(map(_passing(), documents))
         return documents
 
     def finish(self) -> Iterator[Document]:
         """Finish all steps in order."""
-        for place, step in enumerate(self._steps, 1):
+        for place, step in enumerate(each(self._steps), 1):
             yield from self._feed(step.finish(), place)
 
     def run(self, documents: Iterable[Document]) -> Iterator[Document]:
@@ -150,23 +167,40 @@ class Scope(NamedTuple):
 
 
 class Memory:
-    """The memory of one stage. `add` fails past 100 MiB."""
+    """What one stage keeps. It counts for the process, and `add` fails above the limit of a stage."""
 
-    __slots__ = ("_bytes", "_message")
+    __slots__ = ("_bytes", "_hold", "_message")
 
     def __init__(self, message: str) -> None:
         self._bytes = 0
+        self._hold = Hold()
         self._message = message
 
-    def add(self, value: Any) -> None:
-        """Count a value that the stage keeps."""
-        self._bytes += len(value) if isinstance(value, str | bytes) else _size(value)
-        if self._bytes > MEMORY_BYTES_MAX:
+    def add(self, value: Any, beside: int = 0) -> None:
+        """Count a value that the stage keeps. `beside`: bytes of memory that it needs for this."""
+        size = size_of(value, most=limits.STAGE_BYTES_MAX)
+        self._bytes += size.encoded
+        if self._bytes > limits.STAGE_BYTES_MAX:
             raise DocumentError(self._message, Code.QueryExceededMemoryLimitNoDiskUseAllowed)
+        self._hold.add(size.in_memory + beside)
 
 
-def _size(value: Any) -> int:
-    return len(encode(value if isinstance(value, dict) else {"": value}))
+class Batch(list[Document]):
+    """Some documents of an iterator, which count for the process: as many as one result can be large."""
+
+    def __init__(self, documents: Iterator[Document], count: int, is_enough: Callable[[], bool] = bool) -> None:
+        self._hold = Hold()
+        for document in islice(documents, count):
+            self._hold.add(size_of(document, most_in_memory=limits.PROCESS_BYTES_MAX).in_memory)
+            self.append(document)
+            if self._hold.size > limits.RESULT_BYTES_MAX or is_enough():
+                break
+
+
+def check_length(stages: list[Any]) -> None:
+    """Refuse a pipeline with too many stages."""
+    if len(stages) > limits.PIPELINE_STAGES_MAX:
+        raise DocumentError(f"Pipeline length must be no longer than {limits.PIPELINE_STAGES_MAX} stages", 7749501)
 
 
 def parse_stage(stage: Any) -> tuple[str, Any]:

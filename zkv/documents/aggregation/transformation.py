@@ -4,15 +4,17 @@ import functools
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from zkv.documents.aggregation.stage import Document, parse_stage
+from zkv.documents.aggregation.stage import Document, check_length, parse_stage
 from zkv.documents.aggregation.stages.shaping import TRANSFORMS
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, compile_expression
+from zkv.documents.meter import tick
 
 
 def compile_transformation(stages: list[Any], names: Iterable[str] = ()) -> Callable[[Document, Variables], Document]:
     """Return the stages as one function. `names` are the variables that they may use."""
     compile_value = functools.partial(compile_expression, names=frozenset(names))
+    check_length(stages)
     transforms = []
     for stage in stages:
         name, spec = parse_stage(stage)
@@ -22,6 +24,7 @@ def compile_transformation(stages: list[Any], names: Iterable[str] = ()) -> Call
 
     def apply(document: Document, variables: Variables) -> Document:
         for transform in transforms:
+            tick()
             document = transform(document, variables)
         return document
 

@@ -5,11 +5,17 @@ import datetime
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from zkv.documents.aggregation.stage import Document
+from zkv.documents import limits
+from zkv.documents.aggregation.stage import Context, Document
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.expressions import Evaluate
 from zkv.documents.expressions.date_arithmetic import add_units
+from zkv.documents.meter import Hold, each
 from zkv.documents.scalars.dates import date_ms, is_date
 from zkv.documents.scalars.numbers import is_number, to_double, to_integer
+from zkv.documents.scalars.sizes import (
+    size_of,
+)
 from zkv.documents.scalars.types import shown, type_name
 
 Window = Callable[[int], tuple[int, int]]  # from the place of a document to the places in its window: start, end
@@ -19,10 +25,19 @@ CURRENT = "current"  # the document itself, without others of the same value
 
 
 class Partition(NamedTuple):
-    """The documents of one partition in order, with their sort keys."""
+    """The documents of one partition in order, with their sort keys. `hold` counts what is computed for them."""
 
     documents: list[Document]
     keys: list[Any]
+    hold: Hold
+
+    def values(self, evaluate: Evaluate, context: Context) -> list[Any]:
+        """Return the value of an expression for each document."""
+        found = []
+        for document in self.documents:
+            found.append(evaluate(document, context.variables))
+            self.hold.add(size_of(found[-1], most_in_memory=limits.PROCESS_BYTES_MAX).in_memory)
+        return found
 
 
 class Bounds(NamedTuple):
@@ -47,7 +62,7 @@ class Bounds(NamedTuple):
         return places
 
     def _by_value(self, documents: list[Document], path: str) -> Window:
-        points = [_point(document.get(path), self.unit) for document in documents]
+        points = [_point(document.get(path), self.unit) for document in each(documents)]
 
         def places(place: int) -> tuple[int, int]:
             start, end = 0, len(points)

@@ -7,6 +7,7 @@ from bson import Regex
 
 from zkv.documents.collation.keys import collation_key
 from zkv.documents.collation.options import Collation
+from zkv.documents.meter import each
 
 
 def fold(value: Any, collation: Collation) -> Any:
@@ -14,8 +15,8 @@ def fold(value: Any, collation: Collation) -> Any:
     if isinstance(value, str):
         return collation_key(value, collation)
     if isinstance(value, dict):
-        return {name: fold(item, collation) for name, item in value.items()}
-    return [fold(item, collation) for item in value] if isinstance(value, list) else value
+        return {name: fold(item, collation) for name, item in each(value.items())}
+    return [fold(item, collation) for item in each(value)] if isinstance(value, list) else value
 
 
 def has_string(value: Any) -> bool:

@@ -9,6 +9,7 @@ import unicodedata
 from typing import Final
 
 from zkv.documents.collation.options import Collation
+from zkv.documents.meter import each
 
 _SECONDARY: Final = 2
 _TERTIARY: Final = 3
@@ -64,7 +65,7 @@ def _apart(text: str, *, is_spanish: bool) -> tuple[str, str]:
     text = text.translate(_SPANISH) if is_spanish else text
     letters: list[str] = []
     accents: list[str] = []
-    for character in unicodedata.normalize("NFKD", text.translate(_WHOLE)):
+    for character in each(unicodedata.normalize("NFKD", text.translate(_WHOLE))):
         if unicodedata.combining(character):
             accents.append(chr(ord(_PLAIN) + 1 + _ACCENTS.find(character) % 64))
         else:
@@ -80,11 +81,15 @@ def _letters(text: str, *, is_numeric: bool) -> str:
         return text.translate(_LETTERS)
     # The length of a number comes before its digits, so the longer one is greater.
     parts = _NUMBER.split(text)
-    parts[1::2] = [chr(_DIGITS) + chr(0x100 + len(number.lstrip("0"))) + number.lstrip("0") for number in parts[1::2]]
-    return "".join(part if place % 2 else part.translate(_LETTERS) for place, part in enumerate(parts))
+    parts[1::2] = [chr(_DIGITS) + _length(number.lstrip("0")) + number.lstrip("0") for number in each(parts[1::2])]
+    return "".join(part if place % 2 else part.translate(_LETTERS) for place, part in enumerate(each(parts)))
+
+
+def _length(digits: str) -> str:
+    return chr(min(0x100 + len(digits), 0xD7FF))  # the next characters are surrogates
 
 
 def _cases(text: str) -> str:
     if text.isascii():
         return text.translate(_CASES).rstrip(_PLAIN)
-    return "".join(_UPPER if letter.isupper() else _PLAIN for letter in text).rstrip(_PLAIN)
+    return "".join(_UPPER if letter.isupper() else _PLAIN for letter in each(text)).rstrip(_PLAIN)

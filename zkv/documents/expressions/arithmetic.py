@@ -10,6 +10,7 @@ from bson import Decimal128
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
+from zkv.documents.meter import each
 from zkv.documents.scalars import numbers
 from zkv.documents.scalars.dates import date_ms, is_date, to_date
 from zkv.documents.scalars.numbers import LONG_MIN, Number, Width, is_number
@@ -20,7 +21,7 @@ def add_all(*values: Any) -> Any:
     """`$add`: the sum of numbers, or a date and milliseconds."""
     total: Number = 0
     dates = 0
-    for value in values:
+    for value in values if len(values) < 8 else each(values):
         if is_number(value):
             total = numbers.add(total, value)
         elif is_date(value):
@@ -65,7 +66,7 @@ def _subtract(one: Any, other: Any) -> Any:
 
 def _multiply(*values: Any) -> Any:
     result: Number = 1
-    for value in values:
+    for value in values if len(values) < 8 else each(values):
         if is_null(value):
             return None
         if not is_number(value):

@@ -6,10 +6,15 @@ from typing import Any, Final
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
 from zkv.documents.expressions.strings import index_bound
+from zkv.documents.meter import each
 from zkv.documents.scalars.numbers import INT_MAX, INT_MIN, is_number, to_integer
-from zkv.documents.scalars.sizes import check_array_size
+from zkv.documents.scalars.sizes import (
+    VALUE_BYTES,
+    check_array_size,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING, sort_key
+from zkv.documents.values.order import in_order
 
 
 def _small_integer(value: Any) -> int | None:
@@ -76,7 +81,7 @@ def _size(values: Any) -> int:
 
 def _concatenate(*arrays: Any) -> Any:
     result: list[Any] = []
-    for values in arrays:
+    for values in each(arrays):
         if is_null(values):
             return None
         if not isinstance(values, list):
@@ -110,15 +115,15 @@ def _range(start: Any, end: Any, step: Any = 1) -> list[int]:
     if bounds[2] == 0:
         raise DocumentError("$range requires a non-zero step value", 34449)
     values = range(*bounds)
-    check_array_size("$range", len(values))
-    return list(values)
+    check_array_size("$range", len(values), VALUE_BYTES - 8)
+    return list(each(values))
 
 
 def _contains(value: Any, values: Any) -> bool:
     if not isinstance(values, list):
         raise DocumentError(f"$in requires an array as a second argument, found: {type_name(values)}", 40081)
     key = sort_key(value)
-    return any(sort_key(item) == key for item in values)
+    return any(sort_key(item) == key for item in each(values))
 
 
 def _index(values: Any, wanted: Any, start: Any = 0, end: Any = INT_MAX) -> Any:
@@ -130,7 +135,7 @@ def _index(values: Any, wanted: Any, start: Any = 0, end: Any = INT_MAX) -> Any:
     first, last = index_bound("$indexOfArray", "starting", start), index_bound("$indexOfArray", "ending", end)
     key = sort_key(wanted)
     places = range(first, min(last, len(values)))
-    return next((place for place in places if sort_key(values[place]) == key), -1)
+    return next((place for place in each(places) if sort_key(values[place]) == key), -1)
 
 
 def _elements(name: str, choose: Callable[[list[Any], int], list[Any]]) -> Named:
@@ -155,12 +160,14 @@ def element_count(value: Any) -> int:
 
 def least(values: list[Any], count: int) -> list[Any]:
     """Return the `count` least values in order, without null."""
-    return sorted((value for value in values if not is_null(value)), key=sort_key)[:count]
+    present = [value for value in each(values) if not is_null(value)]
+    return in_order(present, present)[:count]
 
 
 def greatest(values: list[Any], count: int) -> list[Any]:
     """Return the `count` greatest values, the greatest first, without null."""
-    return sorted((value for value in values if not is_null(value)), key=sort_key, reverse=True)[:count]
+    present = [value for value in each(values) if not is_null(value)]
+    return in_order(present, present, reverse=True)[:count]
 
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {

@@ -31,8 +31,15 @@ from zkv.documents.expressions.evaluation import (
     compile_function,
     compile_named,
 )
+from zkv.documents.meter import each, grow, tick
+from zkv.documents.scalars.sizes import (
+    VALUE_BYTES,
+    metered,
+    produced,
+)
+from zkv.documents.scalars.types import shown
 from zkv.documents.values import MISSING
-from zkv.documents.values.paths import REFERENCE_FIELDS, as_document
+from zkv.documents.values.paths import REFERENCE_FIELDS, as_document, split
 
 _GROUPS: Final = (
     arithmetic,
@@ -58,10 +65,13 @@ _SYSTEM_VARIABLES = frozenset(("ROOT", "CURRENT", "REMOVE", "NOW"))
 
 def compile_expression(spec: Any, names: Iterable[str] = ()) -> Evaluate:
     """Return the expression as a function of a document and variables. `names` are the variables that it may use."""
-    return _compile(spec, Scope(frozenset(names), _compile))
+    evaluate = _compile(spec, Scope(frozenset(names), _compile))
+    is_plain = isinstance(evaluate, Constant) or (isinstance(spec, str) and "." not in spec)
+    return evaluate if is_plain else metered(evaluate)
 
 
 def _compile(spec: Any, scope: Scope) -> Evaluate:
+    tick()
     if type(spec) is str and spec.startswith("$"):
         return _compile_reference(spec, scope)
     if isinstance(spec, list):
@@ -71,7 +81,7 @@ def _compile(spec: Any, scope: Scope) -> Evaluate:
     if next(iter(spec), "").startswith("$"):
         if len(spec) > 1:
             message = "An object representing an expression must have exactly one field"
-            raise DocumentError(f"{message}: {', '.join(spec)}", 15983)
+            raise DocumentError(f"{message}: {shown(list(spec))}", 15983)
         ((name, argument),) = spec.items()
         return _compile_operator(name, argument, scope)
     return _compile_object(spec, scope)
@@ -92,11 +102,11 @@ def _compile_array(specs: list[Any], scope: Scope) -> Evaluate:
     items = [scope.compile(spec) for spec in specs]
 
     def evaluate(document: Any, variables: Variables) -> Any:
-        values = [item(document, variables) for item in items]
-        return [None if value is MISSING else value for value in values]
+        values = [item(document, variables) for item in each(items)]
+        return produced([None if value is MISSING else value for value in values])
 
-    if all(isinstance(item, Constant) for item in items):
-        return Constant(evaluate(None, {}))
+    if all(isinstance(item, Constant) for item in items):  # no larger than its specification
+        return Constant([None if item.value is MISSING else item.value for item in items])  # type: ignore[attr-defined]  # a Constant
     return evaluate
 
 
@@ -104,11 +114,11 @@ def _compile_object(spec: Mapping[str, Any], scope: Scope) -> Evaluate:
     fields = [(check_field(name), scope.compile(value)) for name, value in spec.items()]
 
     def evaluate(document: Any, variables: Variables) -> Any:
-        values = [(name, value(document, variables)) for name, value in fields]
-        return {name: value for name, value in values if value is not MISSING}
+        values = [(name, value(document, variables)) for name, value in each(fields)]
+        return produced({name: value for name, value in values if value is not MISSING})
 
     if all(isinstance(value, Constant) for _, value in fields):
-        return Constant(evaluate(None, {}))
+        return Constant({name: one.value for name, one in fields if one.value is not MISSING})  # type: ignore[attr-defined]  # a Constant
     return evaluate
 
 
@@ -127,7 +137,7 @@ def check_path(path: str) -> list[str]:
     """Return the parts of a field path."""
     if path.endswith("."):
         raise DocumentError("FieldPath must not end with a '.'.", 40353)
-    parts = path.split(".")
+    parts = split(path)
     if "" in parts:
         raise DocumentError("FieldPath field names may not be empty strings.", 15998)
     for part in parts:
@@ -151,7 +161,7 @@ def _compile_reference(text: str, scope: Scope) -> Evaluate:
 
 
 def _check_variable(name: str, scope: Scope) -> str:
-    if name not in scope.names:
+    if name not in scope.names or name.startswith("$"):
         scope.defining(name)
         raise DocumentError(f"Use of undefined variable: {name}", 17276)
     return name
@@ -182,7 +192,8 @@ def field_getter(parts: list[str]) -> Evaluate:
 def _follow(value: Any, parts: list[str], depth: int) -> Any:
     for place in range(depth, len(parts)):
         if isinstance(value, list):
-            found = [_follow(item, parts, place) for item in value if as_document(item) is not None]
+            grow(VALUE_BYTES + 8 * len(value))
+            found = [_follow(item, parts, place) for item in each(value) if as_document(item) is not None]
             return [item for item in found if item is not MISSING]
         document = as_document(value)
         if document is None:

@@ -15,9 +15,11 @@ from zkv.documents.expressions.evaluation import (
     Scope,
     Variables,
     check_names,
+    folded,
     is_null,
     is_true,
 )
+from zkv.documents.meter import each
 from zkv.documents.scalars.types import type_name
 from zkv.documents.values import sort_key
 
@@ -33,20 +35,20 @@ def _compare(one: Any, other: Any) -> int:
 
 def _compile_all(argument: Any, scope: Scope) -> Evaluate:
     operands = _operands(argument, scope)
-    return _folded(operands, lambda document, variables: all(is_true(part(document, variables)) for part in operands))
+    return folded(
+        operands, lambda document, variables: all(is_true(part(document, variables)) for part in each(operands))
+    )
 
 
 def _compile_any(argument: Any, scope: Scope) -> Evaluate:
     operands = _operands(argument, scope)
-    return _folded(operands, lambda document, variables: any(is_true(part(document, variables)) for part in operands))
+    return folded(
+        operands, lambda document, variables: any(is_true(part(document, variables)) for part in each(operands))
+    )
 
 
 def _operands(argument: Any, scope: Scope) -> list[Evaluate]:
     return [scope.compile(spec) for spec in (argument if isinstance(argument, list) else [argument])]
-
-
-def _folded(operands: list[Evaluate], evaluate: Evaluate) -> Evaluate:
-    return Constant(evaluate(None, {})) if all(isinstance(part, Constant) for part in operands) else evaluate
 
 
 def _compile_condition(argument: Any, scope: Scope) -> Evaluate:
@@ -61,7 +63,7 @@ def _compile_condition(argument: Any, scope: Scope) -> Evaluate:
     def evaluate(document: Any, variables: Variables) -> Any:
         return (then if is_true(condition(document, variables)) else other)(document, variables)
 
-    return _folded(operands, evaluate)
+    return folded(operands, evaluate)
 
 
 def _compile_if_null(argument: Any, scope: Scope) -> Evaluate:
@@ -72,13 +74,13 @@ def _compile_if_null(argument: Any, scope: Scope) -> Evaluate:
     *preferred, last = operands
 
     def evaluate(document: Any, variables: Variables) -> Any:
-        for operand in preferred:
+        for operand in each(preferred):
             value = operand(document, variables)
             if not is_null(value):
                 return value
         return last(document, variables)
 
-    return _folded(operands, evaluate)
+    return folded(operands, evaluate)
 
 
 def _compile_switch(argument: Any, scope: Scope) -> Evaluate:
@@ -100,12 +102,12 @@ def _compile_switch(argument: Any, scope: Scope) -> Evaluate:
         raise DocumentError(message, 40069)
 
     def evaluate(document: Any, variables: Variables) -> Any:
-        for case, then in cases:
+        for case, then in each(cases):
             if is_true(case(document, variables)):
                 return then(document, variables)
         return otherwise(document, variables)
 
-    return _folded([part for case in cases for part in case], evaluate) if otherwise is _no_case else evaluate
+    return folded([part for case in cases for part in case], evaluate) if otherwise is _no_case else evaluate
 
 
 def _no_case(document: Any, variables: Variables) -> Any:
@@ -123,7 +125,7 @@ def _compile_let(argument: Any, scope: Scope) -> Evaluate:
     inner = scope.defining(*argument["vars"]).compile(argument["in"])
 
     def evaluate(document: Any, variables: Variables) -> Any:
-        new = {name: value(document, variables) for name, value in defined}
+        new = {name: value(document, variables) for name, value in each(defined)}
         current = new.pop("CURRENT", document)
         return inner(current, {"ROOT": document, **variables, **new})
 
@@ -144,7 +146,7 @@ def _compile_random(argument: Any, scope: Scope) -> Evaluate:
 
 def _compile_sample_rate(argument: Any, scope: Scope) -> Evaluate:
     rate = scope.compile(argument)
-    return lambda document, variables: variables[RANDOM]() < rate(document, variables)
+    return lambda document, variables: sort_key(variables[RANDOM]()) < sort_key(rate(document, variables))
 
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {

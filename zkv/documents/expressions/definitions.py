@@ -6,6 +6,9 @@ from typing import Any, Final
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions.compiler import compile_expression
 from zkv.documents.expressions.evaluation import Variables, check_variable_name
+from zkv.documents.scalars.sizes import (
+    hold,
+)
 
 
 class _NoDocument(dict[str, Any]):
@@ -16,18 +19,21 @@ class _NoDocument(dict[str, Any]):
         raise _no_field()
 
 
+_HELD: Final = "$held"  # the variable that counts the memory of the others; no expression can name it
 _NO_DOCUMENT: Final = _NoDocument()
 
 
 def define_variables(let: Mapping[str, Any], variables: Variables) -> dict[str, Any]:
     """Return the variables and those that `let` defines. An expression of `let` can use all variables before it."""
     known = dict(variables)
+    held = []  # each expression counts only its last result
     for name, spec in let.items():
         check_variable_name(name)
         known[name] = compile_expression(spec, known)(_NO_DOCUMENT, known)
+        held.append(hold(known[name]))
         if known[name] is _NO_DOCUMENT:
             raise _no_field()
-    return known
+    return {**known, _HELD: held}
 
 
 def _no_field() -> DocumentError:

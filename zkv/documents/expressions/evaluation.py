@@ -1,19 +1,24 @@
 """What all operators of expressions share: compiled operands, arguments by place or by name, and constants."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from bson import Decimal128
 
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import CURRENT, each
 from zkv.documents.scalars.dates import to_date
+from zkv.documents.scalars.sizes import (
+    produced,
+)
 from zkv.documents.scalars.types import type_name
 from zkv.documents.values import MISSING
 
 Variables = Mapping[str, Any]
 Evaluate = Callable[[Any, Variables], Any]  # of `$$CURRENT` and the variables; MISSING if there is no value
 
+_CONSTANT_BYTES = 4_096
 RANDOM = "$random"  # the variable with the source of random numbers; no expression can name it
 
 
@@ -151,12 +156,28 @@ def check_names(name: str, argument: Any, parameters: Mapping[str, int], not_obj
 
 def call(function: Callable[..., Any], operands: list[Evaluate]) -> Evaluate:
     """Return the function of the operands' values. If all are constant, so is the result."""
-    if all(isinstance(operand, Constant) for operand in operands):
-        return Constant(function(*(operand.value for operand in operands)))  # type: ignore[attr-defined]  # a Constant
+    return folded(operands, _call(function, operands))
+
+
+def _call(function: Callable[..., Any], operands: list[Evaluate]) -> Evaluate:
     if len(operands) == 1:
         (only,) = operands
-        return lambda document, variables: function(only(document, variables))
+        return lambda document, variables: produced(function(only(document, variables)))
     if len(operands) == 2:
         first, second = operands
-        return lambda document, variables: function(first(document, variables), second(document, variables))
-    return lambda document, variables: function(*[operand(document, variables) for operand in operands])
+        return lambda document, variables: produced(function(first(document, variables), second(document, variables)))
+    return lambda document, variables: produced(function(*[one(document, variables) for one in each(operands)]))
+
+
+def folded(operands: Iterable[Evaluate], evaluate: Evaluate) -> Evaluate:
+    """Return the expression as a constant if its operands are. A large result is not kept: caches keep expressions."""
+    if not all(isinstance(operand, Constant) for operand in operands):
+        return evaluate
+    meter = CURRENT.get()
+    used = meter.used
+    try:
+        value = evaluate(None, {})
+        is_large = meter.used - used > _CONSTANT_BYTES and isinstance(value, str | list | dict)
+    finally:
+        meter.shrink_to(used)
+    return evaluate if is_large else Constant(value)

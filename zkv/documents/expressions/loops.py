@@ -17,13 +17,17 @@ from zkv.documents.expressions.evaluation import (
     is_null,
     is_true,
 )
+from zkv.documents.meter import each, grow
 from zkv.documents.scalars.numbers import is_number, to_integer
-from zkv.documents.scalars.sizes import check_parts
+from zkv.documents.scalars.sizes import (
+    VALUE_BYTES,
+    Loop,
+    check_array_size,
+    produced,
+)
 from zkv.documents.scalars.sorting import sort_elements
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
-
-_STEPS_BETWEEN_CHECKS = 16  # of `$reduce`
 
 
 def _name_of_element(argument: Mapping[str, Any]) -> str:
@@ -43,11 +47,14 @@ def _compile_map(argument: Any, scope: Scope) -> Evaluate:
         if not isinstance(values, list):
             raise DocumentError(f"input to $map must be an array not {type_name(values)}", 16883)
         inner = dict(variables)
-        found = []
+        found: list[Any] = []
+        loop = Loop()
         for value in values:
             inner[name] = value
             item = result(document, inner)
+            grow(VALUE_BYTES)
             found.append(None if item is MISSING else item)
+            loop.keeps(found)
         return found
 
     return evaluate
@@ -66,13 +73,14 @@ def _compile_filter(argument: Any, scope: Scope) -> Evaluate:
         if not isinstance(values, list):
             raise DocumentError(f"input to $filter must be an array not {type_name(values)}", 28651)
         count = _filter_limit(limit(document, variables))
-        inner = dict(variables)
+        inner, loop = dict(variables), Loop()
 
         def matches(value: Any) -> bool:
+            loop.keeps(None)
             inner[name] = value
             return is_true(condition(document, inner))
 
-        return list(itertools.islice(filter(matches, values), count))
+        return produced(list(itertools.islice(filter(matches, values), count and min(count, len(values)))))
 
     return evaluate
 
@@ -100,11 +108,11 @@ def _compile_reduce(argument: Any, scope: Scope) -> Evaluate:
         if not isinstance(values, list):
             raise DocumentError(f"$reduce requires that 'input' be an array, found: {shown(values)}", 40080)
         inner = {**variables, "value": start(document, variables)}
-        for place, value in enumerate(values, 1):
+        loop = Loop()
+        for value in values:
             inner["this"] = value
             inner["value"] = step(document, inner)
-            if place % _STEPS_BETWEEN_CHECKS == 0 or place == len(values):
-                check_parts("$reduce", inner["value"])
+            loop.keeps(inner["value"])
         return inner["value"]
 
     return evaluate
@@ -130,16 +138,17 @@ def _compile_zip(argument: Any, scope: Scope) -> Evaluate:
     fillers = [scope.compile(spec) for spec in defaults] or [Constant(None)] * len(arrays)
 
     def evaluate(document: Any, variables: Variables) -> Any:
-        lists = [array(document, variables) for array in arrays]
+        lists = [array(document, variables) for array in each(arrays)]
         for values in lists:
             if is_null(values):
                 return None
             if not isinstance(values, list):
                 raise DocumentError(f"$zip found a non-array expression in input: {shown(values)}", 34468)
         length = (max if to_longest else min)(map(len, lists))
-        rest = [filler(document, variables) for filler in fillers]
+        rest = [filler(document, variables) for filler in each(fillers)]
+        check_array_size("$zip", length, 2 * VALUE_BYTES + 8 * len(lists))
         return [
-            [values[place] if place < len(values) else filler for values, filler in zip(lists, rest, strict=True)]
+            [values[place] if place < len(values) else filler for values, filler in zip(each(lists), rest, strict=True)]
             for place in range(length)
         ]
 
@@ -157,7 +166,7 @@ def _compile_sort(argument: Any, scope: Scope) -> Evaluate:
         if not isinstance(values, list):
             message = f"The input argument to $sortArray must be an array, but was of type: {type_name(values)}"
             raise DocumentError(message, 2942504)
-        return sort_elements(values, order)
+        return produced(sort_elements(values, order))
 
     return evaluate
 

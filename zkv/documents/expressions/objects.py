@@ -14,6 +14,11 @@ from zkv.documents.expressions.evaluation import (
     check_names,
     is_null,
 )
+from zkv.documents.meter import each
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+    check_array_size,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
 from zkv.documents.values.paths import as_document
@@ -22,10 +27,10 @@ from zkv.documents.values.paths import as_document
 def merge(*values: Any) -> dict[str, Any]:
     """`$mergeObjects`: one document with the fields of all. Later ones win."""
     result: dict[str, Any] = {}
-    for value in values:
+    for value in each(values):
         document = as_document(value)
         if document is not None:
-            result |= document
+            result.update(each(document.items()))
         elif not is_null(value):
             message = f"$mergeObjects requires object inputs, but input {shown(value)} is of type {type_name(value)}"
             raise DocumentError(message, 40400)
@@ -43,7 +48,8 @@ def _to_array(value: Any) -> Any:
     document = as_document(value)
     if document is None:
         raise DocumentError(f"$objectToArray requires a document input, found: {type_name(value)}", 40390)
-    return [{"k": name, "v": item} for name, item in document.items()]
+    check_array_size("$objectToArray", len(document), OBJECT_BYTES)
+    return [{"k": name, "v": item} for name, item in each(document.items())]
 
 
 def _from_array(values: Any) -> Any:
@@ -56,7 +62,7 @@ def _from_array(values: Any) -> Any:
     if not isinstance(values[0], list | Mapping):
         raise DocumentError(f"Unrecognised input type format for $arrayToObject: {type_name(values[0])}", 40398)
     take = _pair if isinstance(values[0], list) else _key_and_value
-    return dict(map(take, values))
+    return dict(map(take, each(values)))
 
 
 def _pair(item: Any) -> tuple[str, Any]:
@@ -134,7 +140,7 @@ def _set_field(name: Any, value: Any, new: Any) -> Any:
     document = as_document(value)
     if document is None:
         raise DocumentError("$setField requires 'input' to evaluate to type Object", 4161105)
-    result = {**document, name: new}
+    result = {**document, _check_key(name): new}
     if new is MISSING:
         del result[name]
     return result

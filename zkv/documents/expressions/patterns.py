@@ -7,7 +7,12 @@ from bson import Regex
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
+from zkv.documents.meter import grow, tick
 from zkv.documents.regex import Pattern, compile_pattern
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+    VALUE_BYTES,
+)
 from zkv.documents.values import MISSING
 
 _PARAMETERS: Final = {"input": 31022, "regex": 31023, "options": 0}
@@ -54,6 +59,8 @@ def _match(value: Any, regex: Any, options: Any) -> bool:
 
 
 def _describe(found: re.Match[str]) -> dict[str, Any]:
+    tick()
+    grow(2 * OBJECT_BYTES + sum(2 * VALUE_BYTES + 4 * (end - start) for start, end in found.regs))
     return {"match": found.group(), "idx": found.start(), "captures": list(found.groups())}
 
 

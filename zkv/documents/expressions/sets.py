@@ -5,18 +5,29 @@ from typing import Any, Final
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null, is_true
+from zkv.documents.meter import each, ordered
 from zkv.documents.scalars.types import type_name
-from zkv.documents.values import sort_key
+from zkv.documents.values.order import sort_keys
 
 _Keyed = dict[Any, Any]  # from the sort key to the value
 
 
 def _keyed(values: list[Any]) -> _Keyed:
-    return {sort_key(value): value for value in reversed(values)}
+    return dict(zip(each(sort_keys(values[::-1])), reversed(values), strict=True))
+
+
+def _set(values: list[Any]) -> frozenset[Any]:
+    return frozenset(each(sort_keys(values)))
+
+
+def _union(one: _Keyed, other: _Keyed) -> _Keyed:
+    for key, value in each(other.items()):
+        one.setdefault(key, value)
+    return one
 
 
 def _sorted(values: _Keyed) -> list[Any]:
-    return [values[key] for key in sorted(values)]
+    return [values[key] for key in each(ordered(values))]
 
 
 def _check(values: Any, name: str, code: int, which: str) -> None:
@@ -45,7 +56,7 @@ def _are_equal(*arrays: Any) -> bool:
         raise DocumentError(f"$setEquals needs at least two arguments had: {len(arrays)}", 17045)
     for values in arrays:
         _check(values, "$setEquals", 5887502, "All operands")
-    return len({frozenset(map(sort_key, values)) for values in arrays}) == 1
+    return len({_set(values) for values in arrays}) == 1
 
 
 def _difference(one: Any, other: Any) -> Any:
@@ -53,10 +64,9 @@ def _difference(one: Any, other: Any) -> Any:
         return None
     _check(one, "$setDifference", 17048, "both operands")
     _check(other, "$setDifference", 17049, "both operands")
-    removed = set(map(sort_key, other))
+    removed = _set(other)
     kept: _Keyed = {}
-    for value in one:
-        key = sort_key(value)
+    for key, value in zip(each(sort_keys(one)), one, strict=True):
         if key not in removed:
             kept.setdefault(key, value)
     return list(kept.values())
@@ -65,14 +75,14 @@ def _difference(one: Any, other: Any) -> Any:
 def _is_subset(one: Any, other: Any) -> bool:
     _check(one, "$setIsSubset", 17046, "both operands")
     _check(other, "$setIsSubset", 17042, "both operands")
-    return set(map(sort_key, one)) <= set(map(sort_key, other))
+    return _set(one) <= _set(other)
 
 
 def _test(name: str, code: int, combine: Callable[[Any], bool]) -> Function:
     def test(values: Any) -> bool:
         if not isinstance(values, list):
             raise DocumentError(f"{name}'s argument must be an array, but is {type_name(values)}", code)
-        return combine(map(is_true, values))
+        return combine(map(is_true, each(values)))
 
     return Function(test)
 
@@ -80,9 +90,9 @@ def _test(name: str, code: int, combine: Callable[[Any], bool]) -> Function:
 OPERATORS: Final[dict[str, Function | Named | Form]] = {
     "$setEquals": Function(_are_equal, 0, None),
     "$setIntersection": _combination(
-        "$setIntersection", 17047, lambda one, other: {key: one[key] for key in one if key in other}
+        "$setIntersection", 17047, lambda one, other: {key: one[key] for key in each(one) if key in other}
     ),
-    "$setUnion": _combination("$setUnion", 17043, lambda one, other: {**other, **one}),
+    "$setUnion": _combination("$setUnion", 17043, _union),
     "$setDifference": Function(_difference, 2, 2),
     "$setIsSubset": Function(_is_subset, 2, 2),
     "$anyElementTrue": _test("$anyElementTrue", 17041, any),

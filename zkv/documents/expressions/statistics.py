@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
+from zkv.documents.meter import each
 from zkv.documents.scalars.sums import Deviation, Sum
 from zkv.documents.values import sort_key
 
@@ -18,27 +19,27 @@ def _of_values(calculate: Callable[[list[Any]], Any]) -> Function:
 
 def _sum(values: list[Any]) -> Sum:
     result = Sum()
-    for value in values:
+    for value in each(values):
         result.add(value)
     return result
 
 
 def _deviation(values: list[Any], *, is_sample: bool) -> float | None:
     result = Deviation()
-    for value in values:
+    for value in each(values):
         result.add(value)
     return result.result(is_sample=is_sample)
 
 
 def _present(values: list[Any]) -> list[Any]:
-    return [value for value in values if not is_null(value)]
+    return [value for value in each(values) if not is_null(value)]
 
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {
     "$sum": _of_values(lambda values: _sum(values).total()),
     "$avg": _of_values(lambda values: _sum(values).average()),
-    "$min": _of_values(lambda values: min(_present(values), key=sort_key, default=None)),
-    "$max": _of_values(lambda values: max(_present(values), key=sort_key, default=None)),
+    "$min": _of_values(lambda values: min(each(_present(values)), key=sort_key, default=None)),
+    "$max": _of_values(lambda values: max(each(_present(values)), key=sort_key, default=None)),
     "$stdDevPop": _of_values(lambda values: _deviation(values, is_sample=False)),
     "$stdDevSamp": _of_values(lambda values: _deviation(values, is_sample=True)),
 }

@@ -1,6 +1,5 @@
 """Strings. The operators without `CP` in their name count bytes of UTF-8."""
 
-import string
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -9,15 +8,19 @@ from bson import Timestamp
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions.conversion import to_text
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
+from zkv.documents.meter import each
 from zkv.documents.scalars.dates import is_date
 from zkv.documents.scalars.numbers import is_number, to_double, to_integer
-from zkv.documents.scalars.sizes import check_string_size
+from zkv.documents.scalars.sizes import (
+    VALUE_BYTES,
+    check_array_size,
+    check_string_size,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
 
 _WHITESPACE = "\0 \t\n\v\f\r\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a"
-_TO_UPPER = str.maketrans(string.ascii_lowercase, string.ascii_uppercase)
-_TO_LOWER = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
+_SHORT = 256  # characters or parts; more need ticks
 
 
 def _as_text(value: Any) -> str:
@@ -42,7 +45,7 @@ def _concatenate(*values: Any) -> Any:
 
 
 def _compare_letters(one: Any, other: Any) -> int:
-    first, second = _as_text(one).translate(_TO_UPPER), _as_text(other).translate(_TO_UPPER)
+    first, second = _as_text(one).encode().upper(), _as_text(other).encode().upper()
     return (first > second) - (first < second)
 
 
@@ -104,7 +107,16 @@ def _split(text: Any, separator: Any) -> Any:
         raise DocumentError(f"{message}, found: {type_name(separator)}", 40086)
     if not separator:
         raise DocumentError("$split requires a non-empty separator", 40087)
-    return text.split(separator)
+    count = text.count(separator) + 1
+    check_array_size("$split", count, 2 * VALUE_BYTES + 4 * len(text) // count)
+    if count < _SHORT:
+        return text.split(separator)
+    parts, start = [], 0
+    for _ in each(range(count - 1)):
+        end = text.index(separator, start)
+        parts.append(text[start:end])
+        start = end + len(separator)
+    return [*parts, text[start:]]
 
 
 def _index(name: str, codes: tuple[int, int], in_bytes: bool) -> Function:
@@ -134,6 +146,14 @@ def index_bound(name: str, which: str, value: Any) -> int:
     return number
 
 
+def _leading(text: str, letters: str) -> int:
+    """Return how many characters at the start of the text are among the letters."""
+    if len(letters) < _SHORT and len(text) < _SHORT**2:
+        return len(text) - len(text.lstrip(letters))
+    wanted = frozenset(each(letters))
+    return next((place for place, letter in enumerate(each(text)) if letter not in wanted), len(text))
+
+
 def _trimmer(name: str, *, at_start: bool, at_end: bool) -> Named:
     def trim(text: Any, letters: Any) -> Any:
         if is_null(text) or letters is None:
@@ -149,8 +169,8 @@ def _trimmer(name: str, *, at_start: bool, at_end: bool) -> Named:
             )
             raise DocumentError(message, 50700)
         removed = _WHITESPACE if letters is MISSING else letters
-        text = text.lstrip(removed) if at_start else text
-        return text.rstrip(removed) if at_end else text
+        text = text[_leading(text, removed) :] if at_start else text
+        return text[: len(text) - _leading(text[::-1], removed)] if at_end else text
 
     return Named(trim, {"input": 50695, "chars": 0}, 50696, 50694)
 
@@ -172,8 +192,8 @@ def _replacer(name: str, count: int) -> Named:
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {
     "$concat": Function(_concatenate, 0, None),
-    "$toUpper": Function(lambda value: _as_text(value).translate(_TO_UPPER)),
-    "$toLower": Function(lambda value: _as_text(value).translate(_TO_LOWER)),
+    "$toUpper": Function(lambda value: _as_text(value).encode().upper().decode()),
+    "$toLower": Function(lambda value: _as_text(value).encode().lower().decode()),
     "$strcasecmp": Function(_compare_letters, 2, 2),
     "$substr": Function(_part_of_bytes, 3, 3),
     "$substrBytes": Function(_part_of_bytes, 3, 3),

@@ -12,6 +12,7 @@ from typing import Any
 
 from bson import Decimal128, Int64, ObjectId, Regex
 
+from zkv.documents.meter import each
 from zkv.documents.query.path_search import Predicate
 from zkv.documents.query.patterns import pattern_matches
 from zkv.documents.values import MISSING, sort_key
@@ -100,14 +101,14 @@ def _never(_: object) -> bool:
 def one_of(operands: Iterable[object]) -> Predicate:
     """Return the condition that a value equals one of the operands or matches one of the regular expressions."""
     operands = list(operands)
-    keys = frozenset(map(sort_key, operands))
+    keys = frozenset(map(sort_key, each(operands)))
     strings = frozenset(operand for operand in operands if type(operand) is str)
-    patterns = [pattern_matches(operand) for operand in operands if isinstance(operand, Regex)]
+    patterns = [pattern_matches(operand) for operand in each(operands) if isinstance(operand, Regex)]
     finds_missing = sort_key(None) in keys
 
     def holds(value: object) -> bool:
         if type(value) is str:
-            return value in strings or any(matches(value) for matches in patterns)
+            return value in strings or (bool(patterns) and any(matches(value) for matches in each(patterns)))
         if value is MISSING:
             return finds_missing
         return sort_key(value) in keys

@@ -7,12 +7,14 @@ from bson import DBRef, Regex
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import is_true
+from zkv.documents.meter import each
 from zkv.documents.query.comparisons import RANGES, equal_to, in_range, one_of
 from zkv.documents.query.integers import BIT_TESTS, bits, integer, modulo
 from zkv.documents.query.path_search import Condition, Predicate
 from zkv.documents.query.patterns import pattern_matches, pattern_of
 from zkv.documents.query.value_types import has_type
 from zkv.documents.scalars.numbers import is_number
+from zkv.documents.scalars.types import shown
 from zkv.documents.values import MISSING
 from zkv.documents.values.paths import REFERENCE_FIELDS, as_document
 
@@ -57,7 +59,7 @@ def holds_for_value(parts: list[Part]) -> Predicate:
     tests = [_holds_by_itself(part) for part in parts]
     if len(tests) == 1:
         return tests[0]
-    return lambda value: all(test(value) for test in tests)
+    return lambda value: all(test(value) for test in each(tests))
 
 
 def _holds_by_itself(part: Part) -> Predicate:
@@ -118,7 +120,7 @@ def _refuse_regex(value: object, message: str) -> None:
 def _operands(name: str, value: Any) -> list[Any]:
     if not isinstance(value, list):
         raise DocumentError(f"{name} needs an array")
-    if any(is_operators(item) for item in value):
+    if any(is_operators(item) for item in each(value)):
         raise DocumentError(f"cannot nest $ under {name}")
     return value
 
@@ -143,12 +145,12 @@ def _all(path: str, value: Any, matches: Matches) -> list[Part]:
         return [Condition(lambda _: False)]
     kinds = {next(iter(item)) if is_operators(item) else "" for item in value}
     if kinds == {"$elemMatch"}:
-        return [_element_matches(path, item["$elemMatch"], matches) for item in value]
+        return [_element_matches(path, item["$elemMatch"], matches) for item in each(value)]
     if "$elemMatch" in kinds:
         raise DocumentError("$all/$elemMatch has to be consistent")
     if kinds != {""}:
         raise DocumentError("no $ expressions in $all")
-    return [part for item in value for part in conditions(path, item, matches)]
+    return [part for item in each(value) for part in conditions(path, item, matches)]
 
 
 def _element_matches(path: str, value: Any, matches: Matches) -> Condition:
@@ -158,7 +160,9 @@ def _element_matches(path: str, value: Any, matches: Matches) -> Condition:
         element = holds_for_value(conditions(path, value, matches))
     else:
         element = _documents_only(matches(value))
-    return Condition(lambda found: type(found) is list and any(map(element, found)), spreads=False, element=element)
+    return Condition(
+        lambda found: type(found) is list and any(map(element, each(found))), spreads=False, element=element
+    )
 
 
 def _documents_only(holds: Predicate) -> Predicate:
@@ -166,7 +170,7 @@ def _documents_only(holds: Predicate) -> Predicate:
 
     def holds_for_element(value: object) -> bool:
         if isinstance(value, list):
-            return holds({str(index): item for index, item in enumerate(value)})
+            return holds({str(index): item for index, item in enumerate(each(value))})
         document = as_document(value)
         return document is not None and holds(document)
 
@@ -188,7 +192,7 @@ def _regex(value: Any, operators: Mapping[str, Any]) -> Regex[str]:
 
 def _size(value: Any) -> int:
     if not is_number(value):
-        raise DocumentError(f"Failed to parse $size. Expected a number in: $size: {value!r}")
+        raise DocumentError(f"Failed to parse $size. Expected a number in: $size: {shown(value)}")
     size = integer(value)
     if size is None:
         raise DocumentError(f"Failed to parse $size. Expected an integer: $size: {value}")

@@ -6,7 +6,9 @@ from typing import Any
 from bson import Regex
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
 from zkv.documents.query.conditions import is_operators
+from zkv.documents.values.paths import split
 
 
 def equalities(spec: Mapping[str, Any], *, only_id: bool = False) -> dict[str, Any]:
@@ -25,8 +27,8 @@ def equalities(spec: Mapping[str, Any], *, only_id: bool = False) -> dict[str, A
             raise _ambiguous(f"path '{path}' is matched twice")
         values[path] = value
     document: dict[str, Any] = {}
-    for path, value in values.items():
-        *parents, last = path.split(".")
+    for path, value in each(values.items()):
+        *parents, last = split(path)
         inner = document
         for depth, name in enumerate(parents, 1):
             if (parent := ".".join(parents[:depth])) in values:

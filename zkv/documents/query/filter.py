@@ -6,15 +6,17 @@ from typing import Any, Final, NamedTuple
 
 from bson import Int64, ObjectId
 
+from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import compile_expression, is_true
+from zkv.documents.meter import each, ticking
 from zkv.documents.query.conditions import Negated, Part, conditions
 from zkv.documents.query.json_schema import compile_schema
 from zkv.documents.query.path_search import Locate, locate, search
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.values.paths import REFERENCE_FIELDS
 
-DEPTH_MAX = 100  # of filters within filters
+_FEW: Final = 8  # conditions; more need ticks
 
 _PLAIN: Final = frozenset((str, int, float, bool, bytes, Int64, ObjectId, datetime))
 _UNSUPPORTED = {"$where", "$text", "$sampleRate"}
@@ -80,16 +82,17 @@ def compile_filter(spec: Mapping[str, Any], variables: Mapping[str, Any] = NO_VA
 
 
 def _filter(spec: Mapping[str, Any], scope: _Scope) -> Filter:
-    if scope.depth == DEPTH_MAX:
-        raise DocumentError(f"the filter has more than {DEPTH_MAX} levels", Code.Overflow)
+    if scope.depth == limits.DOCUMENT_LEVELS_MAX:
+        raise DocumentError(f"the filter has more than {limits.DOCUMENT_LEVELS_MAX} levels", Code.Overflow)
     found: list[Filter] = []
-    for name, value in spec.items():
+    for name, value in each(spec.items()):
         if name.startswith("$") and name not in REFERENCE_FIELDS:
             found += _top_level(name, value, scope)
         else:
             parts = conditions(name, value, lambda inner: _filter(inner, scope.of_element()).matches)
-            found += [_on_path(name, part) for part in parts]
-    return _all_of(found)
+            found += [_on_path(name, part) for part in each(parts)]
+    result = _all_of(found)
+    return result._replace(matches=ticking(result.matches)) if scope.depth > 1 else result
 
 
 def _top_level(name: str, value: Any, scope: _Scope) -> list[Filter]:
@@ -149,13 +152,17 @@ def _constant(result: bool) -> Filter:
     return Filter(lambda _: result, _no_position)
 
 
+def _tests(filters: list[Filter]) -> list[Callable[[Mapping[str, Any]], bool]]:
+    return [ticking(item.matches) if len(filters) > _FEW else item.matches for item in filters]
+
+
 def _all_of(filters: list[Filter]) -> Filter:
     """All must match."""
     if not filters:
         return _constant(True)
     if len(filters) == 1:
         return filters[0]
-    tests = [item.matches for item in filters]
+    tests = _tests(filters)
     places = tuple(sorted((place for item in filters for place in item.places), key=lambda place: place[:2]))
 
     def matches(document: Mapping[str, Any]) -> bool:
@@ -165,7 +172,7 @@ def _all_of(filters: list[Filter]) -> Filter:
         return True
 
     def position(document: Mapping[str, Any]) -> int | None:
-        found = (place.locate(document) for place in reversed(places))
+        found = (place.locate(document) for place in each(places[::-1]))
         return next((place for place in found if place is not None), None)
 
     return Filter(matches, position, places)
@@ -174,7 +181,7 @@ def _all_of(filters: list[Filter]) -> Filter:
 def _any_of(filters: list[Filter]) -> Filter:
     if len(filters) == 1:
         return filters[0]
-    tests = [item.matches for item in filters]
+    tests = _tests(filters)
 
     def matches(document: Mapping[str, Any]) -> bool:
         for test in tests:  # noqa: SIM110  # as above

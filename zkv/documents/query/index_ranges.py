@@ -5,6 +5,7 @@ from typing import Any
 
 from bson import Regex
 
+from zkv.documents.meter import each
 from zkv.documents.query.comparisons import RANGES
 from zkv.documents.query.conditions import is_operators
 from zkv.documents.query.intervals import OF_TYPE, Interval, intersection, point, union
@@ -31,7 +32,7 @@ def intervals(spec: Mapping[str, Any], *, has_arrays: bool = True) -> Ranges:
 
 def _of_filter(spec: Mapping[str, Any], combine: Combine) -> Ranges:
     found: Ranges = {}
-    for name, value in spec.items():
+    for name, value in each(spec.items()):
         if name == "$and":
             parts = [_of_filter(item, combine) for item in value]
         elif name == "$or":
@@ -57,7 +58,7 @@ def _merge(found: Ranges, part: Ranges, combine: Combine) -> None:
 
 def _of_any(branches: list[Ranges]) -> Ranges:
     """Only a path that each branch limits is limited."""
-    paths = [path for path in branches[0] if all(path in branch for branch in branches)]
+    paths = [path for path in branches[0] if all(path in branch for branch in each(branches))]
     return {path: union(interval for branch in branches for interval in branch[path]) for path in paths}
 
 
@@ -67,8 +68,8 @@ def _narrower(some: list[Interval], others: list[Interval]) -> list[Interval]:
 
 def _width(ranges: list[Interval]) -> tuple[bool, int, int]:
     """Prefer single values, then ranges with two ends that the filter names."""
-    are_points = all(sort_key(interval.low) == sort_key(interval.high) for interval in ranges)
-    open_ends = sum(sort_key(end) in _LIMITS_OF_TYPES for interval in ranges for end in interval[:2])
+    are_points = all(sort_key(interval.low) == sort_key(interval.high) for interval in each(ranges))
+    open_ends = sum(sort_key(end) in _LIMITS_OF_TYPES for interval in each(ranges) for end in interval[:2])
     return not are_points, open_ends, len(ranges)
 
 
@@ -82,7 +83,7 @@ def _of_field(path: str, value: Any, combine: Combine) -> list[Ranges]:
         if name == "$elemMatch":
             found += _of_element(path, operand)
         elif name == "$all":
-            found += [part for item in operand for part in _of_field(path, item, combine)]
+            found += [part for item in each(operand) for part in _of_field(path, item, combine)]
         else:
             ranges = _of_operator(name, operand, value)
             found += [] if ranges is None else [{path: ranges}]
@@ -93,7 +94,7 @@ def _of_operator(name: str, operand: Any, operators: Mapping[str, Any]) -> list[
     if name == "$eq":
         return _equal(operand)
     if name == "$in":
-        return union(item for value in operand for item in _equal_or_matching(value))
+        return union(item for value in each(operand) for item in _equal_or_matching(value))
     if name in RANGES:
         return _compared(name, operand)
     if name == "$regex":
@@ -134,7 +135,8 @@ def _matching(regex: Regex[Any]) -> list[Interval]:
     strings = OF_TYPE[STRING]
     if prefix:
         following = prefix.rstrip(_LAST_CHARACTER)
-        strings = Interval(prefix, following[:-1] + _next(following[-1]), includes_high=False)
+        high = following[:-1] + _next(following[-1]) if following else strings.high
+        strings = Interval(prefix, high, includes_high=False)
     return [strings, point(regex)]
 
 

@@ -7,9 +7,11 @@ from typing import Any
 from bson import Decimal128
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import Hold, each, tick
 from zkv.documents.query.path_search import Predicate
 from zkv.limits import VALUE_BYTES_MAX
 
+_LONG_BYTES = 8
 _LONG_LIMIT = 2**63
 _PLACE_MAX = 8 * VALUE_BYTES_MAX  # no binary value has this bit, so it stands for all higher ones
 
@@ -77,9 +79,12 @@ def bits(path: str, name: str, operand: Any) -> Predicate:
     """Return a condition on the bits of integers and binary values."""
     mask = _mask(path, name, operand)
     test = BIT_TESTS[name]
+    held = Hold(mask.bit_length() // 8)
 
     def holds(value: object) -> bool:
         number = int.from_bytes(value, "little") if isinstance(value, bytes) else integer(value)
+        if held.size > _LONG_BYTES:
+            tick()
         return number is not None and test(number, mask)
 
     return holds
@@ -89,8 +94,11 @@ def _mask(path: str, name: str, operand: Any) -> int:
     if isinstance(operand, bytes):
         return int.from_bytes(operand, "little")
     if isinstance(operand, list):
-        places = {min(_not_negative(name, place, Code.BadValue), _PLACE_MAX) for place in operand}
-        return sum(1 << place for place in places)
+        places = {min(_not_negative(name, place, Code.BadValue), _PLACE_MAX) for place in each(operand)}
+        mask = bytearray(max(places, default=0) // 8 + 1)
+        for place in each(places):
+            mask[place // 8] |= 1 << place % 8
+        return int.from_bytes(mask, "little")
     if isinstance(operand, int | float | Decimal128):
         return _not_negative(name, operand, Code.FailedToParse)
     raise DocumentError(f"{path} takes an Array, a number, or a BinData but received: {name}: {operand!r}")

@@ -1,11 +1,11 @@
 """Intervals of values, with which the keys of an index can be searched."""
 
-import itertools
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from bson import Code, DatetimeMS, ObjectId, Regex, Timestamp
 
+from zkv.documents.meter import each, ordered, tick
 from zkv.documents.values import encode_key, order, sort_key
 from zkv.documents.values.keys import EXACT_BYTES_MAX, is_exact
 from zkv.documents.values.order import SortKey
@@ -65,7 +65,8 @@ def point(value: Any) -> Interval:
 def union(intervals: Iterable[Interval]) -> list[Interval]:
     """Return the intervals in ascending order, with those that overlap joined."""
     joined: list[Interval] = []
-    for interval in sorted(intervals, key=_low):
+    given = list(intervals)
+    for interval in each(ordered(given, _low)) if len(given) > 1 else given:
         if joined and _low(interval) <= _high(joined[-1]):
             highest = max(joined[-1], interval, key=_high)
             joined[-1] = joined[-1]._replace(high=highest.high, includes_high=highest.includes_high)
@@ -77,12 +78,21 @@ def union(intervals: Iterable[Interval]) -> list[Interval]:
 def intersection(some: list[Interval], others: list[Interval]) -> list[Interval]:
     """Return the values that are in both lists of intervals."""
     found = []
-    for one, other in itertools.product(some, others):
+    for one, other in _overlapping(some, others):
         lowest, highest = max(one, other, key=_low), min(one, other, key=_high)
         common = Interval(lowest.low, highest.high, lowest.includes_low, highest.includes_high)
         if _low(common) <= _high(common):
             found.append(common)
     return union(found)
+
+
+def _overlapping(some: list[Interval], others: list[Interval]) -> Iterator[tuple[Interval, Interval]]:
+    """Yield the pairs that can have common values, in a time that is linear after sorting."""
+    first, second = union(some), union(others)
+    while first and second:
+        tick()
+        yield first[-1], second[-1]
+        (first if _low(first[-1]) >= _low(second[-1]) else second).pop()
 
 
 def _low(interval: Interval) -> tuple[SortKey, int]:

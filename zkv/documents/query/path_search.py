@@ -7,9 +7,11 @@ path names a field and also a place in an array.
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from zkv.documents.meter import each
 from zkv.documents.values import MISSING
-from zkv.documents.values.paths import as_document, place
+from zkv.documents.values.paths import as_document, place, split
 
+_FEW = 16  # elements; more need ticks
 Predicate = Callable[[Any], bool]
 Locate = Callable[[Mapping[str, Any]], int | None]
 
@@ -34,7 +36,7 @@ class _Step(NamedTuple):
 
 def search(path: str, condition: Condition) -> Predicate:
     """Return a function that tells whether a value at the path of a document satisfies the condition."""
-    return _steps(path.split("."), condition)[0].in_document
+    return _steps(split(path), condition)[0].in_document
 
 
 def locate(path: str, condition: Condition) -> Locate:
@@ -43,7 +45,7 @@ def locate(path: str, condition: Condition) -> Locate:
     It is the place in the outermost array on the path whose elements are searched. A place that the path names does not
     count. If there is none, or only the whole array satisfies the condition, it is None.
     """
-    parts = path.split(".")
+    parts = split(path)
     steps = _steps(parts, condition)
     last = condition.holds if condition.spreads else condition.element
 
@@ -57,7 +59,7 @@ def locate(path: str, condition: Condition) -> Locate:
 
     def find_in_array(values: list[Any], depth: int) -> int | None:
         step = steps[depth]
-        for index, element in enumerate(values):
+        for index, element in enumerate(each(values)):
             document = as_document(element)
             if document is not None and step.in_document(document):
                 return index
@@ -70,7 +72,7 @@ def locate(path: str, condition: Condition) -> Locate:
 
 
 def _first(test: Predicate | None, values: list[Any]) -> int | None:
-    return None if test is None else next((index for index, value in enumerate(values) if test(value)), None)
+    return None if test is None else next((index for index, value in enumerate(each(values)) if test(value)), None)
 
 
 def _steps(parts: list[str], condition: Condition) -> list[_Step]:
@@ -89,7 +91,7 @@ def _step(part: str, in_document: Predicate, at_place: Predicate) -> _Step:
     index = place(part)
 
     def in_array(values: list[Any]) -> bool:
-        for value in values:
+        for value in each(values):
             document = value if type(value) is dict else as_document(value)
             if document is not None and in_document(document):
                 return True
@@ -107,7 +109,7 @@ def _last_field(name: str, condition: Condition) -> Predicate:
     def find_spread(document: Mapping[str, Any]) -> bool:
         value = document.get(name, MISSING)
         if type(value) is list:
-            for element in value:
+            for element in value if len(value) < _FEW else each(value):
                 if holds(element):
                     return True
         return holds(value)

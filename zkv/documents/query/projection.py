@@ -5,9 +5,13 @@ from typing import Any
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import compile_expression
+from zkv.documents.meter import each
 from zkv.documents.query.filter import Filter, compile_filter
 from zkv.documents.query.projection_spec import Slice, parse
 from zkv.documents.query.variables import NO_VARIABLES
+from zkv.documents.scalars.sizes import (
+    check_result,
+)
 from zkv.documents.values.paths import as_document
 
 Document = dict[str, Any]
@@ -21,7 +25,7 @@ def compile_projection(spec: Mapping[str, Any], filter: Filter, variables: Mappi
     """
     projection = parse(spec)
     select = _selection(projection.fields, variables) if projection.fields else dict
-    steps = [_slicer(item) for item in projection.slices]
+    steps = [_slicer(item) for item in each(projection.slices)]
     steps += [_element_matcher(name, wanted) for name, wanted in projection.element_matches.items()]
     if projection.positional is not None:
         steps.append(_positional(projection.positional.split("."), filter))
@@ -30,7 +34,7 @@ def compile_projection(spec: Mapping[str, Any], filter: Filter, variables: Mappi
 
     def project(document: Mapping[str, Any]) -> Document:
         result = select(document)
-        for step in steps:
+        for step in each(steps):
             step(document, result)
         return result
 
@@ -40,10 +44,13 @@ def compile_projection(spec: Mapping[str, Any], filter: Filter, variables: Mappi
 def _selection(fields: Mapping[str, Any], variables: Mapping[str, Any]) -> Project:
     """Return what the stage $project does with these fields."""
     from zkv.documents.aggregation.projection import compile_project  # not above: aggregation imports filters
-    from zkv.documents.aggregation.shape import shape_document
+    from zkv.documents.aggregation.shape import shaping
 
     shape = compile_project(fields, lambda expression: compile_expression(expression, variables))
-    return lambda document: shape_document(shape, document, document, variables)
+    transform = shaping(shape)
+    if shape.computes:
+        return lambda document: check_result(transform(document, variables))
+    return lambda document: transform(document, variables)
 
 
 def _slicer(wanted: Slice) -> Callable[[Mapping[str, Any], Document], None]:
@@ -66,7 +73,7 @@ def _change(document: Document, path: list[str], change: Callable[[object], obje
 
 def _changed(value: object, path: list[str], change: Callable[[object], object]) -> object:
     if isinstance(value, list):
-        return [_changed(item, path, change) for item in value]
+        return [_changed(item, path, change) for item in each(value)]
     document = as_document(value)
     if document is None:
         return value

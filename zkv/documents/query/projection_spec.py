@@ -8,6 +8,7 @@ from bson import Decimal128
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import is_true
 from zkv.documents.expressions.compiler import check_path
+from zkv.documents.meter import tick
 from zkv.documents.query.integers import truncated
 
 
@@ -32,6 +33,7 @@ def parse(spec: Mapping[str, Any]) -> Projection:
     """Check a projection and sort its parts. Raises `DocumentError`."""
     reader = _Reader()
     for path, value in _flattened(spec, ""):
+        tick()
         reader.read(path, value)
     return reader.result()
 

@@ -3,8 +3,11 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions.compiler import check_path
+from zkv.documents.meter import each
+from zkv.documents.scalars.types import shown
 from zkv.documents.values import MISSING, index_entries, sort_key
 from zkv.documents.values.order import NAN, NUMBER, SortKey
 
@@ -42,6 +45,8 @@ def compile_sort(spec: Mapping[str, Any]) -> Key:
         spec = {"_id": spec["$natural"]}
     if "" in spec:
         raise DocumentError("FieldPath cannot be constructed with empty string", 40352)
+    if len(spec) > limits.SORT_FIELDS_MAX:
+        raise DocumentError(f"a sort order can have at most {limits.SORT_FIELDS_MAX} fields", 13103)
     paths = list(spec)
     parts = [check_path(path) for path in paths]
     turns: list[Turn] = [
@@ -72,7 +77,7 @@ def _single_field(name: str, turn: Turn) -> Key:
     def key(document: Mapping[str, Any]) -> tuple[Any, ...]:
         value = document.get(name)
         if type(value) is list and name != "_id":
-            return min(turn(sort_key(element)) for element in value or [MISSING])
+            return min(turn(sort_key(element)) for element in each(value or [MISSING]))
         return turn(sort_key(value))
 
     return key
@@ -86,12 +91,14 @@ def _smallest(document: Mapping[str, Any], paths: list[str], turns: list[Turn]) 
         if error.code == Code.CannotIndexParallelArrays:
             raise DocumentError("cannot sort with keys that are parallel arrays") from None
         raise
-    return min(tuple(turn(sort_key(value)) for turn, value in zip(turns, entry, strict=True)) for entry in entries)
+    return min(
+        tuple(turn(sort_key(value)) for turn, value in zip(turns, entry, strict=True)) for entry in each(entries)
+    )
 
 
 def _is_descending(path: str, direction: Any) -> bool:
     if isinstance(direction, bool) or not isinstance(direction, int | float):
-        raise DocumentError(f"Illegal key in $sort specification: {path}: {direction!r}", 15974)
+        raise DocumentError(f"Illegal key in $sort specification: {path}: {shown(direction)}", 15974)
     if direction not in (1, -1):
         raise DocumentError("$sort key ordering must be 1 (for ascending) or -1 (for descending)", 15975)
     return direction == -1

@@ -14,5 +14,8 @@ class _NoVariables(dict[str, Any]):
             raise DocumentError("$$NOW is not supported here", Code.NotImplemented)
         return default
 
+    def __missing__(self, name: str) -> Any:
+        raise DocumentError("$rand is not supported here", Code.NotImplemented)  # it alone reads a variable like this
+
 
 NO_VARIABLES: Final = _NoVariables()

@@ -3,22 +3,25 @@
 from collections.abc import Iterable
 from typing import Any
 
+from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
 
-DEPTH_MAX = 100  # of objects and arrays inside each other
+_SHORT = 64  # values; fewer need no tick
 _CONTAINERS = (dict, list)
 
 
 def check_depth(value: Any, above: int = 0) -> None:
-    """Refuse a value with more than `DEPTH_MAX` levels. `above` are the levels around it."""
+    """Refuse a value with more than `DOCUMENT_LEVELS_MAX` levels. `above` are the levels around it."""
     level = [value] if isinstance(value, _CONTAINERS) else []
-    left = DEPTH_MAX - above
+    left = limits.DOCUMENT_LEVELS_MAX - above
     while level and left >= 0:
-        level = [child for item in level for child in _children(item) if isinstance(child, _CONTAINERS)]
+        level = [child for item in _children(level) for child in _children(item) if isinstance(child, _CONTAINERS)]
         left -= 1
     if left < 0:
-        raise DocumentError(f"more than {DEPTH_MAX} levels of objects and arrays", Code.Overflow)
+        raise DocumentError(f"more than {limits.DOCUMENT_LEVELS_MAX} levels of objects and arrays", Code.Overflow)
 
 
 def _children(value: Any) -> Iterable[Any]:
-    return value.values() if isinstance(value, dict) else value
+    items = value.values() if isinstance(value, dict) else value
+    return items if len(items) < _SHORT else each(items)

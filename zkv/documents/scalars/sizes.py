@@ -1,41 +1,207 @@
-"""Limits on the size of computed values. A short expression can double a value again and again."""
+"""The sizes of computed values, for the meter and its limits.
 
-from collections.abc import Mapping
-from typing import Any
+A short expression can double a value again and again. Its parts are then shared, so it is small in memory, but large
+to compare or encode. Sizes here count a part each time that it occurs, and counting stops at a limit.
+"""
 
-from zkv.documents.errors import Code, DocumentError
-from zkv.documents.scalars.depth import DEPTH_MAX
+from collections.abc import Callable, Mapping
+from datetime import datetime
+from math import inf
+from typing import Any, Final, NamedTuple, TypeVar
 
-STRING_BYTES_MAX = 16 * 1024 * 1024
-PARTS_MAX = 4_000_000  # of an array, with all that is in it
+from bson import Binary, DBRef, Decimal128, Int64, ObjectId, Regex
+
+from zkv.documents import limits
+from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
+from zkv.documents.meter import CURRENT, Hold, each
+from zkv.errors import ZkvError
+
+T = TypeVar("T")
+VALUE_BYTES: Final = 40  # in memory: a number, and the reference to it
+OBJECT_BYTES: Final = 200  # in memory: a small object
+_TEXT_BYTES: Final = 60  # in memory: a string or a name, without its characters
+_ENCODED_BYTES: Final[dict[type, int]] = {
+    type(None): 0,
+    bool: 1,
+    int: 4,
+    float: 8,
+    Int64: 8,
+    datetime: 8,
+    ObjectId: 12,
+    Decimal128: 16,
+}
+_SLACK_BYTES: Final = 256 * 1024  # that a loop allocates before it measures what it still uses
+_SMALL_BYTES: Final = 1024  # a result of this size is not counted for the process
+
+
+class Size(NamedTuple):
+    """The bytes of a value: at least `encoded` as BSON, and about `in_memory` as objects of Python."""
+
+    encoded: int
+    in_memory: int
+
+
+def size_of(value: Any, *, most: float = inf, most_in_memory: float = inf) -> Size:
+    """Return the size, or a part of it that exceeds a given bound. Raises DocumentError if the value is too deep."""
+    encoded = in_memory = 0
+    level: list[Any] = [(value,)]
+    for _ in range(limits.RESULT_LEVELS_MAX + 1):
+        below: list[Any] = []
+        for items in level:
+            own_encoded, own_in_memory = _own_size(items, below)
+            encoded += own_encoded
+            in_memory += own_in_memory
+            if encoded > most or in_memory > most_in_memory:
+                return Size(encoded, in_memory)
+        if not below:
+            return Size(encoded, in_memory)
+        level = below
+    raise DocumentError(f"a value has more than {limits.RESULT_LEVELS_MAX} levels of objects and arrays", Code.Overflow)
+
+
+def _own_size(items: Any, below: list[Any]) -> tuple[int, int]:
+    """Return the size of an object or array without those in it, which are added to `below`."""
+    count = len(items)
+    if type(items) is dict:
+        names = sum(map(len, items))
+        encoded, in_memory = 5 + 2 * count + names, OBJECT_BYTES + (VALUE_BYTES + _TEXT_BYTES) * count + names
+        items = items.values()
+    elif count == 1 and type(items) is tuple:  # only carries its value
+        encoded, in_memory = 0, VALUE_BYTES
+    else:
+        encoded, in_memory = 5 + (1 + len(str(count))) * count, _TEXT_BYTES + VALUE_BYTES * count
+    for item in each(items):
+        kind = type(item)
+        if kind in _ENCODED_BYTES:
+            encoded += _ENCODED_BYTES[kind]
+        elif kind is dict or kind is list:
+            below.append(item)
+        elif kind is str or kind is bytes or kind is Binary:
+            encoded += 5 + len(item)
+            in_memory += _text_bytes(item)
+        elif parts := _parts(item):
+            below.append(parts)
+    return encoded, in_memory
+
+
+def _text_bytes(text: str | bytes) -> int:
+    return _TEXT_BYTES + len(text) * (1 if type(text) is not str or text.isascii() else 4)
+
+
+def _parts(value: Any) -> Any:
+    """Return what a value of a rare type contains."""
+    if isinstance(value, DBRef):
+        value = value.as_doc()
+    if isinstance(value, Mapping):
+        return dict(value)
+    if isinstance(value, str):
+        return (value[:], getattr(value, "scope", None))
+    if isinstance(value, Regex):
+        return (value.pattern,)
+    return value if isinstance(value, list | tuple) else None
+
+
+def check_result(document: T) -> T:
+    """Return a computed document. Raises DocumentError if it is too large to encode."""
+    if size_of(document, most=limits.RESULT_BYTES_MAX).encoded > limits.RESULT_BYTES_MAX:
+        what = f"the resulting document is larger than {limits.RESULT_BYTES_MAX} bytes"
+        raise DocumentError(what, Code.BSONObjectTooLarge)
+    return document
+
+
+def hold(value: Any) -> Hold | None:
+    """Count a value for the process while the result exists. Raises DocumentError."""
+    if type(value) in _ENCODED_BYTES:
+        return None
+    return Hold(size_of(value, most_in_memory=limits.PROCESS_BYTES_MAX).in_memory)
 
 
 def check_string_size(characters: int) -> None:
     """Refuse a string before it is made."""
-    if characters > STRING_BYTES_MAX:
-        message = f"a string of {characters} characters is too large. It may have {STRING_BYTES_MAX}."
+    if characters > limits.STRING_BYTES_MAX:
+        message = f"a string of {characters} characters is too large. It may have {limits.STRING_BYTES_MAX}."
         raise DocumentError(message, Code.BSONObjectTooLarge)
 
 
-def check_array_size(name: str, values: int) -> None:
-    """Refuse an array before it is made."""
-    if values > PARTS_MAX:
-        message = f"{name} would use too much memory: {values} values. It may have {PARTS_MAX}."
+def check_array_size(name: str, values: int, value_bytes: int = 0) -> None:
+    """Refuse an array before it is made. `value_bytes`: the memory for each new value in it, which is counted."""
+    if values > limits.ARRAY_VALUES_MAX:
+        message = f"{name} would use too much memory: {values} values. It may have {limits.ARRAY_VALUES_MAX}."
         raise DocumentError(message, Code.ExceededMemoryLimit)
+    CURRENT.get().grow(values * value_bytes)
 
 
-def check_parts(name: str, value: Any) -> None:
-    """Refuse a value with too many parts or levels. A part that is there twice counts twice, as in the stored value."""
-    known: dict[int, int] = {}
+def produced(value: Any) -> Any:
+    """Return the result of an operator, after a tick. It counts as new, without the values in it."""
+    meter = CURRENT.get()
+    if type(value) is str:
+        meter.grow(_text_bytes(value))
+    elif type(value) is list:
+        meter.grow(_TEXT_BYTES + 8 * len(value))
+    elif type(value) is dict:
+        meter.grow(OBJECT_BYTES + VALUE_BYTES * len(value))
+    meter.steps -= 1
+    if meter.steps < 0 or meter.clock() > meter.end_s:
+        meter.pause()
+    return value
 
-    def count(item: Any, depth: int) -> int:
-        if not isinstance(item, Mapping | list):
-            return 1
-        if id(item) not in known:
-            if depth > DEPTH_MAX:
-                raise DocumentError(f"{name} gives more than {DEPTH_MAX} levels of objects and arrays", Code.Overflow)
-            parts = item.values() if isinstance(item, Mapping) else item
-            known[id(item)] = 1 + sum(count(part, depth + 1) for part in parts)
-        return known[id(item)]
 
-    check_array_size(name, count(value, 0))
+class Loop:
+    """Lowers the count of the meter to what a loop still uses of all that it has allocated."""
+
+    __slots__ = ("_meter", "_next", "_start")
+
+    def __init__(self) -> None:
+        self._meter = CURRENT.get()
+        self._start = self._meter.used
+        self._next = self._start + _SLACK_BYTES
+
+    def keeps(self, value: Any) -> None:
+        """Tick. Of what the loop has allocated, only parts of this value are in use."""
+        meter = self._meter
+        if meter.used > self._next:
+            kept = _at_most(value, meter.used - self._start)
+            meter.shrink_to(self._start + kept)
+            room = (limits.EXPRESSION_BYTES_MAX - meter.used) // 2
+            self._next = meter.used + _SLACK_BYTES + min(8 * kept, room)  # so that measuring is rare
+        meter.steps -= 1
+        if meter.steps < 0 or meter.clock() > meter.end_s:
+            meter.pause()
+
+
+def _at_most(value: Any, allocated: int) -> int:
+    """Return how many of the allocated bytes the value can use."""
+    return 0 if type(value) in _ENCODED_BYTES else min(allocated, size_of(value, most_in_memory=allocated).in_memory)
+
+
+def metered(function: Callable[[Any, Any], T]) -> Callable[[Any, Any], T]:
+    """Return the function as an evaluation: what it allocates is free at its end, apart from its result.
+
+    The result counts for the evaluation around this one. Without one, it counts for the process until the next call.
+    Whatever keeps it longer must count it.
+    """
+    last: list[Hold | None] = [None]
+
+    def evaluate(document: Any, variables: Any) -> T:
+        meter = CURRENT.get()
+        start, is_inner = meter.used, meter.is_evaluating
+        meter.is_evaluating, kept = True, 0
+        try:
+            result = function(document, variables)
+            kept = meter.used - start
+            if kept > _SMALL_BYTES and (kept > _SLACK_BYTES or type(result) in _ENCODED_BYTES):
+                kept = _at_most(result, kept)
+        except ZkvError as error:
+            raise error.with_traceback(None) from None  # its frames have the values
+        except LIMITS_OF_PYTHON as error:
+            raise refusal_for(error.with_traceback(None)) from None
+        finally:
+            meter.is_evaluating = is_inner
+            if meter.used != start:
+                meter.shrink_to(start + kept if is_inner else start)
+        if not is_inner:
+            last[0] = None
+            last[0] = Hold(kept) if kept > _SMALL_BYTES else None
+        return result
+
+    return evaluate

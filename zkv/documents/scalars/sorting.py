@@ -3,17 +3,20 @@
 from collections.abc import Mapping
 from typing import Any
 
-from zkv.documents.values import MISSING, sort_key
+from zkv.documents.meter import each
+from zkv.documents.values import MISSING
+from zkv.documents.values.order import in_order
+from zkv.documents.values.paths import split
 
 
 def sort_elements(values: list[Any], order: int | Mapping[str, int]) -> list[Any]:
     """Return the elements sorted as a whole (1 or -1), or by fields of theirs. Equal ones keep their order."""
     if isinstance(order, int):
-        return sorted(values, key=sort_key, reverse=order < 0)
+        return in_order(values, values, reverse=order < 0)
     result = list(values)
     for path, direction in reversed(list(order.items())):
-        parts = path.split(".")
-        result.sort(key=lambda value, parts=parts: sort_key(_field(value, parts)), reverse=direction < 0)  # type: ignore[misc]  # mypy cannot infer it
+        parts = split(path)
+        result = in_order(result, [_field(value, parts) for value in each(result)], reverse=direction < 0)
     return result
 
 

@@ -3,7 +3,7 @@
 import datetime
 import re
 import uuid
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from bson import Binary, Code, DatetimeMS, DBRef, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
@@ -79,15 +79,32 @@ def type_name(value: object) -> str:
 
 def shown(value: Any) -> str:
     """Return the value as MongoDB writes it in messages, cut to some 200 characters."""
-    text = _shown(value)
-    return text if len(text) <= _SHOWN_LENGTH_MAX else text[:_SHOWN_LENGTH_MAX] + "..."
+    text = ""
+    for piece in _pieces(value):
+        text += piece[: _SHOWN_LENGTH_MAX + 1]
+        if len(text) > _SHOWN_LENGTH_MAX:
+            return text[:_SHOWN_LENGTH_MAX] + "..."
+    return text
+
+
+def _pieces(value: Any) -> Iterator[str]:
+    """Yield the text piece by piece: all of it can be too much to write."""
+    if isinstance(value, Mapping):
+        yield "{"
+        for place, (name, item) in enumerate(value.items()):
+            yield f"{', ' if place else ''}{name}: "
+            yield from _pieces(item)
+        yield "}"
+    elif isinstance(value, list | tuple):
+        for place, item in enumerate(value):
+            yield ", " if place else "[ "
+            yield from _pieces(item)
+        yield " ]" if value else "[]"
+    else:
+        yield _shown(value)
 
 
 def _shown(value: Any) -> str:
-    if isinstance(value, Mapping):
-        return "{" + ", ".join(f"{name}: {_shown(item)}" for name, item in value.items()) + "}"
-    if isinstance(value, list | tuple):
-        return f"[ {', '.join(map(_shown, value))} ]" if value else "[]"
     if isinstance(value, bool):
         return "true" if value else "false"
     if value is None:

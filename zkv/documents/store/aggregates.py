@@ -7,6 +7,8 @@ from typing import Any
 from zkv.documents.aggregation.pipeline import Pipeline, check_collated_stages, compile_pipeline
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
+from zkv.documents.meter import Hold, each
+from zkv.documents.scalars.sizes import check_result, size_of
 from zkv.documents.store import limits
 from zkv.documents.store.administration import list_indexes
 from zkv.documents.store.bson_codec import Document, decode
@@ -39,13 +41,14 @@ def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping
         source: Iterable[Document] = () if has_documents else (yield from _documents(state, namespace, pipeline, query))
         results = pipeline.run(source, foreign, environment)
     if pipeline.output is None:
-        return ResultCursor(results, state.compute)
+        return ResultCursor(results)
+    results = map(check_result, results)
     target = Namespace(pipeline.output.database or namespace.database, pipeline.output.collection)
     if pipeline.output.replaces_collection:
         yield from replace_collection(state, target, results)
     else:
         yield from merge(state, target, pipeline.output, results)
-    return ResultCursor(iter(()), state.compute)
+    return ResultCursor(iter(()))
 
 
 def _run_by_pages(state: StoreState, namespace: Namespace, pipeline: Pipeline, matches: Matches) -> Steps[Cursor]:
@@ -53,7 +56,7 @@ def _run_by_pages(state: StoreState, namespace: Namespace, pipeline: Pipeline, m
     few = (yield from matches.at_one_moment(partial(_few, matches))) if pipeline.foreign else None
     documents = [stored.document for stored in few] if few is not None else None
     foreign = yield from _read_foreign(state, namespace, pipeline, documents)
-    return PipelineCursor(matches, partial(pipeline.start, foreign, state.environment()), state.compute, few)
+    return PipelineCursor(matches, partial(pipeline.start, foreign, state.environment()), few)
 
 
 def _few(matches: Matches) -> Steps[list[Stored] | None]:
@@ -75,7 +78,17 @@ def _read_foreign(
             name, filter = next(reads) if found is None else reads.send(found)
         except StopIteration as end:
             return dict(end.value)
-        found = list((yield from _read(state, Namespace(namespace.database, name), Query(filter))))
+        found = _Foreign((yield from _read(state, Namespace(namespace.database, name), Query(filter))))
+
+
+class _Foreign(list[Document]):
+    """The documents of another collection, which count for the process."""
+
+    def __init__(self, documents: Iterable[Document]) -> None:
+        self._hold = Hold()
+        for document in documents:
+            self._hold.add(size_of(document).in_memory)
+            self.append(document)
 
 
 def _documents(state: StoreState, namespace: Namespace, pipeline: Pipeline, query: Query) -> Steps[Iterable[Document]]:
@@ -100,12 +113,17 @@ def _read(state: StoreState, namespace: Namespace, query: Query) -> Steps[Iterat
 
 def _all(namespace: Namespace, matches: Matches) -> Steps[Iterator[Document]]:
     found: list[bytes] = []
-    size = 0
+    held = Hold()
     while not matches.is_finished:
         page = yield from matches.next_page()
         found += [stored.row.value for stored in page]
-        size += sum(len(stored.row.value) for stored in page)
-        if size > limits.PIPELINE_BYTES_MAX:
+        held.add(sum(len(stored.row.value) for stored in page))
+        if held.size > limits.PIPELINE_BYTES_MAX:
             what = f"the pipeline needs more than {limits.PIPELINE_BYTES_MAX} bytes of documents from {namespace}"
             raise DocumentError(f"{what}; begin with a $match", Code.ExceededMemoryLimit)
-    return map(decode, found)
+    return _decoded(found, held)
+
+
+def _decoded(contents: list[bytes], held: Hold) -> Iterator[Document]:
+    yield from map(decode, each(contents))
+    held.add(-held.size)

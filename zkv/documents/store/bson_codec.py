@@ -8,6 +8,7 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.errors import InvalidBSON, InvalidDocument
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.scalars.sizes import check_result
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
 
@@ -30,6 +31,11 @@ def encode(document: Mapping[str, Any]) -> bytes:
         return bson.encode(document, codec_options=_OPTIONS)
     except (InvalidDocument, OverflowError, RecursionError, TypeError, ValueError) as error:
         raise DocumentError(f"the document cannot be encoded as BSON: {error}", Code.InvalidBSON) from error
+
+
+def encode_result(document: Mapping[str, Any]) -> bytes:
+    """Encode a computed document, which can be far larger than its memory. Raises DocumentError."""
+    return encode(check_result(document))
 
 
 def require_size(content: bytes) -> None:

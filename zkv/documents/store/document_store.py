@@ -22,7 +22,7 @@ from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.explanations import query_of
 from zkv.documents.store.indexes import builds
-from zkv.documents.store.parallel import Compute, RunAll, apart, at_once, one_by_one, together
+from zkv.documents.store.parallel import RunAll, one_by_one, together
 from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.cursors import Cursor, FindCursor
 from zkv.documents.store.reading.distinct import distinct
@@ -46,16 +46,13 @@ class DocumentStore:
 
     `environment` is called once for each operation. A refused request raises DocumentError with MongoDB's code. Other
     errors of zkv pass through. `runs_together`: the caller also accepts `parallel.Together` as a request, so that a
-    sharded collection is read in one round trip. `computes_apart`: it also accepts `parallel.Computation`.
+    sharded collection is read in one round trip.
     """
 
-    def __init__(
-        self, environment: Callable[[], Environment], *, runs_together: bool = False, computes_apart: bool = False
-    ) -> None:
+    def __init__(self, environment: Callable[[], Environment], *, runs_together: bool = False) -> None:
         run_all: RunAll = together if runs_together else one_by_one
-        compute: Compute = apart if computes_apart else at_once
         self._state = StoreState(
-            Catalogue(environment), Sessions(), environment, run_all, compute, RecentDocuments(), RecentEntries(), {}
+            Catalogue(environment), Sessions(), environment, run_all, RecentDocuments(), RecentEntries(), {}
         )
 
     def begin_transaction(self, retry: RetryId | None = None) -> DocumentTransaction:

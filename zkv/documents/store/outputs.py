@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from zkv.documents.aggregation.output import Output
+from zkv.documents.aggregation.stage import Batch
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
@@ -39,7 +40,7 @@ _UNLEASED_S: Final = 86_400
 def replace_collection(state: StoreState, target: Namespace, results: Iterator[Document]) -> Steps[None]:
     """Replace the target by a collection with the results, and with the same options and indexes."""
     before = yield from state.catalogue.current(target)
-    batch = yield from state.compute(partial(_take, results, None))  # most stages do their work before the first result
+    batch = _take(results, None)  # most stages do their work before the first result
     new = Namespace(target.database, TEMPORARY + random_bytes(state.environment(), 12).hex())
     lease = Lease(state, new.collection.encode())
     yield from lease.renew()
@@ -52,7 +53,7 @@ def replace_collection(state: StoreState, target: Namespace, results: Iterator[D
             if errors:
                 raise errors[min(errors)]
             yield from lease.renew()
-            batch = yield from state.compute(partial(_take, results, lease))
+            batch = _take(results, lease)
         replaced = yield from catalogue.rename(new, target, replaces=True)
     except DocumentError:
         with suppress(ZkvError):  # without the lease, another client does it
@@ -76,7 +77,7 @@ def merge(state: StoreState, target: Namespace, output: Output, results: Iterato
             catalogue=state.catalogue.requiring(target, partial(_require_unique, output.on)), queues={}
         )
         yield from state.catalogue.current(target)
-    while batch := (yield from state.compute(partial(_take, results, None))):
+    while batch := _take(results, None):
         yield from unfinished(
             _merge_all(state, target, output, batch), "some results may be stored; repeat the command"
         )
@@ -84,12 +85,7 @@ def merge(state: StoreState, target: Namespace, output: Output, results: Iterato
 
 def _take(results: Iterator[Document], lease: Lease | None) -> list[Document]:
     """The next results; fewer if the lease must be renewed."""
-    batch: list[Document] = []
-    for result in results:
-        batch.append(result)
-        if len(batch) >= limits.PAGE_ROWS or (lease is not None and lease.is_due):
-            break
-    return batch
+    return Batch(results, limits.PAGE_ROWS, lambda: lease is not None and lease.is_due)
 
 
 def _require_temporary(collection: Collection | None) -> None:

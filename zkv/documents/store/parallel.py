@@ -1,6 +1,6 @@
-"""Steps that only some runners know: several requests at once, long computations, and waiting.
+"""Steps that only some runners know: several requests at once, and waiting.
 
-See DocumentStore: without them, an operation yields one request after the other, and computes by itself.
+See DocumentStore: without them, an operation yields one request after the other.
 """
 
 from collections.abc import Callable, Sequence
@@ -24,16 +24,6 @@ class Together(Request[Any]):
         self.requests = requests
 
 
-class Computation(Request[Any]):
-    """A long computation without requests. A runner with an event loop does it in a thread."""
-
-    __slots__ = ("run",)
-
-    def __init__(self, run: Callable[[], Any]) -> None:
-        super().__init__()
-        self.run = run
-
-
 class TimeLimited(Request[Any]):
     """A request that waits for something. At its own time limit, its result says that nothing has happened."""
 
@@ -45,22 +35,10 @@ class TimeLimited(Request[Any]):
         self.timeout_s = timeout_s
 
 
-class Compute(Protocol):
-    """Does a computation and returns its result."""
-
-    def __call__(self, run: Callable[[], T]) -> Steps[T]: ...
-
-
 def at_once(run: Callable[[], T]) -> Steps[T]:
-    """Compute as a part of the operation."""
+    """Compute as an operation, so that its runner meters the work."""
     return run()
     yield  # a generator, as all steps are
-
-
-def apart(run: Callable[[], T]) -> Steps[T]:
-    """Let the runner do the computation."""
-    result: T = yield Computation(run)
-    return result
 
 
 class RunAll(Protocol):

@@ -9,7 +9,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.collection import Namespace
-from zkv.documents.store.parallel import Compute, RunAll
+from zkv.documents.store.parallel import RunAll
 from zkv.documents.store.recent_documents import RecentDocuments
 from zkv.documents.store.recent_entries import RecentEntries
 from zkv.documents.store.sessions import Sessions
@@ -25,7 +25,6 @@ class StoreState(NamedTuple):
     sessions: Sessions
     environment: Callable[[], Environment]
     run_all: RunAll
-    compute: Compute
     recent: RecentDocuments
     entries: RecentEntries
     queues: dict[tuple[Namespace, bytes], list[Any]]  # the jobs of each document that is being changed

@@ -4,8 +4,9 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.core.shard.key_layout import Row
+from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.scalars.depth import DEPTH_MAX, check_depth
+from zkv.documents.scalars.depth import check_depth
 from zkv.documents.store.bson_codec import Document, decode, encode, require_size
 from zkv.documents.store.collection import Collection
 from zkv.documents.store.keys import DOCUMENT
@@ -59,7 +60,7 @@ class Stored:
 def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:
     """Check a document after an update, which keeps its `_id`. Raises DocumentError."""
     document = decode(content)
-    if len(content) > _LEVEL_BYTES * DEPTH_MAX:
+    if len(content) > _LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
         check_depth(document)
     require_size(content)
     return NewDocument(0, document, content, encoded_id)
@@ -68,7 +69,7 @@ def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:
 def new_document(place: int, given: bytes | Mapping[str, Any], new_id: Callable[[], object]) -> NewDocument:
     """Check a document and put its `_id` first. Without one, it gets a new one. Raises DocumentError."""
     document = decode(given) if isinstance(given, bytes) else dict(given)
-    if not isinstance(given, bytes) or len(given) > _LEVEL_BYTES * DEPTH_MAX:
+    if not isinstance(given, bytes) or len(given) > _LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
         check_depth(document)
     if "_id" not in document:
         document = {"_id": new_id(), **document}

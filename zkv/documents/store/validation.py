@@ -8,11 +8,13 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
 from zkv.documents.query.conditions import is_operators
 from zkv.documents.query.json_schema import compile_schema
+from zkv.documents.scalars.sizes import size_of
 from zkv.documents.store.bson_codec import Document, decode, encode
 
 IMAGES: Final = "changeStreamPreAndPostImages"
 OPTIONS: Final = ("validator", "validationLevel", "validationAction", IMAGES)
 _CHOICES: Final = {"validationLevel": ("off", "moderate", "strict"), "validationAction": ("error", "warn")}
+_REASONS_BYTES: Final = 64 * 1024
 _SCHEMA: Final = "$jsonSchema"
 
 
@@ -61,8 +63,14 @@ def require_valid(validation: bytes, before: Document | None, after: Document) -
     validator = _compiled(validation)
     reasons = validator.reasons(after)
     if reasons and not (validator.is_moderate and before is not None and validator.reasons(before)):
-        details = {"errInfo": {"failingDocumentId": after["_id"], "details": reasons}}
+        details = {"errInfo": {"failingDocumentId": after["_id"], "details": _shortened(reasons)}}
         raise DocumentError("Document failed validation", Code.DocumentValidationFailure, details=details)
+
+
+def _shortened(reasons: Document) -> Document:
+    """Each broken rule repeats the value, so the reasons can be far larger than the document."""
+    is_large = size_of(reasons, most=_REASONS_BYTES).encoded > _REASONS_BYTES
+    return {"operatorName": reasons["operatorName"], "truncated": True} if is_large else reasons
 
 
 @lru_cache(maxsize=256)

@@ -5,7 +5,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each, grow
 from zkv.documents.query import compile_filter
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.paths import Path, array_index, is_array_filter
 from zkv.documents.values import MISSING
@@ -24,7 +28,7 @@ def compile_array_filters(specs: Sequence[Mapping[str, Any]]) -> ArrayFilters:
             f"BSON field 'update.updates.arrayFilters' is the wrong type '{type_name(specs)}', expected type 'array'"
         )
         raise DocumentError(message, Code.TypeMismatch)
-    for place, spec in enumerate(specs):
+    for place, spec in enumerate(each(specs)):
         if not isinstance(spec, Mapping):
             message = f"BSON field 'update.updates.arrayFilters.{place}' is the wrong type '{type_name(spec)}'"
             raise DocumentError(f"{message}, expected type 'object'", Code.TypeMismatch)
@@ -52,7 +56,7 @@ def _names(spec: Mapping[str, Any]) -> Iterator[str]:
             yield name.partition(".")[0]
             continue
         for part in value if isinstance(value, list) else ():
-            yield from _names(part)
+            yield from _names(part) if isinstance(part, Mapping) else ()
 
 
 def _compile(name: str, spec: Mapping[str, Any]) -> Callable[[Any], bool]:
@@ -79,7 +83,7 @@ def resolve(path: Path, document: Mapping[str, Any], position: int | None, filte
     """Return the paths of all elements that the path means in the document. `position` takes the place of `$`."""
     found: list[tuple[Path, Any]] = [((), document)]
     for part in path:
-        found = [step for start, value in found for step in _steps(start, value, part, position, filters)]
+        found = [step for start, value in each(found) for step in _steps(start, value, part, position, filters)]
     return [start for start, _ in found]
 
 
@@ -99,8 +103,9 @@ def _steps(
     if not isinstance(value, list):
         raise DocumentError(f"Cannot apply array updates to non-array element {start[-1]}: {shown(value)}")
     matches = filters.get(part[2:-1])
-    for index, item in enumerate(value):
+    for index, item in enumerate(each(value)):
         if matches is None or matches(item):
+            grow(3 * OBJECT_BYTES + 8 * len(start))  # with its place in the tree
             yield (*start, str(index)), item
 
 

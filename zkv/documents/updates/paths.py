@@ -4,6 +4,7 @@ import functools
 from collections.abc import Iterable
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.values.paths import position, split
 
 Path = tuple[str, ...]
 
@@ -12,7 +13,7 @@ def parse_path(text: str) -> Path:
     """Return the parts of a path. `$`, `$[]` and `$[name]` must follow a field."""
     if not text:
         raise DocumentError("An empty update path is not valid.", Code.EmptyFieldName)
-    parts = tuple(text.split("."))
+    parts = tuple(split(text))
     if "" in parts:
         message = f"The update path '{text}' contains an empty field name, which is not allowed."
         raise DocumentError(message, Code.EmptyFieldName)
@@ -38,7 +39,7 @@ def is_dynamic(path: Iterable[str]) -> bool:
 
 def array_index(part: str) -> int | None:
     """Return the part as a place in an array, or None if it cannot be one."""
-    return int(part) if part.isascii() and part.isdigit() else None
+    return position(part) if part.isascii() and part.isdigit() else None
 
 
 def _compare(one: str, other: str) -> int:

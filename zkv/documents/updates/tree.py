@@ -1,27 +1,34 @@
 """The modifiers of an update as a tree of field names, and its application to a document."""
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Any, TypeVar
 
 from bson import DBRef
 
+from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each, grow, ordered, tick
 from zkv.documents.scalars.types import shown
 from zkv.documents.updates.modifiers import Modifier, Obstacle, Situation
 from zkv.documents.updates.paths import Path, array_index, is_array_filter, order_of_fields
 from zkv.documents.values import MISSING
 
-PADDING_MAX = 1_500_000
+T = TypeVar("T")
+_FEW = 16  # fields; more need ticks
 
 Branch = dict[str, "Branch | Modifier"]
 
 
-def build_tree(modifiers: Iterable[tuple[Path, Modifier]], conflict: str) -> Branch:
+def build_tree(modifiers: Collection[tuple[Path, Modifier]], conflict: str) -> Branch:
     """Return the tree of all modifiers. Two for one value, or for a value and a part of it, conflict."""
     root: Branch = {}
-    for path, modifier in modifiers:
+    for path, modifier in _paced(modifiers):
         _insert(root, path, modifier, conflict)
     return _sorted(root)
+
+
+def _paced(items: Collection[T]) -> Iterable[T]:
+    return items if len(items) < _FEW else each(items)
 
 
 def _insert(branch: Branch, path: Path, modifier: Modifier, conflict: str) -> None:
@@ -37,7 +44,7 @@ def _insert(branch: Branch, path: Path, modifier: Modifier, conflict: str) -> No
 
 def _child(branch: Branch, path: Path, depth: int, conflict: str) -> Branch:
     """Return the branch. `$[]` and `$[name]` exclude other names in the same place."""
-    if any(is_array_filter(name) != is_array_filter(path[depth]) for name in branch):
+    if branch and is_array_filter(next(iter(branch))) != is_array_filter(path[depth]):
         raise _conflict(path, depth, conflict)
     return branch
 
@@ -48,8 +55,8 @@ def _conflict(path: Path, depth: int, conflict: str) -> DocumentError:
 
 
 def _sorted(branch: Branch) -> Branch:
-    names = sorted(branch, key=order_of_fields)
-    nodes = ((name, branch[name]) for name in names)
+    names = sorted(branch, key=order_of_fields) if len(branch) < _FEW else ordered(branch, order_of_fields)
+    nodes = ((name, branch[name]) for name in _paced(names))
     return {name: node if isinstance(node, Modifier) else _sorted(node) for name, node in nodes}
 
 
@@ -63,7 +70,7 @@ def apply_tree(branch: Branch, value: Any, situation: Situation, path: str = "")
         return _apply_to_object(branch, {}, situation, path) or MISSING
     if isinstance(value, DBRef):
         return _apply_to_object(branch, value.as_doc(), situation, path)
-    for name, node in branch.items():
+    for name, node in each(branch.items()):
         _check_obstacle(name, node, value, situation, path)
     return value
 
@@ -71,13 +78,14 @@ def apply_tree(branch: Branch, value: Any, situation: Situation, path: str = "")
 def _apply(node: Branch | Modifier, value: Any, situation: Situation, path: str) -> Any:
     if isinstance(node, Modifier):
         return node.change(value, situation, path)
+    tick()
     return apply_tree(node, value, situation, path)
 
 
 def _apply_to_object(branch: Branch, document: Mapping[str, Any], situation: Situation, path: str) -> dict[str, Any]:
     result = dict(document)
     prefix = path + "." if path else ""
-    for name, node in branch.items():
+    for name, node in _paced(branch.items()):
         value = _apply(node, result.get(name, MISSING), situation, prefix + name)
         if value is not MISSING:
             result[name] = value
@@ -88,7 +96,7 @@ def _apply_to_object(branch: Branch, document: Mapping[str, Any], situation: Sit
 
 def _apply_to_array(branch: Branch, values: list[Any], situation: Situation, path: str) -> list[Any]:
     result = list(values)
-    for name, node in branch.items():
+    for name, node in each(branch.items()):
         index = array_index(name)
         if index is None:
             _check_obstacle(name, node, values, situation, path)
@@ -104,8 +112,9 @@ def _apply_to_array(branch: Branch, values: list[Any], situation: Situation, pat
 
 
 def _pad(values: list[Any], length: int) -> None:
-    if length - len(values) > PADDING_MAX:
-        raise DocumentError(f"can't backfill more than {PADDING_MAX} elements", 34)
+    if length - len(values) > limits.PADDING_VALUES_MAX:
+        raise DocumentError(f"can't backfill more than {limits.PADDING_VALUES_MAX} elements", 34)
+    grow(8 * (length - len(values)))
     values += [None] * (length - len(values))
 
 

@@ -9,7 +9,11 @@ from zkv.documents.aggregation.transformation import compile_transformation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, variables_of
+from zkv.documents.meter import CURRENT, each
 from zkv.documents.scalars.depth import check_depth
+from zkv.documents.scalars.sizes import (
+    check_result,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.array_filters import ArrayFilters, check_names, compile_array_filters, resolve
 from zkv.documents.updates.modifiers import Modifier, Situation
@@ -34,6 +38,7 @@ _OPERATORS: Final[dict[str, Callable[[str, Any], Modifier]]] = {
     "$pull": arrays.compile_pull,
     "$pullAll": arrays.compile_pull_all,
 }
+_SMALL_BYTES = 64 * 1024
 _STATIC_CONFLICT = "Updating the path '{path}' would create a conflict at '{place}'"
 _DYNAMIC_CONFLICT = "Update created a conflict at '{path}'"
 
@@ -94,7 +99,7 @@ class _Pipeline(NamedTuple):
         position: int | None = None,
         is_insert: bool = False,
     ) -> dict[str, Any]:
-        result = self.transform(document, variables_of(environment, self.constants))
+        result = check_result(self.transform(document, variables_of(environment, self.constants)))
         check_depth(result)
         if "_id" not in result and "_id" in document:
             result = {"_id": document["_id"], **result}
@@ -133,21 +138,30 @@ class _Operators(NamedTuple):
         position: int | None = None,
         is_insert: bool = False,
     ) -> dict[str, Any]:
-        tree = self.tree
-        if tree is None:
-            resolved = [
-                (place, modifier)
-                for path, modifier in self.modifiers
-                for place in resolve(path, document, position, self.filters)
-            ]
-            tree = build_tree(resolved, _DYNAMIC_CONFLICT)
         situation = Situation(document, environment, is_insert)
-        result: dict[str, Any] = apply_tree(tree, document, situation)
+        meter = CURRENT.get()
+        used = meter.used
+        try:
+            result: dict[str, Any] = apply_tree(self.tree or self._resolved(document, position), document, situation)
+            if (
+                self.tree is None or meter.used - used > _SMALL_BYTES
+            ):  # it can be larger than the document and the update
+                check_result(result)
+        finally:
+            meter.shrink_to(used)
         if "_id" in document and not _is_identical(result.get("_id"), document["_id"]):
             message = "Performing an update on the path '_id' would modify the immutable field '_id'"
             raise DocumentError(message, Code.ImmutableField)
         _check_names(document, result)
         return _checked(document, result)
+
+    def _resolved(self, document: dict[str, Any], position: int | None) -> Branch:
+        resolved = [
+            (place, modifier)
+            for path, modifier in self.modifiers
+            for place in resolve(path, document, position, self.filters)
+        ]
+        return build_tree(resolved, _DYNAMIC_CONFLICT)
 
 
 def _compile_operators(spec: Mapping[str, Any], filters: ArrayFilters) -> Update:
@@ -160,7 +174,7 @@ def _compile_operators(spec: Mapping[str, Any], filters: ArrayFilters) -> Update
             message = f"Modifiers operate on fields but we found type {type_name(arguments)} instead."
             example = f"For example: {{$mod: {{<field>: ...}}}} not {{{name}: {shown(arguments)}}}"
             raise DocumentError(f"{message} {example}", Code.FailedToParse)
-        for path, argument in arguments.items():
+        for path, argument in each(arguments.items()):
             check_depth(argument, path.count("."))
             if name == "$rename":
                 modifiers += fields.compile_rename(path, argument)

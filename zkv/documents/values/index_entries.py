@@ -4,8 +4,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
 from zkv.documents.values.order import MISSING
-from zkv.documents.values.paths import as_document, place
+from zkv.documents.values.paths import as_document, place, split
 
 _AMBIGUOUS_FIELD = 16746
 
@@ -16,7 +17,7 @@ def index_entries(document: Mapping[str, Any], paths: Sequence[str]) -> list[tup
     There is an entry for each element of an array. A missing field counts as null. An empty array counts as `MISSING`,
     which is less than null. Raises `DocumentError` if two paths lead to different arrays.
     """
-    return _entries(document, [path.split(".") for path in paths], [None] * len(paths))
+    return _entries(document, list(map(split, paths)), [None] * len(paths))
 
 
 def index_values(document: Mapping[str, Any], path: str) -> list[Any]:
@@ -42,7 +43,7 @@ def _entries(document: Mapping[str, Any], paths: list[list[str] | None], found: 
         )
         raise DocumentError(f"cannot index parallel arrays {parallel}", Code.CannotIndexParallelArrays)
     (array,) = arrays.values()
-    return [entry for element in array or [MISSING] for entry in _entries_of_element(element, rest, found)]
+    return [entry for element in each(array or [MISSING]) for entry in _entries_of_element(element, rest, found)]
 
 
 def _entries_of_element(element: Any, paths: list[list[str] | None], found: list[Any]) -> list[tuple[Any, ...]]:
@@ -62,7 +63,7 @@ def _follow(value: Any, path: list[str]) -> tuple[Any, list[str] | None]:
         index = place(part)
         if index is None or index >= len(value):
             return value, path[depth:]
-        if any(part in (as_document(item) or ()) for item in value):
+        if any(part in (as_document(item) or ()) for item in each(value)):
             raise DocumentError(f"Ambiguous field name found in array: '{part}'", _AMBIGUOUS_FIELD)
         value = value[index]
         if depth == len(path) - 1:

@@ -8,6 +8,7 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Any, Final
 
+from zkv.documents.meter import each
 from zkv.documents.values import order
 from zkv.documents.values.order import SortKey, sort_key
 
@@ -101,12 +102,12 @@ def _rest(value: int | Decimal, below: float) -> bytes:
 
 
 def _object(fields: tuple[tuple[int, str, Any], ...]) -> bytes:
-    parts = [rank.to_bytes(1, "big") + _string(name) + _PARTS[rank](value) for rank, name, value in fields]
+    parts = [rank.to_bytes(1, "big") + _string(name) + _PARTS[rank](value) for rank, name, value in each(fields)]
     return b"".join(parts) + _END
 
 
 def _array(values: tuple[SortKey, ...]) -> bytes:
-    return b"".join(map(_encode, values)) + _END
+    return b"".join(map(_encode, each(values))) + _END
 
 
 def _binary(value: tuple[int, int, bytes]) -> bytes:

@@ -3,15 +3,16 @@
 import datetime
 import re
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from bson import Binary, Code, DatetimeMS, DBRef, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
 from bson.son import SON
 
 from zkv.documents.errors import Code as ErrorCode
 from zkv.documents.errors import DocumentError
+from zkv.documents.meter import CURRENT, Meter, each, ordered
 
 
 class Missing(Enum):
@@ -42,6 +43,8 @@ CODE = 0x68
 CODE_WITH_SCOPE = 0x70
 MAX_KEY = 0x78
 
+T = TypeVar("T")
+_KEY_BYTES: Final = 64  # in memory
 _EPOCH = datetime.datetime(1970, 1, 1)
 _REGEX_FLAGS = ((re.I, "i"), (re.L, "l"), (re.M, "m"), (re.S, "s"), (re.U, "u"), (re.X, "x"))
 
@@ -100,7 +103,7 @@ def _key_of_subclass(value: object) -> SortKey:
         if make is not None:
             return make(value)
     if isinstance(value, Mapping):
-        return _object(value)
+        return _of_container(value)
     raise DocumentError(f"cannot encode a value of type {type(value).__name__} as BSON", ErrorCode.TypeMismatch)
 
 
@@ -113,18 +116,59 @@ def _decimal(value: Decimal128) -> SortKey:
     return (NUMBER, NAN if number.is_nan() else number)
 
 
-def _object(value: Mapping[str, object]) -> SortKey:
-    fields = []
-    for name, item in value.items():
-        rank, key = sort_key(item)
-        fields.append((rank, name, key))
-    return (OBJECT, tuple(fields))
+def _of_container(value: Any) -> SortKey:
+    """The key of an object or an array counts for the meter while it grows: shared parts are written out in it."""
+    meter = CURRENT.get()
+    used = meter.used
+    try:
+        return _counted(value, meter)
+    finally:
+        meter.shrink_to(used)
+
+
+def sort_keys(values: Collection[Any]) -> tuple[SortKey, ...]:
+    """Return the key of each value. They count for the evaluation in progress."""
+    return _keys(values, CURRENT.get())
+
+
+def in_order(values: Collection[T], by: Collection[Any], *, reverse: bool = False) -> list[T]:
+    """Return the values in the order of those in `by`, which has one for each. Equal ones keep their order."""
+    meter = CURRENT.get()
+    used = meter.used
+    try:
+        keys, items = _keys(by, meter), list(values)
+        meter.grow(_KEY_BYTES * len(items))
+        return [items[place] for place in each(ordered(range(len(items)), keys.__getitem__, reverse=reverse))]
+    finally:
+        meter.shrink_to(used)
+
+
+def _keys(values: Collection[Any], meter: Meter) -> tuple[SortKey, ...]:
+    meter.grow(_KEY_BYTES * (len(values) + 1))
+    keys = []
+    for value in each(values):
+        kind = type(value)
+        if kind is int:
+            keys.append((NUMBER, value))
+        elif isinstance(value, str | bytes):
+            meter.grow(len(value))  # not copied, but each comparison can read it
+            keys.append(sort_key(value))
+        else:
+            keys.append(_counted(value, meter) if kind is dict or kind is list else sort_key(value))
+    return tuple(keys)
+
+
+def _counted(value: Any, meter: Meter) -> SortKey:
+    if isinstance(value, list | tuple):
+        return (ARRAY, _keys(value, meter))
+    fields = zip(each(value), _keys(value.values(), meter), strict=True)
+    return (OBJECT, tuple([(rank, name, key) for name, (rank, key) in fields]))
 
 
 def _code(value: Code) -> SortKey:
     if value.scope is None:
         return (CODE, str(value))
-    return (CODE_WITH_SCOPE, (str(value), _object(value.scope)[1]))
+    return (CODE_WITH_SCOPE, (str(value), _of_container(value.scope)[1]))
 
 
 def _pattern(value: re.Pattern[str]) -> SortKey:
@@ -133,10 +177,6 @@ def _pattern(value: re.Pattern[str]) -> SortKey:
 
 def _regex(value: Regex[str]) -> SortKey:
     return (REGEX, (value.pattern, regex_flags(value.flags)))
-
-
-def _array(value: list[object] | tuple[object, ...]) -> SortKey:
-    return (ARRAY, tuple(map(sort_key, value)))
 
 
 _KEYS: dict[type, Callable[[Any], SortKey]] = {
@@ -148,11 +188,11 @@ _KEYS: dict[type, Callable[[Any], SortKey]] = {
     float: _float,
     Decimal128: _decimal,
     str: lambda value: (STRING, value),
-    dict: _object,
-    SON: _object,
-    DBRef: lambda value: _object(value.as_doc()),
-    list: _array,
-    tuple: _array,
+    dict: _of_container,
+    SON: _of_container,
+    DBRef: lambda value: _of_container(value.as_doc()),
+    list: _of_container,
+    tuple: _of_container,
     bytes: lambda value: (BINARY, (len(value), 0, value)),
     Binary: lambda value: (BINARY, (len(value), value.subtype, bytes(value))),
     uuid.UUID: lambda value: (BINARY, (16, 4, value.bytes)),

@@ -5,8 +5,12 @@ from typing import Final
 
 from bson import DBRef
 
+from zkv.documents import limits
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
 from zkv.documents.values.order import MISSING
 
+_DIGITS: Final = 18
 REFERENCE_FIELDS: Final = frozenset({"$ref", "$id", "$db"})  # of a DBRef: the only fields that begin with a `$`
 
 
@@ -15,7 +19,7 @@ def lookup(document: Mapping[str, object], path: str) -> list[object]:
 
     An array at the end of the path is one value. Fields that are missing give no value.
     """
-    return [value for value in _values_at(document, path.split(".")) if value is not MISSING]
+    return [value for value in _values_at(document, split(path)) if value is not MISSING]
 
 
 def as_document(value: object) -> Mapping[str, object] | None:
@@ -27,7 +31,20 @@ def as_document(value: object) -> Mapping[str, object] | None:
 
 def place(part: str) -> int | None:
     """Return the place in an array that a part of a path names, or None."""
-    return int(part) if part.isdecimal() and part.isascii() and (part == "0" or part[0] != "0") else None
+    return position(part) if part.isdecimal() and part.isascii() and (part == "0" or part[0] != "0") else None
+
+
+def position(digits: str) -> int:
+    """Return the number. All that are beyond any array are the same."""
+    digits = digits.lstrip("0")
+    return int(digits or "0") if len(digits) < _DIGITS else 10**_DIGITS
+
+
+def split(path: str) -> list[str]:
+    """Return the parts of a path that a client has given. Raises DocumentError if they are too many."""
+    if path.count(".") >= limits.RESULT_LEVELS_MAX:
+        raise DocumentError(f"FieldPath is too long: it has more than {limits.RESULT_LEVELS_MAX} parts", Code.Overflow)
+    return path.split(".")
 
 
 def _values_at(value: object, parts: list[str]) -> Iterator[object]:
@@ -45,7 +62,7 @@ def _values_at(value: object, parts: list[str]) -> Iterator[object]:
 
 
 def _values_in_array(values: list[object], parts: list[str]) -> Iterator[object]:
-    for value in values:
+    for value in each(values):
         if as_document(value) is not None:
             yield from _values_at(value, parts)
     index = place(parts[0])

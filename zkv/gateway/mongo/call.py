@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from math import inf
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -67,7 +66,7 @@ class Gateway:
 
     client: AsyncClient
     replica_set: ReplicaSet
-    store: DocumentStore = field(default_factory=partial(new_store, computes_apart=True))
+    store: DocumentStore = field(default_factory=new_store)
     transactions: Transactions = field(default_factory=Transactions)
     cursors: Cursors[Cursor] = field(default_factory=Cursors)
     counters: Counters = field(default_factory=Counters)

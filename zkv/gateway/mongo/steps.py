@@ -1,15 +1,16 @@
 """Runs operations on documents: generators that yield requests to zkv and are sent the results."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from math import inf
 from typing import Any, TypeVar
 
 from zkv.client.aio import AsyncClient
-from zkv.core.client.request import KeyRequest, Request
-from zkv.documents.store.parallel import Computation, TimeLimited, Together
+from zkv.client.async_metering import run_metered
+from zkv.core.client.request import Request
+from zkv.documents.store.parallel import TimeLimited, Together
 from zkv.documents.store.requests import Steps
-from zkv.errors import Timeout, Unavailable, ZkvError
+from zkv.errors import Timeout, Unavailable
 from zkv.gateway.mongo import limits
 
 T = TypeVar("T")
@@ -48,34 +49,17 @@ class Allowance:
         return left_s
 
 
-async def run_steps(client: AsyncClient, steps: Steps[T], allowance: Allowance) -> T:
-    """Run an operation. After the end of its allowance, each of its requests fails. Raises ZkvError."""
-    given: Any = None
-    error: ZkvError | None = None
-    while True:
-        try:
-            request = steps.send(given) if error is None else steps.throw(error)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        given = error = None
-        try:
-            left_s = allowance.next_timeout_s()
-            if isinstance(request, KeyRequest):  # the usual case, for speed
-                given = await client.ask(request, timeout_s=min(left_s, limits.REQUEST_S))
-            else:
-                given = await _answer(client, request, left_s)
-        except ZkvError as raised:
-            error = raised
+def run_steps(client: AsyncClient, steps: Steps[T], allowance: Allowance) -> Coroutine[Any, Any, T]:
+    """Run an operation. After the end of its allowance, its requests and long computations fail. Raises ZkvError."""
 
+    def ask(request: Request[Any]) -> Awaitable[Any]:
+        left_s = allowance.next_timeout_s()
+        if isinstance(request, TimeLimited):
+            return client.ask(request.request, timeout_s=min(request.timeout_s, left_s))
+        timeout_s = min(left_s, limits.REQUEST_S)
+        if not isinstance(request, Together):
+            return client.ask(request, timeout_s=timeout_s)
+        answers = [client.ask(one, timeout_s=timeout_s) for one in request.requests]
+        return asyncio.gather(*answers, return_exceptions=True)
 
-async def _answer(client: AsyncClient, request: Request[Any], left_s: float) -> Any:
-    if isinstance(request, Computation):
-        return await asyncio.to_thread(request.run)
-    if isinstance(request, TimeLimited):
-        return await client.ask(request.request, timeout_s=min(request.timeout_s, left_s))
-    timeout_s = min(left_s, limits.REQUEST_S)
-    if not isinstance(request, Together):
-        return await client.ask(request, timeout_s=timeout_s)
-    answers = [client.ask(one, timeout_s=timeout_s) for one in request.requests]
-    return await asyncio.gather(*answers, return_exceptions=True)
+    return run_metered(steps, ask, allowance.next_timeout_s)

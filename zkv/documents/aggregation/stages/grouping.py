@@ -11,7 +11,11 @@ from zkv.documents.aggregation.stage import Context, Document, Memory, Scope, St
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import Evaluate
 from zkv.documents.expressions.evaluation import Constant
+from zkv.documents.meter import each, ordered
 from zkv.documents.scalars.numbers import INT_MAX, is_number, to_integer
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING, sort_key
 
@@ -46,18 +50,18 @@ class Groups(Step):
             group = groups.get(key)
             if group is None:
                 group = groups[key] = self._new_group(identifier)
-            for accumulator, value in zip(group.fields, values, strict=True):
+            for accumulator, value in zip(group.fields, each(values), strict=True):
                 accumulator.add(value(document, variables))
         return ()
 
     def _new_group(self, identifier: Any) -> _Group:
-        self._memory.add(identifier)
-        return _Group(identifier, [field.start(self._memory) for field in self._fields.values()])
+        self._memory.add(identifier, OBJECT_BYTES * (1 + len(self._fields)))
+        return _Group(identifier, [field.start(self._memory) for field in each(self._fields.values())])
 
     def finish(self) -> Iterator[Document]:
         """Return the groups in the order of their first documents."""
         for identifier, accumulators in self._groups.values():
-            results = (accumulator.result() for accumulator in accumulators)
+            results = (accumulator.result() for accumulator in each(accumulators))
             yield {"_id": identifier, **dict(zip(self._fields, results, strict=True))}
 
 
@@ -72,7 +76,7 @@ class _SortedGroups(Step):
         return self._groups.feed(documents)
 
     def finish(self) -> Iterable[Document]:
-        return sorted(self._groups.finish(), key=self._order)
+        return ordered(list(self._groups.finish()), self._order)
 
 
 def _compile_group(spec: Any, scope: Scope) -> Stage:
@@ -145,6 +149,8 @@ def _is_expression(spec: Any) -> bool:
 
 
 def _output(spec: Any, scope: Scope) -> dict[str, Field]:
+    if not isinstance(spec, Mapping):
+        raise DocumentError(f"The 'output' field must be an object, but found type: {type_name(spec)}.", 40196)
     return {name: compile_accumulator(name, part, scope) for name, part in spec.items()}
 
 
@@ -204,7 +210,7 @@ def _boundaries(spec: Any, scope: Scope) -> list[Any]:
         message = f"The $bucket 'boundaries' field must have at least 2 values, but found {len(spec)} value(s)."
         raise DocumentError(message, 40192)
     values = [_constant("boundaries", item, scope) for item in spec]
-    for place, (one, other) in enumerate(itertools.pairwise(values)):
+    for place, (one, other) in enumerate(itertools.pairwise(each(values))):
         first, second = sort_key(one), sort_key(other)
         if first[0] != second[0]:
             message = "All values in the the 'boundaries' option to $bucket must have the same type."
@@ -249,13 +255,13 @@ class _EqualBuckets(Step):
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
         for document in documents:
-            self._memory.add(document)
             value = self._value(document, self._context.variables)
+            self._memory.add([document, value], OBJECT_BYTES)
             self._found.append(_Placed(None if value is MISSING else value, len(self._found), document))
         return ()
 
     def finish(self) -> Iterator[Document]:
-        self._found.sort(key=lambda item: sort_key(item.value))
+        self._found = ordered(self._found, lambda item: sort_key(item.value))
         for least, limit, members in _divide(self._found, self._count):
             groups = Groups(Constant({"min": least, "max": limit}), self._fields, self._context)
             groups.feed(members)
@@ -281,7 +287,7 @@ def _divide(found: list[_Placed], count: int) -> Iterator[tuple[Any, Any, list[D
     The limit is the least value of the next bucket. That of the last bucket is its greatest value.
     """
     size = max(1, int(len(found) / count + 0.5))
-    keys = [sort_key(item.value) for item in found]
+    keys = [sort_key(item.value) for item in each(found)]
     start = 0
     for place in range(count):
         if start >= len(found):
@@ -289,7 +295,7 @@ def _divide(found: list[_Placed], count: int) -> Iterator[tuple[Any, Any, list[D
         end = len(found) if place == count - 1 else min(start + size, len(found))
         end = bisect.bisect_right(keys, keys[end - 1])  # equal values stay together
         limit = found[min(end, len(found) - 1)].value
-        members = sorted(found[start:end], key=lambda item: item.place)
+        members = ordered(found[start:end], key=lambda item: item.place)
         yield found[start].value, limit, [item.document for item in members]
         start = end
 

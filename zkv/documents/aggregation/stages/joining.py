@@ -7,16 +7,23 @@ from typing import Any, Final
 from bson import Int64
 
 from zkv.documents.aggregation.joins import EqualDocuments, ForeignIndex, equal_parts, local_values
-from zkv.documents.aggregation.stage import Chain, Context, Document, Each, Memory, Scope, Stage, Step
+from zkv.documents.aggregation.stage import Batch, Chain, Context, Document, Each, Memory, Scope, Stage, Step
 from zkv.documents.aggregation.stages.selecting import compile_match
 from zkv.documents.aggregation.stages.shaping import check_fields, with_value
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import compile_expression
 from zkv.documents.expressions.compiler import check_field, check_path
+from zkv.documents.meter import Hold, each
 from zkv.documents.scalars.numbers import to_integer
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+    VALUE_BYTES,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
 
+LOOKUP_MEMORY = "$lookup needs more than 104857600 bytes for the documents that match one document"
+_FACET_DOCUMENTS: Final = 1_000  # that each pipeline gets at once
 FACET_MEMORY = "$facet needs more than 104857600 bytes for its documents"
 
 
@@ -54,13 +61,20 @@ def _compile_lookup(spec: Any, scope: Scope) -> Stage:
     def start(context: Context) -> Step:
         foreign = context.foreign.get(name, []) if name is not None else []
         find = search(foreign)
+        memory = Memory(LOOKUP_MEMORY)
 
         def results(document: Document) -> list[Document]:
-            variables = define(document, context)
+            nonlocal memory
+            memory, variables = Memory(LOOKUP_MEMORY), define(document, context)
             found = find(document, variables)
             if inner is None:
+                memory.add(None, 16 * len(found))
                 return found
-            return list(inner(context._replace(variables=context.variables | variables)).run(found))
+            joined = []
+            for result in inner(context._replace(variables=context.variables | variables)).run(found):
+                memory.add(result)
+                joined.append(result)
+            return joined
 
         if is_same_for_all:
             once = functools.cache(lambda: results({}))
@@ -125,15 +139,17 @@ def _compile_graph_lookup(spec: Any, scope: Scope) -> Stage:
     matches = compile_match(spec.get("restrictSearchWithMatch", {}), scope)
 
     def start(context: Context) -> Step:
-        foreign = [item for item in context.foreign.get(name, []) if matches(item, context.variables)]
+        foreign = [item for item in each(context.foreign.get(name, [])) if matches(item, context.variables)]
         index = ForeignIndex(foreign, key)
+        held = Hold()
 
         def join(document: Document) -> Document:
             value = first(document, context.variables)
             values = [] if value is MISSING else value if isinstance(value, list) else [value]
             reached = index.reachable(values, link, max_depth)
+            held.add((VALUE_BYTES if depth_path is None else 2 * OBJECT_BYTES) * len(reached) - held.size)
             if depth_path is not None:
-                reached = [(with_value(item, depth_path, Int64(depth)), depth) for item, depth in reached]
+                reached = [(with_value(item, depth_path, Int64(depth)), depth) for item, depth in each(reached)]
             return with_value(document, target, [item for item, _ in reached])
 
         return Each(lambda documents: map(join, documents))
@@ -200,9 +216,10 @@ class _Facets(Step):
         self._results: dict[str, list[Document]] = {name: [] for name in chains}
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
-        kept = list(documents)
-        for name, chain in self._chains.items():
-            self._keep(name, chain.feed(kept))
+        given = iter(documents)
+        while batch := Batch(given, _FACET_DOCUMENTS):
+            for name, chain in each(self._chains.items()):
+                self._keep(name, chain.feed(batch))
         return ()
 
     def _keep(self, name: str, results: Iterable[Document]) -> None:
@@ -221,7 +238,7 @@ def _compile_documents(spec: Any, scope: Scope) -> Stage:
 
     def read(context: Context) -> list[Document]:
         found = values({}, context.variables)
-        if not isinstance(found, list) or not all(isinstance(item, Mapping) for item in found):
+        if not isinstance(found, list) or not all(isinstance(item, Mapping) for item in each(found)):
             raise DocumentError("an array of objects is expected as the argument of $documents", 5858203)
         return found
 

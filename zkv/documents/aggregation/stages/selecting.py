@@ -1,15 +1,20 @@
 """The stages that select documents and put them in order: `$match`, `$sort`, `$skip`, `$limit` and `$sample`."""
 
-import heapq
 import itertools
+import sys
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from zkv.documents.aggregation.stage import Context, Document, Each, Memory, Scope, Stage, Step
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import RANDOM, Variables, is_true
+from zkv.documents.meter import Hold, each, ordered
 from zkv.documents.query import compile_filter, compile_sort
 from zkv.documents.scalars.numbers import is_number, to_integer
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+    hold,
+)
 from zkv.documents.scalars.types import shown
 
 Matches = Callable[[Document, Variables], bool]
@@ -19,6 +24,7 @@ _LOGICAL: Final[dict[str, Callable[[Iterable[bool]], bool]]] = {
     "$or": any,
     "$nor": lambda results: not any(results),
 }
+_SPARE: Final = 64  # documents above a limit, so that few sorts are needed
 SORT_MEMORY = "Sort exceeded memory limit of 104857600 bytes, but did not opt in to external sorting."
 
 
@@ -39,7 +45,7 @@ def compile_match(spec: Any, scope: Scope) -> Matches:
     if len(plain) == len(spec):
         return lambda document, variables: matches(document)
     rest = [_compile_part(name, value, scope) for name, value in spec.items() if name not in plain]
-    return lambda document, variables: matches(document) and all(part(document, variables) for part in rest)
+    return lambda document, variables: matches(document) and all(part(document, variables) for part in each(rest))
 
 
 def _compile_part(name: str, value: Any, scope: Scope) -> Matches:
@@ -47,7 +53,7 @@ def _compile_part(name: str, value: Any, scope: Scope) -> Matches:
         expression = scope.compile(value)
         return lambda document, variables: is_true(expression(document, variables))
     combine, parts = _LOGICAL[name], [compile_match(item, scope) for item in value]
-    return lambda document, variables: combine(part(document, variables) for part in parts)
+    return lambda document, variables: combine(part(document, variables) for part in each(parts))
 
 
 def _compile_match_stage(spec: Any, scope: Scope) -> Stage:
@@ -80,12 +86,12 @@ class _Sort(Step):
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
         for document in documents:
-            self._memory.add(document)
+            self._memory.add(document, OBJECT_BYTES)
             self._documents.append(document)
         return ()
 
     def finish(self) -> Iterable[Document]:
-        return sorted(self._documents, key=self._key)
+        return ordered(self._documents, self._key)
 
 
 class _Least(Step):
@@ -94,14 +100,25 @@ class _Least(Step):
     def __init__(self, limit: int, key: Callable[[Document], Any]) -> None:
         self._limit = limit
         self._key = key
-        self._kept: list[Document] = []
+        self._kept: list[tuple[Any, Document, Hold | None]] = []
+        self._bound: Any = None  # enough documents have at most this key
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
-        self._kept = heapq.nsmallest(self._limit, itertools.chain(self._kept, documents), key=self._key)
+        for document in documents:
+            key = self._key(document)
+            if self._bound is None or key < self._bound:
+                self._kept.append((key, document, hold(document)))
+                if len(self._kept) > 2 * self._limit + _SPARE:
+                    self._trim()
+                    self._bound = self._kept[-1][0]
         return ()
 
+    def _trim(self) -> None:
+        self._kept = ordered(self._kept, lambda entry: entry[0])[: self._limit]
+
     def finish(self) -> Iterable[Document]:
-        return self._kept
+        self._trim()
+        return [document for _, document, _ in self._kept]
 
 
 def _compile_sort_stage(spec: Any, scope: Scope) -> Stage:
@@ -148,7 +165,7 @@ class _Limit(Step):
         return self._rest == 0
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
-        for document in itertools.islice(documents, self._rest):
+        for document in itertools.islice(documents, min(self._rest, sys.maxsize)):
             self._rest -= 1
             yield document
 

@@ -6,21 +6,22 @@ from typing import Any, Final
 from bson import Int64
 
 from zkv.documents.aggregation.projection import compile_add_fields, compile_project, compile_unset
-from zkv.documents.aggregation.shape import Shape, shape_document
+from zkv.documents.aggregation.shape import shaping
 from zkv.documents.aggregation.stage import Context, Document, Each, Scope, Stage, Step
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.compiler import check_path
+from zkv.documents.meter import each
+from zkv.documents.scalars.sizes import (
+    metered,
+    produced,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
 from zkv.documents.values.paths import as_document
 
 Transform = Callable[[Document, Variables], Document]
 Compile = Callable[[Any], Evaluate]
-
-
-def _shaped(shape: Shape) -> Transform:
-    return lambda document, variables: shape_document(shape, document, document, variables)
 
 
 def _compile_replace_root(spec: Any, compile_value: Compile) -> Transform:
@@ -57,10 +58,10 @@ def check_fields(stage: str, spec: Mapping[str, Any], known: set[str], required:
 
 # The stages that an update by pipeline may use, too.
 TRANSFORMS: Final[dict[str, Callable[[Any, Compile], Transform]]] = {
-    "$project": lambda spec, compile_value: _shaped(compile_project(spec, compile_value)),
-    "$addFields": lambda spec, compile_value: _shaped(compile_add_fields("$addFields", spec, compile_value)),
-    "$set": lambda spec, compile_value: _shaped(compile_add_fields("$set", spec, compile_value)),
-    "$unset": lambda spec, compile_value: _shaped(compile_unset(spec)),
+    "$project": lambda spec, compile_value: shaping(compile_project(spec, compile_value)),
+    "$addFields": lambda spec, compile_value: shaping(compile_add_fields("$addFields", spec, compile_value)),
+    "$set": lambda spec, compile_value: shaping(compile_add_fields("$set", spec, compile_value)),
+    "$unset": lambda spec, compile_value: shaping(compile_unset(spec)),
     "$replaceRoot": _compile_replace_root,
     "$replaceWith": _compile_replace_with,
 }
@@ -163,6 +164,7 @@ def with_value(document: Mapping[str, Any], path: list[str], value: Any) -> Docu
 def _compile_redact(spec: Any, scope: Scope) -> Stage:
     decisions = {"DESCEND": "descend", "PRUNE": "prune", "KEEP": "keep"}
     decide = scope._replace(names=scope.names.union(decisions)).compile(spec)
+    redact = metered(lambda document, variables: _redact(document, decide, variables))
 
     def start(context: Context) -> Step:
         variables = {**context.variables, **decisions}
@@ -170,7 +172,7 @@ def _compile_redact(spec: Any, scope: Scope) -> Stage:
             lambda documents: (
                 result
                 for document in documents
-                if (result := _redact(document, decide, {"ROOT": document, **variables})) is not MISSING
+                if (result := redact(document, {"ROOT": document, **variables})) is not MISSING
             )
         )
 
@@ -179,8 +181,8 @@ def _compile_redact(spec: Any, scope: Scope) -> Stage:
 
 def _redact(value: Any, decide: Evaluate, variables: Variables) -> Any:
     if isinstance(value, list):
-        parts = [_redact(item, decide, variables) for item in value]
-        return [part for part in parts if part is not MISSING]
+        parts = [_redact(item, decide, variables) for item in each(value)]
+        return produced([part for part in parts if part is not MISSING])
     document = as_document(value)
     if document is None:
         return value
@@ -194,8 +196,8 @@ def _redact(value: Any, decide: Evaluate, variables: Variables) -> Any:
             "$redact's expression should not return anything aside from the variables $$KEEP, $$DESCEND, and $$PRUNE"
         )
         raise DocumentError(f"{message}, but returned {shown(decision)}", 17053)
-    fields = {name: _redact(item, decide, variables) for name, item in document.items()}
-    return {name: part for name, part in fields.items() if part is not MISSING}
+    fields = {name: _redact(item, decide, variables) for name, item in each(document.items())}
+    return produced({name: part for name, part in fields.items() if part is not MISSING})
 
 
 STAGES: Final[dict[str, Callable[[Any, Scope], Stage]]] = {

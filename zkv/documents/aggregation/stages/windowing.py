@@ -13,8 +13,14 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.compiler import check_path
 from zkv.documents.expressions.evaluation import is_null
+from zkv.documents.meter import Hold, each, ordered
 from zkv.documents.query import compile_sort
+from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.scalars.numbers import is_number, to_double, to_integer
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+    VALUE_BYTES,
+)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING, sort_key
 
@@ -27,24 +33,25 @@ Results = Callable[[Partition, Context], list[Any]]  # one for each document of 
 
 def _accumulated(field: Field, bounds: Bounds, *, is_reversible: bool) -> Results:
     def evaluate(partition: Partition, context: Context) -> list[Any]:
-        values = [field.value(document, context.variables) for document in partition.documents]
+        values = partition.values(field.value, context)
         if not is_reversible or bounds.sort_path is not None or bounds.upper is not None or bounds.lower is None:
-            return accumulate(values, bounds.window(partition))
+            return accumulate(values, bounds.window(partition), partition)
         mirrored = Bounds(None, -bounds.lower).window(partition)  # each window then has one value more than the last
-        return accumulate(values[::-1], mirrored)[::-1]
+        return accumulate(values[::-1], mirrored, partition)[::-1]
 
-    def accumulate(values: list[Any], window: Window) -> list[Any]:
-        memory = Memory(WINDOW_MEMORY)
+    def accumulate(values: list[Any], window: Window, partition: Partition) -> list[Any]:
         results: list[Any] = []
-        accumulator, start, end = field.start(memory), 0, 0
+        accumulator, start, end = field.start(Memory(WINDOW_MEMORY)), 0, 0
         for place in range(len(values)):
             first, last = window(place)
             if first != start or last < end:
-                accumulator, start, end = field.start(memory), first, first
-            for value in values[end:last]:
+                accumulator, start, end = field.start(Memory(WINDOW_MEMORY)), first, first
+            for value in each(values[end:last]):
                 accumulator.add(value)
             end = max(end, last)
             result = accumulator.result()
+            if isinstance(result, list | dict):
+                partition.hold.add(VALUE_BYTES * len(result))
             results.append(list(result) if isinstance(result, list) else result)
         return results
 
@@ -53,7 +60,7 @@ def _accumulated(field: Field, bounds: Bounds, *, is_reversible: bool) -> Result
 
 def _rank(partition: Partition, context: Context) -> list[Any]:
     ranks: list[int] = []
-    for place, key in enumerate(partition.keys):
+    for place, key in enumerate(each(partition.keys)):
         is_same = place > 0 and key == partition.keys[place - 1]
         ranks.append(ranks[-1] if is_same else place + 1)
     return ranks
@@ -61,7 +68,7 @@ def _rank(partition: Partition, context: Context) -> list[Any]:
 
 def _dense_rank(partition: Partition, context: Context) -> list[Any]:
     ranks: list[int] = []
-    for place, key in enumerate(partition.keys):
+    for place, key in enumerate(each(partition.keys)):
         is_new = place == 0 or key != partition.keys[place - 1]
         ranks.append((ranks[-1] if ranks else 0) + is_new)
     return ranks
@@ -79,12 +86,12 @@ def _compile_shift(argument: Any, scope: Scope) -> Results:
         raise DocumentError("$shift requires 'by' as an integer value.", Code.FailedToParse)
     check_fields("$shift", argument, {"output", "by", "default"}, {"output"})
     value, distance = scope.compile(argument["output"]), to_integer(argument["by"]) or 0
-    default = scope.compile(argument.get("default"))(None, {})
+    default = scope.compile(argument.get("default"))(None, NO_VARIABLES)
 
     def evaluate(partition: Partition, context: Context) -> list[Any]:
-        values = [value(document, context.variables) for document in partition.documents]
+        values = partition.values(value, context)
         places = range(distance, len(values) + distance)
-        shifted = [values[place] if 0 <= place < len(values) else MISSING for place in places]
+        shifted = [values[place] if 0 <= place < len(values) else MISSING for place in each(places)]
         return [default if one is MISSING else one for one in shifted]
 
     return evaluate
@@ -97,8 +104,8 @@ def _compile_last_value(argument: Any, scope: Scope) -> Results:
 def _running(value: Evaluate, combine: Callable[[Any, Any], Any]) -> Results:
     def evaluate(partition: Partition, context: Context) -> list[Any]:
         results: list[Any] = []
-        for document in partition.documents:
-            results.append(combine(results[-1] if results else None, value(document, context.variables)))
+        for one in each(partition.values(value, context)):
+            results.append(combine(results[-1] if results else None, one))
         return results
 
     return evaluate
@@ -125,6 +132,8 @@ def _compile_moving_average(argument: Any, scope: Scope) -> Results:
 def _compile_output(name: str, spec: Any, sort: Mapping[str, Any], scope: Scope) -> Results:
     if not isinstance(spec, Mapping) or not spec:
         raise DocumentError(f"The field '{name}' must be an object", Code.FailedToParse)
+    if list(spec) == ["window"]:
+        raise DocumentError("Expected a $-prefixed window function", Code.FailedToParse)
     kind, *others = (part for part in spec if part != "window")
     argument = spec[kind]
     if others:
@@ -197,8 +206,8 @@ class _Windows(Step):
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
         variables: Variables = self._context.variables
         for document in documents:
-            self._memory.add(document)
             value = self._partition(document, variables)
+            self._memory.add([document, value], 2 * OBJECT_BYTES + VALUE_BYTES * len(self._fields))
             if isinstance(value, list):
                 raise DocumentError("An expression used to partition cannot evaluate to an array", Code.TypeMismatch)
             key = sort_key(None if value is MISSING else value)
@@ -206,14 +215,15 @@ class _Windows(Step):
         return ()
 
     def finish(self) -> Iterator[Document]:
-        for key in sorted(self._partitions):
+        for key in ordered(self._partitions):
             documents = self._partitions[key]
             if self._order is not None:
-                documents = sorted(documents, key=self._order)
-            partition = Partition(documents, list(map(self._order, documents)) if self._order is not None else [])
-            columns = [field.results(partition, self._context) for field in self._fields]
+                documents = ordered(documents, self._order)
+            keys = list(map(self._order, each(documents))) if self._order is not None else []
+            partition = Partition(documents, keys, Hold())
+            columns = [field.results(partition, self._context) for field in each(self._fields)]
             for place, document in enumerate(documents):
-                for field, column in zip(self._fields, columns, strict=True):
+                for field, column in zip(each(self._fields), columns, strict=True):
                     document = with_value(document, field.path, column[place])
                 yield document
 

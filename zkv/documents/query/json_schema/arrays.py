@@ -4,8 +4,9 @@ import operator
 from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
 from zkv.documents.query.json_schema.rules import Compile, Document, Rule, Schema, Spec, failure, size, typed
-from zkv.documents.values import sort_key
+from zkv.documents.values.order import sort_keys
 
 
 def has_items(keyword: str, operand: Any, spec: Spec) -> Rule:
@@ -28,8 +29,8 @@ def has_unique_items(keyword: str, operand: Any, spec: Spec) -> Rule:
 
     def rule(value: Any) -> Document | None:
         seen = set()
-        for item in value if is_required and isinstance(value, list) else ():
-            key = sort_key(item)
+        items = value if is_required and isinstance(value, list) else ()
+        for item, key in zip(each(items), sort_keys(items), strict=True):
             if key in seen:
                 return failure(keyword, operand, "found a duplicate item", value) | {"duplicatedValue": item}
             seen.add(key)
@@ -54,7 +55,7 @@ def items_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -
         if additional is False and others is None and len(value) > len(first):
             extra = value[len(first) :]
             return failure("additionalItems", False, "found additional items", value) | {"additionalItems": extra}
-        for place, item in enumerate(value):
+        for place, item in enumerate(each(value)):
             schema = first[place] if place < len(first) else others
             if schema is not None and (found := schema(item)):
                 reason = "At least one item did not match the sub-schema"

@@ -4,8 +4,13 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import CURRENT, each, tick
 from zkv.documents.query.json_schema import arrays, objects, values
 from zkv.documents.query.json_schema.rules import Compile, Document, Rule, Schema, Spec, typed
+from zkv.documents.scalars.sizes import (
+    OBJECT_BYTES,
+    metered,
+)
 
 _ANNOTATIONS: Final = ("title", "description")
 _UNSUPPORTED: Final = ("$ref", "$schema", "default", "definitions", "format", "id")
@@ -13,6 +18,13 @@ _UNSUPPORTED: Final = ("$ref", "$schema", "default", "definitions", "format", "i
 
 def compile_schema(spec: Any) -> Schema:
     """Return a function that lists the rules that a value breaks. Raises DocumentError for an invalid schema."""
+    schema = _compile(spec)
+    check = metered(lambda value, _: schema(value))
+    return lambda value: check(value, None)
+
+
+def _compile(spec: Any) -> Schema:
+    tick()
     if not isinstance(spec, dict):
         raise DocumentError("$jsonSchema must be an object", Code.TypeMismatch)
     for keyword in spec:
@@ -23,10 +35,17 @@ def compile_schema(spec: Any) -> Schema:
     if "type" in spec and "bsonType" in spec:
         raise DocumentError("Cannot specify both $jsonSchema keywords 'type' and 'bsonType'", Code.FailedToParse)
     rules = [_RULES[name](name, spec[name], spec) for name in _RULES if name in spec]
-    rules += [_NESTED[name](name, spec[name], spec, compile_schema) for name in _NESTED if name in spec]
+    rules += [_NESTED[name](name, spec[name], spec, _compile) for name in _NESTED if name in spec]
 
     def check(value: Any) -> list[Document]:
-        return [found for rule in rules if (found := rule(value)) is not None]
+        meter = CURRENT.get()
+        used = meter.used
+        broken = [found for rule in each(rules) if (found := rule(value)) is not None]
+        if broken:
+            meter.grow(3 * OBJECT_BYTES * len(broken))
+        else:
+            meter.shrink_to(used)
+        return broken
 
     return check
 
@@ -38,10 +57,12 @@ def _combined(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -> 
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must be a non-empty array", Code.FailedToParse)
 
     def rule(value: Any) -> Document | None:
-        broken = [{"index": place, "details": found} for place, one in enumerate(schemas) if (found := one(value))]
+        broken: list[Document] = [
+            {"index": place, "details": found} for place, one in enumerate(schemas) if (found := one(value))
+        ]
         matching = len(schemas) - len(broken)
         if keyword == "oneOf" and matching > 1:
-            places = [place for place, one in enumerate(schemas) if not one(value)]
+            places = sorted(set(range(len(schemas))) - {one["index"] for one in broken})
             reason = "more than one subschema matched"
             return {"operatorName": keyword, "reason": reason, "matchingSchemaIndexes": places}
         if (matching and keyword != "allOf") or not broken:

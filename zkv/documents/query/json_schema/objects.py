@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each, grow
 from zkv.documents.query.json_schema.rules import Compile, Document, Rule, Schema, Spec, failure, size, typed
 from zkv.documents.query.patterns import pattern_matches, pattern_of
 
@@ -16,9 +17,10 @@ def requires(keyword: str, operand: Any, spec: Spec) -> Rule:
     names = _names(keyword, operand)
 
     def rule(value: Any) -> Document | None:
-        missing = sorted(name for name in names if name not in value) if isinstance(value, Mapping) else []
+        missing = sorted(name for name in each(names) if name not in value) if isinstance(value, Mapping) else []
         if not missing:
             return None
+        grow(8 * len(missing))
         return {"operatorName": keyword, "specifiedAs": {keyword: operand}, "missingProperties": missing}
 
     return rule
@@ -46,7 +48,7 @@ def properties_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compi
         if not isinstance(value, Mapping):
             return None
         broken = []
-        for name, schema in schemas.items():
+        for name, schema in each(schemas.items()):
             if name in value and (found := schema(value[name])):
                 described = {key: operand[name][key] for key in ("title", "description") if key in operand[name]}
                 broken.append({"propertyName": name, **described, "details": found})
@@ -63,7 +65,7 @@ def patterns_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile
         broken = [
             {"propertyName": name, "regexMatched": pattern, "details": found}
             for name, item in (value.items() if isinstance(value, Mapping) else ())
-            for pattern, matches, schema in patterns
+            for pattern, matches, schema in each(patterns)
             if matches(name) and (found := schema(item))
         ]
         return {"operatorName": keyword, "details": broken} if broken else None
@@ -82,7 +84,12 @@ def others_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) 
     def rule(value: Any) -> Document | None:
         if operand is True or not isinstance(value, Mapping):
             return None
-        others = [name for name in value if name not in named and not any(matches(name) for _, matches, _ in patterns)]
+        others = [
+            name
+            for name in each(value)
+            if name not in named and not any(matches(name) for _, matches, _ in each(patterns))
+        ]
+        grow(8 * len(others))
         if schema is None:
             found = {"operatorName": keyword, "specifiedAs": {keyword: False}, "additionalProperties": others}
             return found if others else None
@@ -104,7 +111,7 @@ def dependencies_match(keyword: str, operand: Any, spec: Spec, compile_spec: Com
     def rule(value: Any) -> Document | None:
         broken = [
             {"conditionalProperty": name, "details": found}
-            for name, schema in (parts.items() if isinstance(value, Mapping) else ())
+            for name, schema in (each(parts.items()) if isinstance(value, Mapping) else ())
             if name in value and (found := schema(value))
         ]
         return {"operatorName": keyword, "failingDependencies": broken} if broken else None

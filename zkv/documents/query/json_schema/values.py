@@ -5,6 +5,7 @@ from fractions import Fraction
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
 from zkv.documents.query.comparisons import in_range
 from zkv.documents.query.json_schema.rules import Document, Rule, Spec, failure, number, size, typed
 from zkv.documents.query.patterns import pattern_matches, pattern_of
@@ -39,7 +40,7 @@ def is_one_of(keyword: str, operand: Any, spec: Spec) -> Rule:
     """`enum`."""
     if not typed(keyword, operand, list, "an array"):
         raise DocumentError(f"$jsonSchema keyword '{keyword}' cannot be an empty array", Code.FailedToParse)
-    allowed = {sort_key(value) for value in operand}
+    allowed = {sort_key(value) for value in each(operand)}
     return lambda value: (
         None if sort_key(value) in allowed else failure(keyword, operand, "value was not found in enum", value)
     )

@@ -12,8 +12,9 @@ from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefe
 from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
+from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
-from zkv.documents.store.bson_codec import Document, decode, encode
+from zkv.documents.store.bson_codec import Document, decode, encode_result
 from zkv.documents.store.change_streams.options import Scope, StreamOptions
 from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.records import DROP_DATABASE, RENAME, SHARD, UPDATE
@@ -96,7 +97,7 @@ class ChangeStream:
         for _ in range(min(limits.CHANGES_AT_ONCE, len(self._changes))):
             yield from self._add_change(self._changes.popleft())
         if self._changes:
-            yield from self._state.compute(_pause)
+            tick()
             return
         self._progress.end_batch(self._behind, is_settled=self._rows.is_settled)
         if not self._ready and not self._is_ended:
@@ -181,7 +182,7 @@ class ChangeStream:
             if result.get("_id") != identity:
                 what = "Encountered an event whose _id field, which contains the resume token, was modified by"
                 raise DocumentError(f"{what} the pipeline", Code.ChangeStreamFatalError, details=_FINAL)
-            content = encode(result)
+            content = encode_result(result)
             self._ready.append((content, token))
             self._ready_bytes += len(content)
 
@@ -199,10 +200,6 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
     if start.prefix:
         names[start.prefix] = Namespace(*scope)
     return ChangeStream(state, options, feed, start, names)
-
-
-def _pause() -> None:
-    """Compute nothing: the runner does other work meanwhile."""
 
 
 def _prefix(state: StoreState, scope: Scope) -> Steps[bytes]:

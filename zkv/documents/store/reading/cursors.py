@@ -5,8 +5,9 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, Protocol
 
-from zkv.documents.store.bson_codec import Document, encode
-from zkv.documents.store.parallel import Compute
+from zkv.documents.meter import tick
+from zkv.documents.store.bson_codec import Document, encode, encode_result
+from zkv.documents.store.parallel import at_once
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import Stored
@@ -68,21 +69,23 @@ class FindCursor:
         return batch
 
     def _content(self, stored: Stored) -> bytes:
-        return stored.row.value if self._projection is None else encode(self._projection(stored.document))
+        if self._projection is None:
+            return stored.row.value
+        tick()
+        return encode(self._projection(stored.document))
 
 
 class ResultCursor:
     """Results that are computed in this process, such as those of a pipeline."""
 
-    def __init__(self, results: Iterator[Document], compute: Compute) -> None:
+    def __init__(self, results: Iterator[Document]) -> None:
         self.is_exhausted = False
-        self._results = map(encode, results)
-        self._compute = compute
+        self._results = map(encode_result, results)
         self._next: bytes | None = None
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
         """See Cursor."""
-        return (yield from self._compute(partial(self._take, count, byte_limit)))
+        return at_once(partial(self._take, count, byte_limit))
 
     def _take(self, count: int, byte_limit: int) -> list[bytes]:
         """The next results. One more is computed, to know whether there are further ones."""

@@ -3,8 +3,11 @@
 from functools import partial
 from typing import Any
 
+from zkv.documents.aggregation.stage import Memory
 from zkv.documents.collation import Collation, fold
+from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import distinct_values
+from zkv.documents.scalars.sizes import OBJECT_BYTES
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.requests import Steps
 from zkv.documents.values import sort_key
@@ -18,9 +21,13 @@ def distinct(matches: Matches, path: str, collation: Collation | None) -> Steps[
 
 def _values(matches: Matches, path: str, collation: Collation | None) -> Steps[list[Any]]:
     found: dict[SortKey, Any] = {}
+    memory = Memory("distinct too big")
     while not matches.is_finished:
         page = yield from matches.next_page()
-        for value in distinct_values([stored.document for stored in page], path):
+        for value in distinct_values([stored.document for stored in each(page)], path):
             key = value if collation is None else fold(value, collation)
-            found.setdefault(sort_key(key), value)
-    return [found[key] for key in sorted(found)]
+            tick()
+            if (order := sort_key(key)) not in found:
+                memory.add(value, OBJECT_BYTES)
+                found[order] = value
+    return [found[key] for key in each(ordered(found))]

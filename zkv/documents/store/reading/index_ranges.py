@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from bson import ObjectId
 
+from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Index
@@ -48,8 +49,8 @@ def use_index(index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any]) ->
         found = ranges.get(path)
         if found is None or (index.is_multikey and _shares_array(index, place)):
             break
-        if not all(map(_is_point, found)):
-            last = found
+        if not all(map(_is_point, each(found))):
+            last = found if not points or _count([*points, found]) <= limits.RANGES_MAX else None
             break
         points.append(found)
         if _count(points) > limits.RANGES_MAX:
@@ -108,7 +109,7 @@ def _implies(spec: Mapping[str, Any], ranges: Ranges, path: str, condition: Any)
     if not _is_comparison(condition):
         return False
     allowed = intervals({path: condition}, has_arrays=False)[path]
-    return all(any(_contains(outer, inner) for outer in allowed) for inner in found)
+    return all(any(_contains(outer, inner) for outer in each(allowed)) for inner in found)
 
 
 def _contains(outer: Interval, inner: Interval) -> bool:
@@ -120,7 +121,7 @@ def _contains(outer: Interval, inner: Interval) -> bool:
 
 def _excludes_missing(found: Sequence[Interval] | None) -> bool:
     null = sort_key(None)
-    return found is not None and all(sort_key(one.low) > null or sort_key(one.high) < null for one in found)
+    return found is not None and all(sort_key(one.low) > null or sort_key(one.high) < null for one in each(found))
 
 
 def _is_exact(index: Index, spec: Mapping[str, Any], used: set[str]) -> bool:
@@ -140,7 +141,7 @@ def _is_comparison(condition: Any) -> bool:
     if not _COMPARISONS.issuperset(condition):
         return False
     operands = [one for name, value in condition.items() for one in (value if name == "$in" else [value])]
-    return bool(condition) and all(map(_is_plain, operands))
+    return bool(condition) and all(map(_is_plain, each(operands)))
 
 
 def _is_plain(value: Any) -> bool:
@@ -172,7 +173,7 @@ def _key_ranges(
     ]
     ends = [(b"", _AFTER)]
     if last is not None:
-        ends = [one.key_range(descending=descending[len(points)]) for one in last]
+        ends = [one.key_range(descending=descending[len(points)]) for one in each(last)]
     found = sorted(
         _shortened(b"".join(prefix) + low, b"".join(prefix) + high) for prefix in product(*parts) for low, high in ends
     )

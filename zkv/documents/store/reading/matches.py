@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from zkv.documents.collation import Collation, compile_collated_filter, fold
 from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store import limits
@@ -221,7 +222,7 @@ class Matches:
         self.examined += len(found)
         if self.plan.needs_filter:
             matches = self.filter.matches
-            found = [one for one in found if matches(one.document)]
+            found = [one for one in each(found) if matches(one.document)]
         self.is_finished = self._source.is_finished
         return found
 

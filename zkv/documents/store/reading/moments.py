@@ -16,6 +16,7 @@ from zkv.core.client.request import READ, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest
+from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.keys import CATALOGUE, COUNT, INDEXES, MARKERS, PIECE, SLASH, TABLE, group_of, kind_of
 from zkv.documents.store.parallel import Together
@@ -105,7 +106,7 @@ def _on_snapshot(
 
 
 def _answer_from(state: StoreState, rows: SnapshotRows, batch: Sequence[Request[Any]]) -> Steps[list[Any]]:
-    yield from state.compute(lambda: None)  # answers from memory must not keep other operations waiting
+    tick()  # answers from memory must not keep other operations waiting
     answers: list[Any] = []
     for request in cast(Sequence[KeyRequest[Any]], batch):
         items: Any = request.items

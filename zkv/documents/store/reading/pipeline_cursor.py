@@ -6,9 +6,9 @@ from functools import partial
 from itertools import islice
 
 from zkv.documents.aggregation.stage import Chain
+from zkv.documents.meter import Hold
 from zkv.documents.store import limits
-from zkv.documents.store.bson_codec import Document, encode
-from zkv.documents.store.parallel import Compute
+from zkv.documents.store.bson_codec import Document, encode_result
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.requests import Steps
@@ -16,22 +16,20 @@ from zkv.documents.store.stored_documents import Stored
 
 
 class PipelineCursor:
-    """See Cursor. It has in memory what the stages keep, and the results of one page.
+    """See Cursor. It has in memory what the stages keep, and a page of results.
 
     `start` begins a run of the stages. `documents`: all of `matches`, if they were read already.
     """
 
-    def __init__(
-        self, matches: Matches, start: Callable[[], Chain], compute: Compute, documents: list[Stored] | None
-    ) -> None:
+    def __init__(self, matches: Matches, start: Callable[[], Chain], documents: list[Stored] | None) -> None:
         self._first = documents or []
         self._is_begun = documents is not None
         self._matches = matches
         self._start = start
-        self._compute = compute
         self._ready: deque[bytes] = deque()
         self._run = start()
-        self._last: Iterator[Document] = self._run.finish()
+        self._results: Iterator[Document] = iter(())  # of the last page, or of the end of the stages
+        self._is_fed = False
         self._is_finished = False
 
     @property
@@ -49,7 +47,7 @@ class PipelineCursor:
 
     def _first_batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
         self._run = self._start()
-        self._ready, self._last, self._is_finished = deque(), self._run.finish(), False
+        self._ready, self._results, self._is_fed, self._is_finished = deque(), iter(()), False, False
         return self._batch(count, byte_limit)
 
     def _batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
@@ -66,13 +64,20 @@ class PipelineCursor:
             batch.append(self._ready.popleft())
 
     def _compute_more(self) -> Steps[None]:
-        if self._first or not (self._matches.is_finished or self._run.is_full):
-            page, self._first = self._first or (yield from self._matches.next_page()), []
-            self._ready.extend((yield from self._compute(partial(self._feed, page))))
+        """Compute a page of results. If the stages have none, give them the next documents."""
+        size = 0
+        for content in map(encode_result, islice(self._results, limits.PAGE_ROWS)):
+            self._ready.append(content)
+            size += len(content)
+            if size > limits.PAGE_BYTES:
+                break
+        self._hold = Hold(size)
+        if self._ready:
             return
-        last = yield from self._compute(lambda: list(map(encode, islice(self._last, limits.PAGE_ROWS))))
-        self._is_finished = not last
-        self._ready.extend(last)
-
-    def _feed(self, page: list[Stored]) -> list[bytes]:
-        return list(map(encode, self._run.feed(stored.document for stored in page)))
+        if self._is_fed:
+            self._is_finished = True
+        elif self._first or not (self._matches.is_finished or self._run.is_full):
+            page, self._first = self._first or (yield from self._matches.next_page()), []
+            self._results = iter(self._run.feed(stored.document for stored in page))
+        else:
+            self._results, self._is_fed = self._run.finish(), True

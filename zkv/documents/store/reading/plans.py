@@ -5,6 +5,7 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import Collation, fold, fold_filter, without_strings
 from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
 from zkv.documents.query import intervals
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.parallel import RunAll
@@ -164,10 +165,10 @@ def _by_id(spec: Mapping[str, Any], sort: Mapping[str, Any]) -> Plan:
     found = intervals(spec, has_arrays=False).get("_id")
     if found is None:
         return Plan(reverse=reverse, is_sorted=is_sorted, is_exact=not spec, needs_filter=bool(spec))
-    if all(sort_key(one.low) == sort_key(one.high) for one in found):
-        ids = tuple(encode_key(one.low) for one in (reversed(found) if reverse else found))
+    if all(sort_key(one.low) == sort_key(one.high) for one in each(found)):
+        ids = tuple(encode_key(one.low) for one in each(found[::-1] if reverse else found))
         return Plan(ids=ids, is_sorted=is_sorted)
-    ranges = [one.key_range() for one in found]
+    ranges = [one.key_range() for one in each(found)]
     return Plan(ranges=(KeyRange(ranges[0][0], ranges[-1][1]),), reverse=reverse, is_sorted=is_sorted)
 
 

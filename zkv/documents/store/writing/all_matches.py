@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from itertools import islice, takewhile
 
 from zkv.documents.errors import DocumentError
+from zkv.documents.meter import tick
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.reading.large_documents import read_documents
@@ -86,8 +87,12 @@ class _Writer:
                 raise refused.error from None
             self._most = len(some) // 2
             raise Interfered from None
-        # The document with the error comes first in the next attempt.
-        done = len(some) if error is None else [one.encoded_id for one in some].index(current[matched].encoded_id)
+        # The first document that is not done comes first in the next attempt.
+        done = (
+            len(some)
+            if matched == len(current)
+            else [one.encoded_id for one in some].index(current[matched].encoded_id)
+        )
         del self._pending[:done]
         self.matched += matched
         self.changed += len(changes)
@@ -96,10 +101,14 @@ class _Writer:
     def _changes(
         self, collection: Collection, some: Sequence[Stored]
     ) -> tuple[int, list[Change], DocumentError | None]:
-        """The number of documents before the first that is refused, their changes, and its error."""
+        """The number of documents before the first that is refused or does not fit, their changes, and its error."""
         state, update = self._state, self._update
         changes: list[Change] = []
+        size = 0
         for place, stored in enumerate(some):
+            if size > limits.WRITE_BYTES:
+                return place, changes, None
+            tick()
             try:
                 if update is None:
                     effect = Effect(stored, None, True)
@@ -111,6 +120,7 @@ class _Writer:
             except DocumentError as error:
                 return place, changes, error
             changes += [change] if change is not None else []
+            size += len(effect.after.content) if effect.is_changed and effect.after is not None else 0
         return len(some), changes, None
 
     def _read_again(self, collection: Collection, some: Sequence[Stored]) -> Steps[list[Stored]]:

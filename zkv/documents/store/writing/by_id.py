@@ -2,7 +2,7 @@
 
 These are the statements of one command, such as those of pymongo's `bulk_write`, or the changes of one document by
 several callers. The first job in the queue of a document also does those after it. The others look after each round
-trip.
+trip. A job that computes for long leaves the queue, so that it delays no other caller and has its own limits.
 """
 
 from collections.abc import Callable, Sequence
@@ -11,7 +11,8 @@ from functools import partial
 from itertools import takewhile
 
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError
+from zkv.documents.meter import CURRENT, NotBrief
 from zkv.documents.query import EVERYTHING, compile_filter, is_plain
 from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Collection, Namespace
@@ -100,13 +101,19 @@ def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Ans
     try:
         while job.outcome is None:
             if next(one for one in queue if one.outcome is None) is job:
-                yield from _Runner(state, lambda: _next_jobs(queue), limits.QUEUE_JOBS).run(namespace, job)
+                yield from _Runner(state, lambda: _next_jobs(queue), limits.QUEUE_JOBS, is_shared=True).run(
+                    namespace, job
+                )
             else:
                 yield from _wait(state, namespace, job)
+    except NotBrief:
+        pass
     finally:
         queue.remove(job)
         if not queue:
             state.queues.pop((namespace, job.encoded_id), None)
+    if job.outcome is None:
+        yield from _Runner(state, lambda: [job], 1).run(namespace, job)
     return job.answer()
 
 
@@ -130,17 +137,27 @@ class JobGroup:
 
 
 class _Runner:
-    """Does the first of the `waiting` jobs, and those after it that fit into the same log entry, at most `most`."""
+    """Does the first of the `waiting` jobs, and those after it that fit into the same log entry, at most `most`.
 
-    __slots__ = ("_most", "_state", "_stops_at_error", "_waiting")
+    `is_shared`: the jobs are those of several callers. If the first one computes for long, `run` raises NotBrief.
+    """
+
+    __slots__ = ("_is_shared", "_most", "_state", "_stops_at_error", "_waiting")
 
     def __init__(
-        self, state: StoreState, waiting: Callable[[], Sequence[Job]], most: int, *, stops_at_error: bool = False
+        self,
+        state: StoreState,
+        waiting: Callable[[], Sequence[Job]],
+        most: int,
+        *,
+        stops_at_error: bool = False,
+        is_shared: bool = False,
     ) -> None:
         self._state = state
         self._waiting = waiting
         self._most = most
         self._stops_at_error = stops_at_error
+        self._is_shared = is_shared
 
     def run(self, namespace: Namespace, first: Job) -> Steps[None]:
         """End the first job, at least."""
@@ -239,10 +256,12 @@ class _Runner:
         changes: list[Change] = []
         # The event of an insert or a replacement has the document of the log entry, so no change may follow in it.
         final: set[bytes] = set()
+        meter, size = CURRENT.get(), 0
         for job in jobs:
             encoded = job.encoded_id
-            if encoded in final:
+            if encoded in final or size > limits.WRITE_BYTES:
                 break
+            meter.is_brief = self._is_shared
             try:
                 answer, change = job.run(self._state, collection, bucket, documents[encoded])
             except DocumentError as error:
@@ -250,10 +269,17 @@ class _Runner:
                 if self._stops_at_error:
                     break
                 continue
+            except (NotBrief, *LIMITS_OF_PYTHON):
+                if not outcomes:
+                    raise
+                break  # until it is the first
+            finally:
+                meter.is_brief = False
             outcomes.append(answer)
             if change is not None:
                 changes.append(change)
                 after = change.after
+                size += len(after.content) if after is not None else 0
                 documents[encoded] = Stored(bucket, encoded, Row(0, after.content)) if after is not None else None
                 if change.before is None or change.is_replacement:
                     final.add(encoded)

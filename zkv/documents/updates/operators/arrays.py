@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 from bson import Regex
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each, grow
 from zkv.documents.query import compile_filter
 from zkv.documents.scalars.numbers import is_number, to_integer
 from zkv.documents.scalars.sorting import sort_elements
@@ -27,6 +28,7 @@ class _Push(NamedTuple):
 
     def apply(self, old: list[Any]) -> list[Any]:
         position = len(old) if self.position is None else self.position
+        grow(8 * len(self.values))
         result = old[:position] + self.values + old[position:]
         if self.sort is not None:
             result = sort_elements(result, self.sort)
@@ -108,7 +110,7 @@ def compile_add_to_set(path: str, argument: Any) -> Modifier:
         if len(argument) > 1:
             raise DocumentError(f"Found unexpected fields after $each in $addToSet: {shown(argument)}")
     new: dict[Any, Any] = {}
-    for value in values:
+    for value in each(values):
         new.setdefault(sort_key(value), value)
 
     def change(value: Any, situation: Situation, path: str) -> Any:
@@ -116,8 +118,9 @@ def compile_add_to_set(path: str, argument: Any) -> Modifier:
             message = f"Cannot apply $addToSet to non-array field. Field named '{path.rpartition('.')[2]}'"
             raise DocumentError(f"{message} has non-array type {type_name(value)}")
         old = [] if value is MISSING else value
-        present = set(map(sort_key, old))
-        return old + [item for key, item in new.items() if key not in present]
+        present = set(map(sort_key, each(old)))
+        grow(8 * len(new))
+        return old + [item for key, item in each(new.items()) if key not in present]
 
     return Modifier(change)
 
@@ -150,7 +153,7 @@ def compile_pull_all(path: str, argument: Any) -> Modifier:
     """`$pullAll`: removes the elements that equal one of the argument's."""
     if not isinstance(argument, list):
         raise DocumentError(f"$pullAll requires an array argument but was given a {type_name(argument)}")
-    removed = set(map(sort_key, argument))
+    removed = set(map(sort_key, each(argument)))
     return _removal(lambda value: sort_key(value) in removed)
 
 
@@ -173,6 +176,6 @@ def _removal(is_removed: Callable[[Any], bool]) -> Modifier:
             return value
         if not isinstance(value, list):
             raise DocumentError("Cannot apply $pull to a non-array value")
-        return [item for item in value if not is_removed(item)]
+        return [item for item in each(value) if not is_removed(item)]
 
     return Modifier(change, Obstacle.TRAVERSES)

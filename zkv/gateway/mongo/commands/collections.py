@@ -8,6 +8,7 @@ import bson
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
 from zkv.documents.store.collection import Namespace
+from zkv.documents.store.parallel import at_once
 from zkv.documents.store.validation import OPTIONS
 from zkv.gateway.mongo.call import Call, Command, Reply
 from zkv.gateway.mongo.rights import may_see
@@ -55,11 +56,16 @@ def _namespace(text: str) -> Namespace:
 async def list_collections(call: Call) -> Reply:
     """The collections of the database."""
     found = await call.run(call.store.list_collections(call.database))
-    matches = compile_filter(call.document("filter")).matches
-    listed = [one for one in found if matches(one) and may_see(call, call.database, one["name"])]
+    listed = await _matching(call, [one for one in found if may_see(call, call.database, one["name"])])
     if call.command.get("nameOnly"):
         listed = [{"name": one["name"], "type": one["type"]} for one in listed]
     return _all_documents(f"{call.database}.$cmd.listCollections", listed)
+
+
+async def _matching(call: Call, found: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """The entries of a list that match the filter of the command."""
+    spec = call.document("filter")
+    return await call.run(at_once(lambda: list(filter(compile_filter(spec).matches, found))))
 
 
 async def list_databases(call: Call) -> Reply:
@@ -70,8 +76,7 @@ async def list_databases(call: Call) -> Reply:
         for one in databases:
             size = (await _database_stats(call, one["name"]))["dataSize"]
             one |= {"sizeOnDisk": bson.Int64(size), "empty": not size}
-    matches = compile_filter(call.document("filter")).matches
-    listed = [one for one in databases if matches(one)]
+    listed = await _matching(call, databases)
     if call.command.get("nameOnly"):
         return {"databases": listed, "ok": 1.0}
     total = sum(one["sizeOnDisk"] for one in listed)

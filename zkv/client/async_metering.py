@@ -1,0 +1,179 @@
+"""Runs operations on documents on an event loop, so that no computation holds the loop.
+
+The code between two requests of an operation runs in a greenlet. When the meter finds that its slice is used up, the
+greenlet switches back to the loop. Paused computations continue one at a time, with turns of the loop between them, so
+their number does not matter to other clients. There is no thread, and the simulator runs this code as it is.
+"""
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, TypeVar
+from weakref import WeakKeyDictionary
+
+from greenlet import getcurrent, greenlet
+
+from zkv.core.client.request import Request
+from zkv.documents import limits
+from zkv.documents.errors import LIMITS_OF_PYTHON, refusal_for
+from zkv.documents.meter import CURRENT, Meter, NotBrief
+from zkv.documents.store.requests import Steps
+from zkv.errors import ZkvError
+from zkv.net import machine
+
+T = TypeVar("T")
+_LOOP_TURNS: Final = 4  # between two slices; a request of another client needs several
+
+
+async def run_metered(
+    steps: Steps[T], ask: Callable[[Request[Any]], Awaitable[Any]], check: Callable[[], object] = bool
+) -> T:
+    """Run an operation. `ask` answers its requests. `check` raises ZkvError if a long computation must end."""
+    meter = _LoopMeter(steps)
+    try:
+        while True:
+            if meter.slices or not meter.run_slice():
+                await meter.run_in_turns(check)
+            if meter.request is None:
+                result: T = meter.value
+                return result
+            try:
+                meter.value = await ask(meter.request)
+            except ZkvError as error:
+                meter.error = error
+    except ZkvError as error:
+        raise error.with_traceback(None) from error.__cause__  # its frames can have large values
+    except LIMITS_OF_PYTHON as error:
+        raise refusal_for(error) from None
+
+
+class _LoopMeter(Meter):
+    """`value` or `error` goes into the next step. After it, `request` is the next one, or `value` is the result."""
+
+    value: Any = None
+    error: BaseException | None = None
+    request: Request[Any] | None = None
+    slices = 0  # that ended with a pause
+    _worker: greenlet | None = None  # while it is paused
+
+    def __init__(self, steps: Steps[Any]) -> None:
+        self._steps = steps
+        self.clock = machine.monotonic_s
+
+    def run_slice(self) -> bool:
+        """Begin or continue a step. Returns whether it has ended. Raises its error."""
+        worker = self._worker or _IDLE.__dict__.pop("worker", None) or _new_worker()
+        self._worker = None
+        worker.parent = getcurrent()
+        self.steps, self.end_s = limits.SLICE_STEPS, self.clock() + limits.SLICE_S
+        worker.switch(self)
+        if self._worker is not None:
+            self.slices += 1
+            return False
+        _IDLE.worker = worker
+        if self.error is not None:
+            raise self._take_error()
+        return True
+
+    async def run_in_turns(self, check: Callable[[], object]) -> None:
+        """Run slices until the step has ended."""
+        turns = _TURNS.setdefault(asyncio.get_running_loop(), _Turns())
+        while True:
+            try:
+                await turns.wait(self.slices)
+                if self._worker is not None:
+                    check()
+            except ZkvError as error:
+                self.error = error  # `pause` raises it, so the operation cleans up as after a failed request
+            except BaseException as error:  # a cancellation
+                if self._worker is not None:
+                    self.error = error
+                    self.run_slice()
+                raise
+            if self.run_slice():
+                return
+
+    def step(self) -> None:
+        """In the greenlet: run the operation up to its next request."""
+        token = CURRENT.set(self)
+        try:
+            self.request = self._steps.send(self.value) if self.error is None else self._steps.throw(self._take_error())
+        except StopIteration as end:
+            self.request, self.value = None, end.value
+        except ZkvError as error:  # any other ends the greenlet, and `switch` raises it
+            self.error = error
+        CURRENT.reset(token)
+
+    def pause(self) -> None:
+        """In the greenlet: switch to the loop until the next turn."""
+        if self.is_brief:
+            raise NotBrief
+        self._worker = getcurrent()
+        _to_loop()
+        if self.error is not None:
+            raise self._take_error()
+
+    def _take_error(self) -> BaseException:
+        error, self.error = self.error, None
+        assert error is not None
+        return error
+
+
+def _to_loop() -> Any:
+    parent = getcurrent().parent
+    assert parent is not None
+    return parent.switch()
+
+
+def _work() -> None:
+    while True:
+        _to_loop().step()
+
+
+def _new_worker() -> greenlet:
+    worker = greenlet(_work)
+    worker.switch()
+    return worker
+
+
+class _Turns:
+    """The paused computations of one loop.
+
+    Every second turn is for the one that has had the fewest, so that a short one ends soon beside endless ones. The
+    others are for the one that has waited longest.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: dict[asyncio.Future[None], int] = {}
+        self._is_scheduled = False
+        self._is_for_shortest = False
+
+    async def wait(self, slices: int) -> None:
+        """Return when the caller may run one slice. `slices`: how many it has had."""
+        loop = asyncio.get_running_loop()
+        turn = loop.create_future()
+        self._waiting[turn] = slices
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            loop.call_soon(self._give, loop, _LOOP_TURNS)
+        try:
+            await turn
+        finally:
+            self._waiting.pop(turn, None)
+
+    def _give(self, loop: asyncio.AbstractEventLoop, delay: int) -> None:
+        if not self._waiting:
+            self._is_scheduled = False
+            return
+        if not delay:
+            self._is_for_shortest = not self._is_for_shortest
+            waiting = self._waiting
+            turn = min(waiting, key=waiting.__getitem__) if self._is_for_shortest else next(iter(waiting))
+            del waiting[turn]
+            if not turn.done():
+                turn.set_result(None)
+        loop.call_soon(self._give, loop, delay - 1 if delay else _LOOP_TURNS)
+
+
+_IDLE: Final = threading.local()  # `worker`: a greenlet without a step; a new one costs ten times a switch
+_TURNS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _Turns]] = WeakKeyDictionary()

@@ -1,0 +1,36 @@
+"""Limits of the query language: filters, projections, updates, expressions and pipelines.
+
+Read them at the time of use, as `limits.ARRAY_VALUES_MAX`: tests make them small. Sizes in memory are estimates.
+"""
+
+_MIB = 1024 * 1024
+
+# Memory
+EXPRESSION_BYTES_MAX = 192 * _MIB  # of memory for the expressions on one document; above it, error 146
+STAGE_BYTES_MAX = 100 * _MIB  # of BSON that one stage of a pipeline keeps; above it, error 292
+# Of memory for the expressions, stages and cursors of all pipelines of a process. Above it, error 146.
+PROCESS_BYTES_MAX = 512 * _MIB
+RESERVE_BYTES = 64 * _MIB  # the last part of PROCESS_BYTES_MAX, which only small operations can use
+SMALL_OPERATION_BYTES = 4 * _MIB
+
+# Values
+RESULT_BYTES_MAX = 16 * _MIB + 16 * 1024  # of BSON in a computed document; above it, error 10334
+STRING_BYTES_MAX = 16 * _MIB  # of a computed string; above it, error 10334
+ARRAY_VALUES_MAX = 4_000_000  # of a computed array; above it, error 146
+PADDING_VALUES_MAX = 1_500_000  # nulls that an update adds to an array to reach a position; above it, error 34
+DOCUMENT_LEVELS_MAX = 100  # of objects and arrays in a stored document, a filter or a pipeline; above it, error 15
+RESULT_LEVELS_MAX = 200  # of objects and arrays in a computed document, and parts of a path; above it, error 15
+SORT_FIELDS_MAX = 32  # of one sort order; above it, error 13103
+PIPELINE_STAGES_MAX = 1_000  # of one pipeline; above it, error 7749501
+
+# Regular expressions
+PATTERN_CHARACTERS_MAX = 32_764  # of a regular expression; above it, error 51091
+# Ranges in all character classes of a regular expression; `\p{L}` has about 1,000. Above it, error 51091.
+PATTERN_RANGES_MAX = 20_000
+# That a regular expression with groups to return, back references or lookarounds can need for one text in the worst
+# case. Above it, error 146.
+PATTERN_STEPS_MAX = 5_000_000
+
+# On an event loop, a computation pauses after this time, or after this many steps if the clock is simulated.
+SLICE_S = 0.002
+SLICE_STEPS = 20_000

@@ -1,0 +1,148 @@
+"""The meter of the running operation: all evaluation reports its work and its memory here.
+
+Time: code whose work a client decides calls `tick`, or loops over `each`. When the slice of the operation is used up,
+its runner serves others and then continues it, or ends it with a ZkvError. So other operations can run at each tick.
+
+Memory: `grow` counts what an evaluation allocates, before it does. Frees are not seen, so the count is an upper bound;
+`scalars.sizes` lowers it to what is still in use. A `Hold` counts memory that outlives an evaluation.
+"""
+
+import heapq
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextvars import ContextVar
+from itertools import chain, islice
+from math import inf
+from typing import Any, Final, TypeVar
+
+from zkv.documents import limits
+from zkv.documents.errors import Code, DocumentError
+
+T = TypeVar("T")
+_LOOP_ITEMS: Final = 64  # between two ticks
+_SORT_ITEMS: Final = 2_048  # between two ticks
+_GRAIN_BYTES: Final = 64 * 1024  # the count of the process follows that of an evaluation in such steps
+
+
+class NotBrief(Exception):
+    """A computation that may not pause has used up the slice. See `Meter.is_brief`."""
+
+
+class Meter:
+    """The work and the memory of one operation. This one never pauses: it is for a caller with its own thread."""
+
+    clock: Callable[[], float] = float
+    end_s = inf  # of the slice
+    steps: float = inf  # that are left of the slice
+    is_brief = False  # other callers wait for the computation: `pause` raises NotBrief
+    is_evaluating = False
+    used = 0  # bytes, by the evaluation in progress
+    grown = 0  # bytes that the operation has added to the count of the process
+    _covered = _GRAIN_BYTES  # up to this, `used` needs no check
+    _hold: "Hold | None" = None
+
+    def pause(self) -> None:
+        """Let others run, and begin a new slice. Raises ZkvError if the operation must end."""
+
+    def grow(self, size: int) -> None:
+        """Count bytes that the evaluation allocates. Raises DocumentError."""
+        self.used += size
+        if self.used > self._covered:
+            if self.used > limits.EXPRESSION_BYTES_MAX:
+                what = f"the expression would use too much memory: more than {limits.EXPRESSION_BYTES_MAX} bytes"
+                raise DocumentError(what, Code.ExceededMemoryLimit)
+            self._hold = self._hold or Hold()
+            self._hold.add(self.used + _GRAIN_BYTES - self._hold.size)
+            self._covered = self._hold.size
+
+    def shrink_to(self, used: int) -> None:
+        """Note that the evaluation uses no more than this."""
+        self.used = used
+        if self._hold is not None and used + _GRAIN_BYTES < self._covered:
+            self._covered = used + _GRAIN_BYTES
+            self._hold.add((self._covered if used else 0) - self._hold.size)
+
+
+CURRENT: Final[ContextVar[Meter]] = ContextVar("meter", default=Meter())  # noqa: B039  # for code without a runner
+
+
+class _Process:
+    size = 0
+
+
+class Hold:
+    """Bytes that count for the process as long as this object exists. Keep it beside the values that use them."""
+
+    __slots__ = ("size",)
+    process: Final = _Process()  # not a global, which is gone when the last objects are deleted at exit
+
+    def __init__(self, size: int = 0) -> None:
+        self.size = 0
+        if size:
+            self.add(size)
+
+    def add(self, size: int) -> None:
+        """Count further bytes, or fewer. Raises DocumentError."""
+        if size > 0:
+            meter = CURRENT.get()
+            meter.grown += size
+            reserve = limits.RESERVE_BYTES if meter.grown > limits.SMALL_OPERATION_BYTES else 0
+            if self.process.size + size > limits.PROCESS_BYTES_MAX - reserve:
+                what = f"the queries of this process would use more than {limits.PROCESS_BYTES_MAX} bytes of memory"
+                raise DocumentError(f"{what}; keep less in the query, or repeat it later", Code.ExceededMemoryLimit)
+        self.size += size
+        self.process.size += size
+
+    def __del__(self) -> None:
+        self.process.size -= self.size
+
+
+def held_bytes() -> int:
+    """Return the memory that all operations and cursors of the process count."""
+    return Hold.process.size
+
+
+def tick() -> None:
+    """Count a step of work. Other operations can run meanwhile. Raises ZkvError if the operation must end."""
+    meter = CURRENT.get()
+    meter.steps -= 1
+    if meter.steps < 0 or meter.clock() > meter.end_s:
+        meter.pause()
+
+
+def grow(size: int) -> None:
+    """Count bytes that the evaluation is about to allocate. Raises DocumentError."""
+    CURRENT.get().grow(size)
+
+
+def each(items: Collection[T]) -> Iterable[T]:
+    """Return the items for one loop, which ticks at its start and after some items."""
+    if len(items) > _LOOP_ITEMS:
+        return chain.from_iterable(_parts(iter(items), _LOOP_ITEMS))
+    tick()
+    return items
+
+
+def _parts(items: Iterator[T], size: int) -> Iterator[list[T]]:
+    while part := list(islice(items, size)):
+        tick()
+        yield part
+
+
+def ticking(function: Callable[[Any], T]) -> Callable[[Any], T]:
+    """Return the function with a tick before each call."""
+
+    def call(value: Any) -> T:
+        tick()
+        return function(value)
+
+    return call
+
+
+def ordered(items: Collection[T], key: Callable[[T], Any] | None = None, *, reverse: bool = False) -> list[T]:
+    """Return what `sorted` returns, with ticks."""
+    values = list(items)
+    keys: list[Any] = values if key is None else list(map(key, each(values)))
+    key_at = keys.__getitem__
+    runs = [sorted(part, key=key_at, reverse=reverse) for part in _parts(iter(range(len(keys))), _SORT_ITEMS)]
+    merged = iter(runs[0]) if len(runs) == 1 else heapq.merge(*runs, key=key_at, reverse=reverse)
+    return [values[place] for part in _parts(iter(merged), _LOOP_ITEMS) for place in part]

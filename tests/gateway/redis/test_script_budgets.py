@@ -176,6 +176,16 @@ def test_endless_scripts_on_many_connections_leave_room_for_others(connect, ada,
     assert not any(task.done() for task in endless)
 
 
+def test_waiting_scripts_keep_a_limited_amount_of_rows(connect, ada, server, loop, monkeypatch, patient):
+    monkeypatch.setattr(limits, "SCRIPTS_OF_USER_MAX", 1)
+    monkeypatch.setattr(limits, "WAITING_SCRIPTS_BYTES_MAX", 2_500)
+    ada("SET", "k", "x" * 1_000)
+    running_and_waiting = [connect("ada").start("EVAL_RO", ENDLESS, 1, "k") for _ in range(3)]
+    run_until(loop, server.lua.pool.busy)
+    assert ada("EVAL_RO", ENDLESS, 1, "k") == "LOADING zkv: too many scripts of this user wait for a worker"
+    assert not any(task.done() for task in running_and_waiting)
+
+
 def test_a_slow_script_commits_beside_a_busy_writer_of_its_key(connect, ada, loop):
     async def both():
         script = "redis.call('INCR', KEYS[1]) for i = 1, 5e6 do end return 1"

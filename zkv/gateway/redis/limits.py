@@ -67,6 +67,8 @@ SCRIPT_DATA_BYTES_MAX = 64 * 1024 * 1024
 # The sources of the scripts that a gateway keeps, and as much for libraries. Above it, the least recently used ones are
 # dropped. EVALSHA of a dropped script replies NOSCRIPT, unless SCRIPT LOAD has stored it.
 SCRIPTS_BYTES_MAX = 32 * 1024 * 1024
+# The rows that the scripts of one user have read while they wait for a worker. Above it, a further one gets LOADING.
+WAITING_SCRIPTS_BYTES_MAX = 128 * 1024 * 1024
 SCRIPT_WORKERS_MAX = 4  # scripts that run at the same time in a gateway, each in a process; further ones wait
 SCRIPTS_OF_USER_MAX = 3  # scripts of one user that run at the same time in a gateway; further ones wait
 SCRIPT_RUNS_MAX = 2  # runs of one script or library by one user at the same time in a gateway; further ones wait

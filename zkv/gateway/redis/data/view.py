@@ -95,6 +95,12 @@ class View:
         self._users.setdefault(database, {})[rights] = None
 
     @property
+    def row_bytes(self) -> int:
+        """The size of the rows that the execution keeps in memory."""
+        rows = (*self._used.loaded.values(), *self._used.assumed.values())
+        return sum([len(row.value) for row in rows if row is not None])
+
+    @property
     def key_count(self) -> int:
         """The number of keys that were used."""
         return len(self._entries)

@@ -19,6 +19,10 @@ class ViewMemory:
         self._keys = 0
         self._sizes: dict[RowAddress, int] = {}
 
+    def with_rows(self) -> int:
+        """`bytes` and the rows that were read."""
+        return self.bytes + self._view.row_bytes
+
     def count(self, words: list[bytes], *, keeps_words: bool) -> None:
         """A command has run. `keeps_words`: it can have added its arguments to a collection or to the messages."""
         view = self._view

@@ -21,6 +21,10 @@ class Job(NamedTuple):
     is_function: bool
 
 
+class TooMuchWaits(Exception):
+    """The waiting scripts of a user are above WAITING_SCRIPTS_BYTES_MAX."""
+
+
 class Pool:
     """`new_worker` makes a worker, when one is needed and none is idle."""
 
@@ -29,11 +33,16 @@ class Pool:
         self._idle: list[Worker] = []
         self._busy: dict[Worker, tuple[Job, float]] = {}  # with the time since which it has the job
         self._waiting: dict[str, dict[Job, deque[asyncio.Future[Worker]]]] = {}  # by user, in the order of their turns
+        self._waiting_bytes = Counter[str]()  # by user
 
-    async def take(self, job: Job) -> Worker:
-        """Wait for a worker. It must be given back."""
+    async def take(self, job: Job, held_bytes: Callable[[], int]) -> Worker:
+        """Wait for a worker, which must be given back. `held_bytes`: the memory of the job. Raises TooMuchWaits."""
         if self._has_room(job):  # then no job waits that could have the worker
             return self._assign(job)
+        size = held_bytes()
+        if job.user in self._waiting and self._waiting_bytes[job.user] + size > limits.WAITING_SCRIPTS_BYTES_MAX:
+            raise TooMuchWaits
+        self._waiting_bytes[job.user] += size
         turn: asyncio.Future[Worker] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault(job.user, {}).setdefault(job, deque()).append(turn)
         try:
@@ -42,11 +51,16 @@ class Pool:
             if not turn.cancelled() and turn.done():
                 self.give_back(turn.result())
             raise
+        finally:
+            self._waiting_bytes[job.user] -= size
 
     def give_back(self, worker: Worker) -> None:
-        """The worker is idle or has ended."""
+        """The worker is idle, or it has been stopped."""
         job, _ = self._busy.pop(worker)
-        self._idle.append(worker)
+        if worker.is_usable:
+            self._idle.append(worker)
+        elif self._waiting:  # a job that waits anyway gets the new worker, which takes time to start
+            self._idle.append(self._new_worker())
         if job.user in self._waiting:
             self._move_to_end(job)
         while self._waiting and (following := self._next_job()) is not None:

@@ -17,7 +17,7 @@ from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage
 from zkv.gateway.redis.replies import RedisError, Reply
 from zkv.gateway.redis.scripts import messages as m
 from zkv.gateway.redis.scripts.memory import ViewMemory
-from zkv.gateway.redis.scripts.pool import Job, Pool
+from zkv.gateway.redis.scripts.pool import Job, Pool, TooMuchWaits
 from zkv.gateway.redis.scripts.values import LuaValues, TooLargeForLua, one_line, reply_of
 from zkv.gateway.redis.scripts.workers import Worker, WorkerFailed
 from zkv.net import machine
@@ -86,7 +86,7 @@ class ScriptContext(Context):
 
 
 class Runner:
-    """For all attempts of one command or transaction. The methods raise RedisError and ScriptEnded.
+    """For all attempts of one command or transaction. The methods raise RedisError and Abandoned.
 
     `ending`: no further script runs, because one has ended like this.
     """
@@ -156,6 +156,8 @@ class Runner:
         except _Killed:
             self.ending = ScriptEnded(f" by user with {'FUNCTION' if is_function else 'SCRIPT'} KILL", self)
             raise self.ending from None
+        except TooMuchWaits:
+            raise Abandoned("LOADING zkv: too many scripts of this user wait for a worker") from None
         except WorkerFailed as error:
             client_log.warn("lua worker", f"a worker for Lua scripts has failed: {error}")
             self.ending = ScriptEnded(f": its worker process has failed ({error})", self)
@@ -169,7 +171,7 @@ class Runner:
         return outcome
 
     async def _on_worker(self, job: Job, request: m.Request, calls: "_Calls") -> object:
-        worker, is_intact = await self.lua.pool.take(job), False
+        worker, is_intact = await self.lua.pool.take(job, calls.held_bytes), False
         try:
             outcome = await worker.run(request, calls.answer, self._left_s)
             result = _checked(request, outcome)
@@ -178,7 +180,7 @@ class Runner:
         finally:
             self._left_s -= worker.used_s
             try:
-                if not is_intact:
+                if not is_intact or not worker.is_usable:
                     await worker.stop()
             finally:
                 self.lua.pool.give_back(worker)
@@ -189,6 +191,7 @@ class _Calls:
 
     def __init__(self, c: ScriptContext, code: Code, *, read_only: bool, is_loading: bool = False) -> None:
         self._c = c
+        self.held_bytes = c.used.with_rows
         self._code = code
         self._is_read_only = read_only
         self._is_loading = is_loading

@@ -1,4 +1,4 @@
-"""Logins of drivers, and what the users of a cluster may do with each command."""
+"""Logins of drivers."""
 
 import asyncio
 import threading
@@ -9,97 +9,17 @@ import pymongo
 import pytest
 from pymongo.errors import OperationFailure
 
-from tests.gateway.access.policies import access_of, login_of, rules_of
+from tests.gateway.access.policies import access_of, rules_of
 from zkv.core.access.rules import Right
-from zkv.documents.errors import Code, DocumentError
-from zkv.errors import AccessDeniedError
+from zkv.documents.errors import Code
 from zkv.gateway.access import logins
 from zkv.gateway.access.access import Access
-from zkv.gateway.mongo.call import Call, Gateway, Peer
+from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
-from zkv.gateway.mongo.dispatch import COMMANDS
-from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.replica_set import ReplicaSet, View
-from zkv.gateway.mongo.rights import RULES, check_rights
 
-USERS = {
-    "reader": (Right.READ, "documents.shop.people"),
-    "writer": (Right.WRITE, "documents.shop.people"),
-    "other": (Right.ADMIN, "documents.crm.*"),
-    "database": (Right.WRITE, "documents.shop.*"),
-    "owner": (Right.ADMIN, "documents.shop.*"),
-    "table": (Right.ADMIN, "documents"),
-    "guest": (Right.READ, "*"),
-    "admin": (Right.ADMIN, "*"),
-}
+USERS = {"reader": (Right.READ, "documents.shop.people"), "guest": (Right.READ, "*")}
 POLICY = rules_of(**USERS)
-NO_LOGIN, EACH_USER = {"", *USERS}, {*USERS}
-READ, WRITE = {*USERS} - {"other"}, {*USERS} - {"other", "reader", "guest"}
-READ_DATABASE, OWN = {"database", "owner", "table", "guest", "admin"}, {"owner", "table", "admin"}
-LOOK, MANAGE = {"guest", "admin"}, {"admin"}
-SHOP = {"$db": "shop"}
-BODIES = {
-    "getMore": {"getMore": 1, "collection": "people"},
-    "aggregate": {"aggregate": "people", "pipeline": []},
-    "explain": {"explain": {"delete": "people"}},
-    "renameCollection": {"renameCollection": "shop.people", "to": "shop.persons"},
-    "shardCollection": {"shardCollection": "shop.people"},
-}
-ALLOWED = {
-    **dict.fromkeys(("hello", "isMaster", "ismaster", "ping", "buildInfo", "buildinfo", "connectionStatus"), NO_LOGIN),
-    **dict.fromkeys(("saslStart", "saslContinue", "authenticate", "logout", "whatsmyuri", "endSessions"), NO_LOGIN),
-    **dict.fromkeys(("startSession", "refreshSessions", "killSessions", "killCursors", "enableSharding"), EACH_USER),
-    **dict.fromkeys(("commitTransaction", "abortTransaction", "getParameter", "usersInfo"), EACH_USER),
-    **dict.fromkeys(("listCollections", "listDatabases"), EACH_USER),
-    **dict.fromkeys(("find", "getMore", "aggregate", "count", "distinct", "listIndexes", "collStats"), READ),
-    "collstats": READ,
-    **dict.fromkeys(("insert", "update", "delete", "findAndModify", "findandmodify", "explain"), WRITE),
-    **dict.fromkeys(("create", "collMod", "drop", "createIndexes", "dropIndexes", "deleteIndexes"), WRITE),
-    **dict.fromkeys(("dbStats", "dbstats"), READ_DATABASE),
-    "renameCollection": {"database", "owner", "table", "admin"},
-    **dict.fromkeys(("shardCollection", "dropDatabase"), OWN),
-    **dict.fromkeys(("getCmdLineOpts", "getLog", "hostInfo", "serverStatus"), LOOK),
-    **dict.fromkeys(("listShards", "replSetGetStatus"), LOOK),
-    **dict.fromkeys(("configureFailPoint", "killAllSessions", "killAllSessionsByPattern"), MANAGE),
-}
-
-
-def is_allowed(user: str, body: dict[str, object]) -> bool:
-    """Whether a user may run a command."""
-
-    async def check() -> None:
-        gateway = Gateway(None, ReplicaSet(None, []), access=access_of(POLICY))  # type: ignore[arg-type]  # unused
-        peer = Peer(1, "", "", login=login_of(user, POLICY) if user else None)
-        check_rights(Call(gateway, peer, Request(1, next(iter(body)), SHOP | body, {}, 0)))
-
-    try:
-        asyncio.run(check())
-    except (AccessDeniedError, DocumentError) as error:
-        return not isinstance(error, AccessDeniedError if user else DocumentError)
-    return True
-
-
-@pytest.mark.parametrize("name", sorted({*COMMANDS, *RULES}))
-def test_each_command_needs_a_right(name: str) -> None:
-    assert name in RULES, "add the command to the table in rights.py"
-    body = BODIES.get(name, {name: "people"})
-    assert {user for user in NO_LOGIN if is_allowed(user, body)} == ALLOWED[name]
-
-
-@pytest.mark.parametrize(
-    ("stage", "user"),
-    [
-        ({"$lookup": {"from": "orders", "as": "x"}}, "reader"),
-        ({"$facet": {"a": [{"$unionWith": "orders"}]}}, "reader"),
-        ({"$lookup": {"from": "people", "pipeline": [{"$graphLookup": {"from": "orders"}}]}}, "reader"),
-        ({"$out": "people"}, "reader"),
-        ({"$merge": {"into": {"db": "crm", "coll": "people"}}}, "owner"),
-    ],
-)
-def test_a_pipeline_needs_the_rights_to_all_its_collections(stage: dict[str, object], user: str) -> None:
-    body = {"aggregate": "people", "pipeline": [{"$match": {}}, stage]}
-    assert not is_allowed(user, body)
-    assert is_allowed("table", body)
 
 
 @pytest.fixture(scope="module")

@@ -11,6 +11,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import Request as ClusterRequest
 from zkv.documents.errors import Code
 from zkv.documents.store import limits as store_limits
+from zkv.documents.store.document_store import DocumentStore
 from zkv.errors import Timeout
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Gateway, Peer
@@ -118,7 +119,7 @@ def test_housekeeping_finishes_a_build_although_expiry_fails(
     monkeypatch.setattr(store_limits, "LEASE_MS", 1)
     monkeypatch.setattr(limits, "HOUSEKEEPING_S", 0)
     monkeypatch.setattr(ReplicaSet, "is_primary", True)
-    monkeypatch.setattr(cluster.gateway.store, "expire", fail)
+    monkeypatch.setattr(DocumentStore, "expire", lambda _: fail())
     assert cluster.command(INDEX, maxTimeMS=3_000)["code"] == Code.MaxTimeMSExpired
 
     async def keep_house() -> None:

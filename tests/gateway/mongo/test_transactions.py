@@ -6,9 +6,11 @@ from zkv.client.documents import new_store
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.sessions import RetryId
 from zkv.gateway.mongo.limits import TRANSACTION_IDLE_S
+from zkv.gateway.mongo.owners import memory_shares, owner_of
 from zkv.gateway.mongo.transactions import Transactions
 
 SESSION = b"0123456789abcdef"
+OWNER = owner_of(None, "client", b"")
 
 
 async def refusal(entering):
@@ -19,8 +21,8 @@ async def refusal(entering):
 
 def test_a_command_waits_for_the_one_in_progress():
     async def scenario():
-        transactions, retry = Transactions(), RetryId(SESSION, 1)
-        transactions.begin(retry, new_store())
+        transactions, retry = Transactions(memory_shares(), id), RetryId(SESSION, 1)
+        transactions.begin(retry, OWNER, new_store())
         first = await transactions.enter(retry)
         second, third = (asyncio.create_task(transactions.enter(retry)) for _ in range(2))
         await asyncio.sleep(0)
@@ -33,21 +35,21 @@ def test_a_command_waits_for_the_one_in_progress():
 
 
 def test_the_end_of_a_session_aborts_its_transaction():
-    transactions, retry = Transactions(), RetryId(SESSION, 1)
-    transactions.begin(retry, new_store())
-    transactions.abort_of([b"another session", SESSION])
+    transactions, retry = Transactions(memory_shares(), id), RetryId(SESSION, 1)
+    transactions.begin(retry, OWNER, new_store())
+    transactions.abort_of(lambda _, session: session == SESSION)
     assert asyncio.run(refusal(transactions.enter(retry))) == Code.NoSuchTransaction
 
 
 def test_a_new_transaction_ends_the_earlier_one_of_its_session():
     async def scenario():
         now = 0.0
-        transactions, store = Transactions(lambda: now), new_store()
+        transactions, store = Transactions(memory_shares(), id, lambda: now), new_store()
         for number in (1, 2):
-            transactions.begin(RetryId(SESSION, number), store)
+            transactions.begin(RetryId(SESSION, number), OWNER, store)
         assert await refusal(transactions.enter(RetryId(SESSION, 1))) == Code.NoSuchTransaction
         with pytest.raises(DocumentError, match="not newer"):
-            transactions.begin(RetryId(SESSION, 1), store)
+            transactions.begin(RetryId(SESSION, 1), OWNER, store)
         transactions.leave(RetryId(SESSION, 2), await transactions.enter(RetryId(SESSION, 2)))
         now = TRANSACTION_IDLE_S + 1
         assert await refusal(transactions.enter(RetryId(SESSION, 2))) == Code.NoSuchTransaction

@@ -61,7 +61,7 @@ def _compile_out(spec: Any) -> Output:
 
 def _namespace(name: str, spec: Any) -> tuple[str | None, str]:
     database, collection = (None, spec) if isinstance(spec, str) else (spec.get("db"), spec.get("coll"))
-    if not isinstance(collection, str) or not collection or (database is not None and not isinstance(database, str)):
+    if type_name(collection) != "string" or not collection or type_name(database) not in ("null", "string"):
         raise DocumentError(f"Invalid {name} target namespace, {database or ''}", Code.InvalidNamespace)
     return database, collection
 
@@ -72,7 +72,12 @@ def _compile_merge(spec: Any, variables: frozenset[str]) -> Output:
         raise DocumentError(message, Code.TypeMismatch)
     options: Mapping[str, Any] = {"into": spec} if isinstance(spec, str) else spec
     check_fields("$merge", options, {"into", "on", "let", "whenMatched", "whenNotMatched"}, {"into"})
-    database, collection = _namespace("$merge", options["into"])
+    into = options["into"]
+    if not isinstance(into, str | Mapping):
+        raise DocumentError(f"$merge 'into' must be a string or an object, but found {type_name(into)}", 51178)
+    if isinstance(into, Mapping):
+        check_fields("$merge.into", into, {"db", "coll"}, set())
+    database, collection = _namespace("$merge", into)
     on = options.get("on", "_id")
     if not isinstance(on, str | list) or not on or not all(isinstance(path, str) for path in on):
         raise DocumentError("$merge 'on' must be a string or a non-empty array of strings", 51178)
@@ -88,8 +93,11 @@ def _combine(
     options: Mapping[str, Any], variables: frozenset[str]
 ) -> Callable[[Document, Document, Environment], Document]:
     action = options.get("whenMatched", "merge")
+    let = options.get("let", {"new": "$$ROOT"})
+    if not isinstance(let, Mapping):
+        raise DocumentError(f"the field '$merge.let' must be an object, but found {type_name(let)}", Code.TypeMismatch)
     if isinstance(action, list):
-        return _pipeline(action, options.get("let", {"new": "$$ROOT"}), variables)
+        return _pipeline(action, let, variables)
     if action not in _WHEN_MATCHED:
         raise DocumentError(f"Enumeration value '{action}' for field 'whenMatched' is not a valid value.")
     if "let" in options:

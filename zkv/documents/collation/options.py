@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.scalars.types import shown
+from zkv.documents.scalars.types import shown, type_name
 
 # Languages with the order of English, and Spanish with its letter \u00f1. Others with own letters are refused.
 LANGUAGES: Final = frozenset(("af", "ca", "de", "en", "es", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "zu"))
@@ -52,7 +52,7 @@ def parse_collation(given: object) -> Collation | None:
         raise DocumentError("BSON field 'collation.locale' is missing but a required field", _MISSING_FIELD)
     if locale == "simple":
         return None
-    if not isinstance(locale, str) or locale.partition("_")[0] not in LANGUAGES or locale == "fr_CA":
+    if type_name(locale) != "string" or locale.partition("_")[0] not in LANGUAGES or locale == "fr_CA":
         known = ", ".join(sorted(LANGUAGES))
         raise DocumentError(f"the locale {shown(locale)} is not supported; these are: simple, {known}", 238)
     for name, default in _DEFAULTS.items():

@@ -2,8 +2,9 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
+from zkv.core.access.rules import Right
 from zkv.documents.aggregation.pipeline import Pipeline, check_collated_stages, compile_pipeline
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
@@ -22,6 +23,8 @@ from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
 
+NO_COLLECTION: Final = "$cmd.aggregate"  # the source of a pipeline on a database
+
 
 def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping[str, Any] | None) -> Steps[Cursor]:
     """Run a pipeline. The cursor has its results; none if it stores them."""
@@ -31,6 +34,7 @@ def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping
         check_collated_stages(stages)
     query = Query(*pipeline.pushed, collation=state.collation)
     has_documents = bool(stages) and "$documents" in stages[0]  # then the collection is not read
+    _require_rights(state, namespace, pipeline)
     if not has_documents and pipeline.source is None and pipeline.output is None and pipeline.counting is None:
         return (yield from _run_by_pages(state, namespace, pipeline, Matches(state, namespace, query)))
     foreign = yield from _read_foreign(state, namespace, pipeline, None)
@@ -49,6 +53,15 @@ def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping
     else:
         yield from merge(state, target, pipeline.output, results)
     return ResultCursor(iter(()))
+
+
+def _require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) -> None:
+    """Refuse the pipeline before its work. The catalogue would do so only when a stage opens its collection."""
+    require, output = state.catalogue.authority.require, pipeline.output
+    for name in (*([namespace.collection] if namespace.collection != NO_COLLECTION else []), *pipeline.foreign):
+        require(Right.READ, Namespace(namespace.database, name))
+    if output is not None:
+        require(Right.WRITE, Namespace(output.database or namespace.database, output.collection))
 
 
 def _run_by_pages(state: StoreState, namespace: Namespace, pipeline: Pipeline, matches: Matches) -> Steps[Cursor]:

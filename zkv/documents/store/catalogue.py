@@ -6,6 +6,9 @@ index rows new versions. So there are three ways to get a collection:
 - `current` reads it. Commands about collections and indexes use it.
 - `find` returns the cached one, for a write that requires these versions. If they differ, the writer calls `forget`.
 - `reading.open_collection.read_checked` starts a read with the cached one, and checks it before any result or error.
+
+Only the catalogue knows the keys of a collection. It gives them out, also from its cache, only if its authority has the
+right. Each write needs `find_to_write`, or a method here that changes the collection.
 """
 
 import re
@@ -13,6 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, cast
 
+from zkv.core.access.rules import Right
 from zkv.core.client.scan import ScanRow
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put, PutIf
@@ -21,6 +25,7 @@ from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits, requests
+from zkv.documents.store.authority import ALL, Authority
 from zkv.documents.store.change_streams.records import describe_rename, describe_sharding
 from zkv.documents.store.collection import (
     Collection,
@@ -51,6 +56,7 @@ from zkv.errors import NoSuchTable, TableExists
 
 TEMPORARY: Final = "tmp.out."  # and 24 hexadecimal digits: the results of `$out`, until they get the name of its target
 _TEMPORARY_NAME: Final = re.compile(re.escape(TEMPORARY) + "[0-9a-f]{24}")
+_COPIED_MAX: Final = 1_000  # cached collections that each transaction begins with
 _DATABASE_BYTES_MAX: Final = 63
 _NAMESPACE_BYTES_MAX: Final = 255
 _DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
@@ -60,32 +66,49 @@ Requirement = Callable[[Collection | None], None]  # raises DocumentError if the
 
 
 class Catalogue:
-    """The collections as one client knows them."""
+    """The collections as one client knows them. Its methods raise AccessDeniedError if `authority` lacks the right."""
 
-    def __init__(self, environment: Callable[[], Environment]) -> None:
+    __slots__ = ("_collections", "_environment", "_requirements", "authority")
+
+    def __init__(self, environment: Callable[[], Environment], authority: Authority) -> None:
+        self.authority = authority
         self._environment = environment
         self._collections: dict[Namespace, Collection] = {}
         self._requirements: dict[Namespace, Requirement] = {}
 
+    def acting_for(self, authority: Authority) -> "Catalogue":
+        """The same catalogue, with the same cache, for an operation with these rights."""
+        catalogue = Catalogue(self._environment, authority)
+        catalogue._collections, catalogue._requirements = self._collections, self._requirements
+        return catalogue
+
     def copy(self) -> "Catalogue":
         """A catalogue for a transaction, in which collections can have changes that others do not see."""
-        copy = Catalogue(self._environment)
-        copy._collections = dict(self._collections)
+        copy = Catalogue(self._environment, self.authority)
+        copy._collections = dict(self._collections) if len(self._collections) <= _COPIED_MAX else {}
         return copy
 
     def requiring(self, namespace: Namespace, requirement: Requirement) -> "Catalogue":
         """A catalogue for one command. It checks each state of the collection, so no write uses an unsuitable one."""
-        catalogue = Catalogue(self._environment)
+        catalogue = Catalogue(self._environment, self.authority)
         catalogue._requirements = {**self._requirements, namespace: requirement}
         return catalogue
 
     def find(self, namespace: Namespace) -> Steps[Collection | None]:
         """The collection as it is cached: the caller checks its versions. None is never from the cache."""
+        self.authority.require(Right.READ, namespace)
+        known = self._collections.get(namespace)
+        return known if known is not None else (yield from self.current(namespace))
+
+    def find_to_write(self, namespace: Namespace) -> Steps[Collection | None]:
+        """See `find`."""
+        self.authority.require(Right.WRITE, namespace)
         known = self._collections.get(namespace)
         return known if known is not None else (yield from self.current(namespace))
 
     def current(self, namespace: Namespace) -> Steps[Collection | None]:
         """The collection as it is at one moment during this call, or None."""
+        self.authority.require(Right.READ, namespace)
         known = self._collections.get(namespace)
         if known is not None:
             keys = index_row_keys(known.prefixes)
@@ -116,7 +139,7 @@ class Catalogue:
     def find_or_create(self, namespace: Namespace) -> Steps[Collection]:
         """See `find`. If there is no collection, it is created, as the first insert does."""
         while True:
-            found = yield from self.find(namespace)
+            found = yield from self.find_to_write(namespace)
             if found is not None:
                 return found
             yield from self.create(namespace)
@@ -180,6 +203,8 @@ class Catalogue:
 
     def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:
         """Give the collection another name. `replaces`: a collection that has the name is dropped and returned."""
+        for namespace in (source, target):
+            self.authority.require(Right.WRITE, namespace)
         _check_new_name(target)
         if source == target:
             raise DocumentError("Can't rename a collection to itself", Code.IllegalOperation)
@@ -226,17 +251,18 @@ class Catalogue:
         return (yield from self.change_indexes(changed, indexes, also=[put]))
 
     def all_names(self, database: str | None = None) -> Steps[list[Collection]]:
-        """All collections, or those of a database, by name and without their indexes."""
-        prefix = CATALOGUE_NAMES + (f"{database}\0".encode() if database is not None else b"")
-        return [
-            decode_name_row(Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")), value, version)
-            for key, version, value in (yield from rows_with_prefix(prefix))
-        ]
+        """The readable collections, or those of a database, by name and without their indexes."""
+        if database is not None:
+            check_database(database)
+        if not self.authority.may_some(Right.READ, database or ALL):
+            return []
+        found = yield from _listed(CATALOGUE_NAMES + (f"{database}\0".encode() if database is not None else b""))
+        return [one for one in found if self.authority.may(Right.READ, one.namespace)]
 
     def all_ids(self) -> Steps[dict[bytes, Namespace]]:
-        """The names of all collections by their ids, also of those that were dropped lately."""
+        """The names of all collections by their ids, also of those that were dropped lately. It opens none."""
         # In this order, a collection that is dropped in between is in both lists.
-        found = {one.id: one.namespace for one in (yield from self.all_names())}
+        found = {one.id: one.namespace for one in (yield from _listed(CATALOGUE_NAMES))}
         for key, _, value in (yield from rows_with_prefix(CATALOGUE_DROPPED)):
             found[key.removeprefix(CATALOGUE_DROPPED)] = Namespace(*value.decode().split("\0"))
         return found
@@ -248,12 +274,14 @@ class Catalogue:
         return outcome.failed is None
 
     def _create(self, collection: Collection) -> Steps[bool]:
+        self.authority.require(Right.WRITE, collection.namespace)
         self.forget(collection.namespace)
         put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
         return (yield from self.write([put, *index_rows(collection)]))
 
     def _change(self, namespace: Namespace, operations: Sequence[AtomicOperation]) -> Steps[bool]:
         """Write a change of the collection. The result: whether its conditions held."""
+        self.authority.require(Right.WRITE, namespace)
         try:
             outcome: requests.Outcome = yield requests.write(operations)
         except NoSuchTable:
@@ -290,6 +318,13 @@ class Catalogue:
             versions=(0,) * len(prefixes),
             validation=validation_of(options),
         )
+
+
+def _listed(prefix: bytes) -> Steps[list[Collection]]:
+    return [
+        decode_name_row(Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")), value, version)
+        for key, version, value in (yield from rows_with_prefix(prefix))
+    ]
 
 
 def random_bytes(environment: Environment, count: int) -> bytes:
@@ -401,8 +436,13 @@ def _check_new_name(namespace: Namespace) -> None:
 def check_name(namespace: Namespace) -> None:
     """Raise DocumentError unless a collection can have this name."""
     database, name = namespace
-    if not database or len(database.encode()) > _DATABASE_BYTES_MAX or _DATABASE_FORBIDDEN.intersection(database):
-        raise DocumentError(f"Invalid database name: {database!r}", Code.InvalidNamespace)
+    check_database(database)
     is_valid = name and "\0" not in name and "$" not in name and not name.startswith(".") and not name.endswith(".")
     if not is_valid or len(str(namespace).encode()) > _NAMESPACE_BYTES_MAX:
-        raise DocumentError(f"Invalid collection name: {name!r}", Code.InvalidNamespace)
+        raise DocumentError(f"Invalid collection name: {name[:_NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)
+
+
+def check_database(database: str) -> None:
+    """Raise DocumentError unless a database can have this name."""
+    if not database or len(database.encode()) > _DATABASE_BYTES_MAX or _DATABASE_FORBIDDEN.intersection(database):
+        raise DocumentError(f"Invalid database name: {database[:_NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)

@@ -9,12 +9,14 @@ from typing import Any
 
 from bson import ObjectId
 
+from zkv.core.access.rules import Right
 from zkv.documents.collation import parse_collation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import define_variables, variables_of
 from zkv.documents.query import compile_projection, is_plain
 from zkv.documents.store import administration, aggregates, counts, database_drops, explanations, housekeeping
+from zkv.documents.store.authority import ALL, ALL_RIGHTS, Authority
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.change_streams.options import parse_options
@@ -44,6 +46,8 @@ _EMPTY: Mapping[str, Any] = {}
 class DocumentStore:
     """The documents of a cluster, as one client sees them. It caches the catalogue.
 
+    A new store has all rights, since the nodes check those of its client. A gateway uses `acting_for`.
+
     `environment` is called once for each operation. A refused request raises DocumentError with MongoDB's code. Other
     errors of zkv pass through. `runs_together`: the caller also accepts `parallel.Together` as a request, so that a
     sharded collection is read in one round trip.
@@ -52,8 +56,12 @@ class DocumentStore:
     def __init__(self, environment: Callable[[], Environment], *, runs_together: bool = False) -> None:
         run_all: RunAll = together if runs_together else one_by_one
         self._state = StoreState(
-            Catalogue(environment), Sessions(), environment, run_all, RecentDocuments(), RecentEntries(), {}
+            Catalogue(environment, ALL_RIGHTS), Sessions(), environment, run_all, RecentDocuments(), RecentEntries(), {}
         )
+
+    def acting_for(self, authority: Authority) -> "DocumentStore":
+        """The same store. Its operations raise AccessDeniedError where they open more than `authority` permits."""
+        return self._with(self._state._replace(catalogue=self._state.catalogue.acting_for(authority)))
 
     def begin_transaction(self, retry: RetryId | None = None) -> DocumentTransaction:
         """Begin a transaction of several operations. Raises DocumentError if the session has a higher number."""
@@ -65,15 +73,11 @@ class DocumentStore:
 
     def without_validation(self) -> "DocumentStore":
         """The same store. Its writes are accepted also if the collection has a validator."""
-        store = DocumentStore(self._state.environment)
-        store._state = self._state._replace(validates=False)
-        return store
+        return self._with(self._state._replace(validates=False))
 
     def with_collation(self, collation: Mapping[str, Any]) -> "DocumentStore":
         """The same store. Its queries compare strings in this collation. Raises DocumentError."""
-        store = DocumentStore(self._state.environment)
-        store._state = self._state._replace(collation=parse_collation(collation))
-        return store
+        return self._with(self._state._replace(collation=parse_collation(collation)))
 
     def new_id(self) -> ObjectId:
         """An `_id` for a document without one."""
@@ -88,7 +92,7 @@ class DocumentStore:
         retry: RetryId | None = None,
     ) -> Steps[Document]:
         """Insert documents. Returns `n` and, if there are any, `writeErrors`."""
-        count, errors = yield from insert(self._state, namespace, documents, ordered=ordered, retry=retry)
+        count, errors = yield from insert(self._writing(namespace), namespace, documents, ordered=ordered, retry=retry)
         return {"n": count, **_write_errors(errors)}
 
     def update(
@@ -103,7 +107,7 @@ class DocumentStore:
         """Run the statements of `update`. Returns `n`, `nModified` and, if there are any, `upserted`, `writeErrors`."""
         parse = partial(statements.parse_update, variables=self._variables(let))
         answers, errors = yield from statements.run_statements(
-            self._state, namespace, parse, updates, retry, ordered=ordered
+            self._writing(namespace), namespace, parse, updates, retry, ordered=ordered
         )
         upserted = [{"index": place, "_id": one["upserted"]} for place, one in answers if "upserted" in one]
         result: Document = {name: sum(one[name] for _, one in answers) for name in ("n", "nModified")}
@@ -121,7 +125,7 @@ class DocumentStore:
         """Run the statements of `delete`. Returns `n` and, if there are any, `writeErrors`."""
         parse = partial(statements.parse_delete, variables=self._variables(let))
         answers, errors = yield from statements.run_statements(
-            self._state, namespace, parse, deletes, retry, ordered=ordered
+            self._writing(namespace), namespace, parse, deletes, retry, ordered=ordered
         )
         return {"n": sum(one["n"] for _, one in answers), **_write_errors(errors)}
 
@@ -130,7 +134,9 @@ class DocumentStore:
     ) -> Steps[Document]:
         """Run `findAndModify`. Returns `value` and `lastErrorObject`. Errors are raised."""
         variables = self._variables(command.get("let"))
-        return dict((yield from statements.find_and_modify(self._state, namespace, command, variables, retry)))
+        return dict(
+            (yield from statements.find_and_modify(self._writing(namespace), namespace, command, variables, retry))
+        )
 
     def find(
         self,
@@ -148,6 +154,7 @@ class DocumentStore:
 
         `let` defines variables for expressions in `filter` and `projection`.
         """
+        self._state.catalogue.authority.require(Right.READ, namespace)  # the cursor opens it only with its first batch
         collation = self._state.collation
         is_by_id = len(filter) == 1 and "_id" in filter and is_plain(filter) and collation is None
         encoded = single_id(filter) if is_by_id and not (sort or projection or skip or hint or let) else None
@@ -205,19 +212,20 @@ class DocumentStore:
         self, namespace: Namespace, options: Mapping[str, Any] = _EMPTY, *, is_sharded: bool = False
     ) -> Steps[None]:
         """Create a collection. `is_sharded`: its documents are spread over 16 buckets by the hash of `_id`."""
-        yield from administration.create_collection(self._state, namespace, options, is_sharded=is_sharded)
+        yield from administration.create_collection(self._writing(namespace), namespace, options, is_sharded=is_sharded)
 
     def modify_collection(self, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:
         """Change the validation or an index, as `collMod` does."""
-        return (yield from administration.modify_collection(self._state, namespace, command))
+        return (yield from administration.modify_collection(self._writing(namespace), namespace, command))
 
     def shard_collection(self, namespace: Namespace, key: Mapping[str, Any]) -> Steps[None]:
         """Spread a collection without documents over 16 buckets, as `create_collection` with `is_sharded` does."""
+        self._state.catalogue.authority.require(Right.ADMIN, namespace)
         yield from administration.shard_collection(self._state, namespace, key)
 
     def drop_collection(self, namespace: Namespace) -> Steps[Document]:
         """Drop a collection. Returns `ns` and `nIndexesWas`, or nothing if there was none."""
-        return (yield from administration.drop_collection(self._state, namespace))
+        return (yield from administration.drop_collection(self._writing(namespace), namespace))
 
     def rename_collection(self, source: Namespace, target: Namespace, *, drop_target: bool = False) -> Steps[None]:
         """Give a collection another name, also in another database."""
@@ -233,6 +241,7 @@ class DocumentStore:
 
     def drop_database(self, database: str) -> Steps[Document]:
         """Drop all collections of a database. Returns `dropped`, or nothing if there were none."""
+        self._state.catalogue.authority.require(Right.ADMIN, Namespace(database, ALL))
         return (yield from database_drops.drop_database(self._state, database))
 
     def collection_stats(self, namespace: Namespace) -> Steps[Document]:
@@ -241,11 +250,11 @@ class DocumentStore:
 
     def create_indexes(self, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
         """Create indexes while other clients write. Returns the fields of MongoDB's reply."""
-        return (yield from builds.create_indexes(self._state, namespace, specs))
+        return (yield from builds.create_indexes(self._writing(namespace), namespace, specs))
 
     def drop_indexes(self, namespace: Namespace, wanted: object) -> Steps[int]:
         """Drop indexes: a name, a list of names, the fields, or `*`. Returns the number of indexes before."""
-        return (yield from builds.drop_indexes(self._state, namespace, wanted))
+        return (yield from builds.drop_indexes(self._writing(namespace), namespace, wanted))
 
     def list_indexes(self, namespace: Namespace) -> Steps[list[Document]]:
         """The indexes of a collection, as `listIndexes` returns them."""
@@ -262,6 +271,16 @@ class DocumentStore:
         """Finish or roll back the drops and `$out` stages of ended clients, and delete all that was dropped."""
         if not self._state.is_in_transaction:
             yield from housekeeping.collect_garbage(self._state)
+
+    def _with(self, state: StoreState) -> "DocumentStore":
+        store = object.__new__(DocumentStore)  # without caches of its own
+        store._state = state
+        return store
+
+    def _writing(self, namespace: Namespace) -> StoreState:
+        """The state for a write. Without the right, it is refused before it reads, also if it would change nothing."""
+        self._state.catalogue.authority.require(Right.WRITE, namespace)
+        return self._state
 
     def _variables(self, let: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """The variables of a command: `$$NOW`, and those that it defines."""

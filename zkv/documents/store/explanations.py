@@ -32,17 +32,17 @@ def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: 
 
 def query_of(command: Mapping[str, Any]) -> Query:
     """The query of a command that reads documents or chooses them for a change. Raises DocumentError."""
-    if "find" in command:
-        limit = abs(command.get("limit") or 0)
-        hint = hint_of(command)
-        return Query(command.get("filter") or {}, command.get("sort") or {}, command.get("skip") or 0, limit, hint)
-    if "count" in command or "distinct" in command or "findAndModify" in command:
+    name = next(iter(command), "")
+    if name == "find":
+        skip, limit = int(command.get("skip") or 0), abs(int(command.get("limit") or 0))
+        return Query(command.get("filter") or {}, command.get("sort") or {}, max(skip, 0), limit, hint_of(command))
+    if name in ("count", "distinct", "findAndModify", "findandmodify"):
         return Query(command.get("query") or {}, command.get("sort") or {}, hint=command.get("hint"))
-    for name, statements in (("update", "updates"), ("delete", "deletes")):
-        if name in command and command.get(statements):
-            statement = command[statements][0]
-            return Query(statement["q"], hint=statement.get("hint"))
-    raise DocumentError(f"cannot explain the command {next(iter(command), '')}", Code.CommandNotSupported)
+    if name in ("update", "delete") and (statements := command.get(f"{name}s")):
+        if statements[0].get("q") is None:
+            raise DocumentError(f"BSON field '{name}.{name}s.q' is missing but a required field", 40414)
+        return Query(statements[0]["q"], hint=statements[0].get("hint"))
+    raise DocumentError(f"cannot explain the command {name}", Code.CommandNotSupported)
 
 
 def _execute(state: StoreState, namespace: Namespace, query: Query) -> Steps[Document]:

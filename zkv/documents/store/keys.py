@@ -15,6 +15,7 @@ are in one shard, and an atomic batch on them costs one log entry:
     ID [BUCKET] / u INDEX VALUES           an entry of a unique index; the value is the encoded `_id`
     ID [BUCKET] / z BUILD                  how far the build of new indexes has come; a restore writes it last
     HASH transactions/ SESSION             the outcome of a session's last transaction
+    HASH transactions/ SESSION / [USER]    the user of that row, and the outcomes of other users with the same id
     catalogue/ n DATABASE NUL COLLECTION   the id and the buckets of a collection
     catalogue/ d ID                        the name of a dropped collection, while change streams can need it
     catalogue/ f ID BUILD                  why another client has rolled a build back; it expires

@@ -10,11 +10,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from zkv.core.access.rules import Right
 from zkv.documents.aggregation.output import Output
 from zkv.documents.aggregation.stage import Batch
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
+from zkv.documents.store.authority import StandIn
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.catalogue import TEMPORARY, is_temporary, random_bytes
 from zkv.documents.store.collection import Collection, Namespace
@@ -39,9 +41,11 @@ _UNLEASED_S: Final = 86_400
 
 def replace_collection(state: StoreState, target: Namespace, results: Iterator[Document]) -> Steps[None]:
     """Replace the target by a collection with the results, and with the same options and indexes."""
+    state.catalogue.authority.require(Right.WRITE, target)
     before = yield from state.catalogue.current(target)
     batch = _take(results, None)  # most stages do their work before the first result
     new = Namespace(target.database, TEMPORARY + random_bytes(state.environment(), 12).hex())
+    state = state._replace(catalogue=state.catalogue.acting_for(StandIn(state.catalogue.authority, new, target)))
     lease = Lease(state, new.collection.encode())
     yield from lease.renew()
     yield from state.catalogue.create_temporary(new, before)

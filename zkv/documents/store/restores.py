@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put, PutIf
 from zkv.documents.environment import Environment
+from zkv.documents.store.authority import ALL_RIGHTS
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.keys import CATALOGUE_NAMES, SLASH, TABLE, group_of
@@ -33,7 +34,7 @@ def is_restored_last(table: str, key: bytes) -> bool:
 
 def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
     """Write these rows, the names of the collections last."""
-    catalogue = Catalogue(environment)
+    catalogue = Catalogue(environment, ALL_RIGHTS)
     for key, value, ttl_ms in sorted(rows, key=lambda row: row.key.startswith(CATALOGUE_NAMES)):
         if key.startswith(CATALOGUE_NAMES):
             while not (yield from catalogue.write([PutIf(key, value, 0)])):

@@ -3,6 +3,10 @@
 A driver repeats a write with the same number if it got no answer, perhaps through another gateway, and perhaps while
 the first attempt still runs. Each attempt looks for a statement's outcome in the session's row. If there is none, it
 writes its own on condition that the row still has that version. So one attempt decides, also on an error or no match.
+
+A session belongs to a user, but the key of its row has only its id: release 0.2.0 looks for it there. So the row names
+its owner in the field `o`, and `x` has the outcomes of other users with the same id. A row without an owner, which a
+gateway without users or of release 0.2.0 has stored, belongs to the next user that writes it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -31,10 +35,19 @@ _OTHER: Final = 255
 
 
 class RetryId(NamedTuple):
-    """The session and the number of a retryable write or a transaction (`lsid`, `txnNumber`)."""
+    """The session and the number of a retryable write or a transaction (`lsid`, `txnNumber`).
+
+    `owner` tells the sessions of different users apart; "": there is no user.
+    """
 
     session: bytes
     number: int
+    owner: str = ""
+
+    @property
+    def owned_session(self) -> bytes:
+        """Differs for each user and session."""
+        return self.session + self.owner.encode()
 
 
 class OutdatedNumber(DocumentError):
@@ -50,6 +63,7 @@ class SessionRow(NamedTuple):
 
     `codes`: one byte for each statement of the write; `answers`: those that have no code; `errors`: by statement.
     `parts`: earlier answers and errors of a long command. Each part is a further row that is written once.
+    `others`: the fields of the row that are of other users. `is_second`: another user is the owner of the row.
     """
 
     number: int = -1
@@ -58,6 +72,9 @@ class SessionRow(NamedTuple):
     errors: Mapping[str, Document] = {}
     version: int = 0
     parts: tuple[Document, ...] = ()
+    owner: str = ""
+    others: Mapping[str, Any] = {}
+    is_second: bool = False
 
     def outcome(self, number: int, statement: int) -> Outcome | None:
         """The outcome of a statement, if an attempt has stored one. Raises OutdatedNumber."""
@@ -80,7 +97,7 @@ class SessionRow(NamedTuple):
             return DocumentError(what, Code.IncompleteTransactionHistory, effect="unknown")
         return None
 
-    def with_outcomes(self, number: int, new: Mapping[int, Outcome]) -> "SessionRow":
+    def with_outcomes(self, number: int, new: Mapping[int, Outcome], owner: str) -> "SessionRow":
         """The row with further outcomes. Those of an older write are dropped."""
         old = self if self.number == number else _NO_ROW
         codes, answers, errors, parts = bytearray(old.codes), dict(old.answers), dict(old.errors), old.parts
@@ -94,7 +111,9 @@ class SessionRow(NamedTuple):
             codes[statement] = _CODES.index(outcome) if outcome in _CODES else _OTHER
             if codes[statement] == _OTHER:
                 answers[str(statement)] = outcome
-        return SessionRow(number, bytes(codes), answers, errors, self.version, parts)
+        return SessionRow(
+            number, bytes(codes), answers, errors, self.version, parts, owner, self.others, self.is_second
+        )
 
     def put(self, key: bytes) -> PutWithTtl:
         """Store the row if the table still has the version that it is based on."""
@@ -105,7 +124,15 @@ class SessionRow(NamedTuple):
             content["e"] = self.errors
         if self.parts:
             content["p"] = len(self.parts)
+        if self.is_second:
+            content = {**self.others, "x": {**self.others.get("x", {}), self.owner: content}}
+        elif self.owner:
+            content |= {"o": self.owner, **self.others}
         return PutWithTtl(key, encode(content), SESSION_TTL_MS, self.version)
+
+    def part_key(self, key: bytes, place: int) -> bytes:
+        """The key of a part of the row with this key."""
+        return b"%b/%b/%d" % (key, self.owner.encode(), place) if self.is_second else b"%b/%d" % (key, place)
 
 
 _NO_ROW: Final = SessionRow()
@@ -122,11 +149,11 @@ class Sessions:
     def begin(self, retry: RetryId) -> None:
         """Note that the session has come to this number. Raises OutdatedNumber."""
         self.require_newest(retry)
-        _keep(self._numbers, retry.session, retry.number)
+        _keep(self._numbers, retry.owned_session, retry.number)
 
     def newest(self, retry: RetryId) -> int:
         """The highest number of the session that this client has seen, in any collection."""
-        return max(self._numbers.get(retry.session, 0), retry.number)
+        return max(self._numbers.get(retry.owned_session, 0), retry.number)
 
     def require_newest(self, retry: RetryId) -> None:
         """Raise OutdatedNumber if this client has seen a higher number of the session."""
@@ -152,11 +179,12 @@ class RetryableWrite:
     It has its own view of the session's rows: the row in which it found no outcome is the condition of its commit.
     """
 
-    __slots__ = ("_former", "_former_of", "_rows", "_sessions", "id")
+    __slots__ = ("_former", "_former_of", "_owner", "_rows", "_sessions", "id")
 
     def __init__(self, sessions: Sessions, retry: RetryId) -> None:
         sessions.begin(retry)
         self.id = retry
+        self._owner = retry.owner.encode()
         self._sessions = sessions
         self._rows: dict[bytes, SessionRow] = {}
         self._former: Sequence[SessionRow] = ()  # the rows with this number or a higher one in former collections
@@ -176,7 +204,7 @@ class RetryableWrite:
         self._sessions.require_newest(self.id)
         row = self._rows.get(key)
         if row is None:
-            row = self._rows[key] = self._sessions.known(key)
+            row = self._rows[key] = self._sessions.known(key + self._owner)
         for former in self._former:
             if (found := former.outcome(self.id.number, statement)) is not None:
                 return found
@@ -198,7 +226,7 @@ class RetryableWrite:
 
     def row_with(self, key: bytes, outcomes: Mapping[int, Outcome]) -> SessionRow:
         """The row in which `outcome` found nothing, with these outcomes."""
-        return self._rows[key].with_outcomes(self.id.number, outcomes)
+        return self._rows[key].with_outcomes(self.id.number, outcomes, self.id.owner)
 
     def parts(self, key: bytes) -> tuple[Document, ...]:
         """The stored parts of this write that it knows."""
@@ -209,15 +237,16 @@ class RetryableWrite:
         """Store the part that `row_with` has added, if any."""
         if len(row.parts) == len(self.parts(key)):
             return []
-        return [PutWithTtl(_part_key(key, len(row.parts) - 1), encode(row.parts[-1]), SESSION_TTL_MS)]
+        return [PutWithTtl(row.part_key(key, len(row.parts) - 1), encode(row.parts[-1]), SESSION_TTL_MS)]
 
     def learn(self, key: bytes, row: SessionRow, size: int) -> None:
         """The table has this row, of `size` bytes."""
         self._rows[key] = row
-        self._sessions.learn(key, row if size <= limits.CACHED_SESSION_BYTES and not row.parts else None)
+        is_kept = size <= limits.CACHED_SESSION_BYTES and not row.parts
+        self._sessions.learn(key + self._owner, row if is_kept else None)
 
     def _former_id(self, collection: Collection) -> bytes:
-        return b"%b %d %b" % (collection.id, collection.name_versions[-1], self.id.session)
+        return b"%b %d %b" % (collection.id, collection.name_versions[-1], self.id.owned_session)
 
 
 def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]:
@@ -229,17 +258,26 @@ def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]
 
 def session_row(key: bytes, row: Row | None, write: RetryableWrite) -> Steps[tuple[SessionRow, int]]:
     """The content of the row with this key, and its size. Only the write that has its parts reads them, once."""
-    content, size = yield from _content(key, row)
+    whole, size = yield from _content(key, row)
+    content, found = _of_owner(whole, write.id.owner)
     newest, number = content.get("n", -1), write.id.number
     parts = list(write.parts(key)) if newest == number else []
     for place in range(len(parts), content.get("p", 0)):
-        part_key = _part_key(key, place)
+        part_key = found.part_key(key, place)
         part_row = (yield requests.read_rows([part_key]))[part_key] if content["n"] == number else None
         part, _ = yield from _content(part_key, part_row)
         newest = max(newest, part.get("n", -1))  # a later write can have replaced it meanwhile
         parts.append(part)
     codes, version = bytes(content.get("c", b"")), row.version if row is not None else 0
-    return SessionRow(newest, codes, content.get("a", {}), content.get("e", {}), version, tuple(parts)), size
+    found = found._replace(number=newest, codes=codes, version=version, parts=tuple(parts))
+    return found._replace(answers=content.get("a", {}), errors=content.get("e", {})), size
+
+
+def _of_owner(whole: Document, owner: str) -> tuple[Document, SessionRow]:
+    """The fields of a row that are of this user, and a row with only those of others."""
+    if whole.get("o", owner) == owner:
+        return whole, SessionRow(owner=owner, others={"x": whole["x"]} if "x" in whole else {})
+    return whole.get("x", {}).get(owner, {}), SessionRow(owner=owner, others=whole, is_second=True)
 
 
 def _content(key: bytes, row: Row | None) -> Steps[tuple[Document, int]]:
@@ -247,10 +285,6 @@ def _content(key: bytes, row: Row | None) -> Steps[tuple[Document, int]]:
     if is_header(value):  # the pieces expire shortly before their header
         value = (yield from read_pieces(group_of(key) + SLASH, value)) or b""
     return decode(value) if value else {}, len(value)
-
-
-def _part_key(key: bytes, place: int) -> bytes:
-    return b"%b/%d" % (key, place)
 
 
 def _keep(cache: dict[bytes, Any], key: bytes, value: object) -> None:

@@ -1,50 +1,54 @@
 """What the handler of a command gets: the command, its connection, and the state that all connections share."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 
-import bson
+from bson import Int64
 
 from zkv.client.aio import AsyncClient
 from zkv.client.documents import new_store
+from zkv.core.access.rules import CLUSTER
 from zkv.core.access.scram import ServerLogin
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.scalars.types import type_name
+from zkv.documents.store.authority import ALL_RIGHTS, NO_RIGHTS, Authority
+from zkv.documents.store.bson_codec import decode
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
+from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
+from zkv.errors import AccessDeniedError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursors import Cursors
+from zkv.gateway.mongo.declarations import Command, Needs, check_request, find_command
+from zkv.gateway.mongo.declarations import Reply as Reply
 from zkv.gateway.mongo.fail_points import FailPoints
-from zkv.gateway.mongo.frames import OPTIONS, Request
+from zkv.gateway.mongo.fields import GENERIC_FIELDS, INTEGER, check_value
+from zkv.gateway.mongo.frames import Request
+from zkv.gateway.mongo.owners import Killed, Owner, Selection, memory_shares, owner_of
 from zkv.gateway.mongo.replica_set import ReplicaSet
+from zkv.gateway.mongo.rights import Opened, Rights
 from zkv.gateway.mongo.steps import Allowance, run_steps
 from zkv.gateway.mongo.transactions import Transactions
 from zkv.net import machine
 
 T = TypeVar("T")
 _NO_FIELDS: Final[Mapping[str, Any]] = {}
-Reply = dict[str, Any]
 _SESSION_BYTES: Final = 16
-_READS: Final = frozenset({"find", "getMore", "count", "distinct", "aggregate", "explain"})
-# Fields that each command has. They advise, or zkv meets them in any case: reads are linearizable.
-GENERIC_FIELDS: Final = frozenset(
-    {"$db", "lsid", "txnNumber", "$clusterTime", "$readPreference", "readConcern", "writeConcern", "maxTimeMS"}
-    | {"comment", "apiVersion", "apiStrict", "apiDeprecationErrors", "autocommit", "startTransaction", "stmtId"}
-    | {"stmtIds", "allowDiskUse", "maxTimeMSOpOnly", "bypassEmptyTsReplacement", "rawData"}
-)
+_COLLECTION_CHARACTERS_MAX: Final = 255
 
 
 def session_bytes(session: object) -> bytes:
     """The id of a session as it is in commands: {id: UUID}. Raises DocumentError."""
-    identity = session.get("id") if isinstance(session, Mapping) else None
+    identity = session.get("id") if isinstance(session, dict) and len(session) == 1 else None
     if not isinstance(identity, bytes) or len(identity) != _SESSION_BYTES:
         raise DocumentError("a session is given as {id: UUID}", Code.InvalidOptions)
     return bytes(identity)
@@ -62,18 +66,40 @@ class Counters:
 
 @dataclass(slots=True)
 class Gateway:
-    """The state that all connections share. `is_stopping`: no command begins. `is_stopped`: none goes on."""
+    """The state that all connections share. `is_stopping`: no command begins. `is_stopped`: none goes on.
+
+    `store` has no rights: see `Call.store`. `store_without_users` has all. `running`: the commands in progress.
+    """
 
     client: AsyncClient
     replica_set: ReplicaSet
     store: DocumentStore = field(default_factory=new_store)
-    transactions: Transactions = field(default_factory=Transactions)
-    cursors: Cursors[Cursor] = field(default_factory=Cursors)
     counters: Counters = field(default_factory=Counters)
     fail_points: FailPoints | None = None  # None: without --test-commands
     access: Access = field(default_factory=Access)
     is_stopping: bool = False
     is_stopped: bool = False
+    store_without_users: DocumentStore = field(init=False)
+    transactions: Transactions = field(init=False)
+    cursors: Cursors[Cursor] = field(init=False)
+    running: dict["Call", None] = field(init=False, default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
+        memory = memory_shares()
+        self.cursors = Cursors(memory)
+        self.transactions = Transactions(memory, self.cursors.delete)
+        self.access.on_change.append(self._forget_removed_users)
+
+    def end_sessions(self, is_chosen: Selection) -> None:
+        """Close the cursors of some owners or sessions, and abort their transactions."""
+        self.cursors.delete_of(is_chosen)
+        self.transactions.abort_of(is_chosen)
+
+    def _forget_removed_users(self) -> None:
+        rules = self.access.rules
+        if rules.has_users:
+            self.end_sessions(lambda owner, _: owner.login is not None and not owner.login.is_valid(rules))
 
 
 @dataclass(slots=True)
@@ -100,14 +126,19 @@ class Peer:
 
 
 class Call:
-    """One command. Methods that read a field raise DocumentError.
+    """One command that the client may begin. The constructor raises ZkvError, as do the methods that read a field.
 
     `transaction`: the one that the command is part of. `deadline`: the end of `maxTimeMS` on the event loop's clock.
+    `rights`: what it may open; None: the cluster has no users. `cursor_id`: the cursor that it opens or continues.
     """
 
-    __slots__ = ("command", "deadline", "gateway", "name", "peer", "request", "transaction")
+    __slots__ = (
+        *("command", "cursor_id", "deadline", "declared", "gateway", "is_killed", "name", "peer", "request"),
+        *("rights", "session", "transaction"),
+    )
 
-    def __init__(self, gateway: Gateway, peer: Peer, request: Request) -> None:
+    def __init__(self, gateway: Gateway, peer: Peer, request: Request, declared: Command) -> None:
+        self.declared = declared
         self.gateway = gateway
         self.peer = peer
         self.request = request
@@ -115,9 +146,39 @@ class Call:
         self.command: Mapping[str, Any] = request.body
         self.transaction: DocumentTransaction | None = None
         self.deadline = inf
+        self.cursor_id = 0
+        self.is_killed = False
+        self.rights = self._admit() if gateway.access.has_users else None
+        check_request(declared, request)
+        given = self.command.get("lsid")
+        self.session = b"" if given is None else session_bytes(given)
         # For getMore, the field is the time to wait for events.
         if "maxTimeMS" in self.command and self.name != "getMore" and (limit_ms := self.number("maxTimeMS", 0)):
             self.deadline = asyncio.get_running_loop().time() + limit_ms / 1_000
+
+    def _admit(self) -> Rights:
+        """Check the login and the right on the cluster. The store checks those on documents when it opens them."""
+        caller, declared = self.caller, self.declared
+        if declared.right is not Needs.NOTHING and not caller.is_admitted:
+            raise DocumentError(f"Command {self.name} requires authentication", Code.Unauthorized)
+        if declared.on_cluster is not None:
+            caller.require(declared.on_cluster, CLUSTER)
+        return Rights(caller, declared.on_data)
+
+    def share_rights(self, opened: Opened) -> None:
+        """Make the command one of several that need the rights of each other. Raises AccessDeniedError."""
+        if self.rights is not None:
+            self.rights = Rights(self.caller, self.declared.on_data, opened)
+        self.confirm()
+
+    def confirm(self) -> None:
+        """Raise ZkvError unless the command may go on after a wait."""
+        if self.rights is not None:
+            self.rights.confirm()
+        elif self.gateway.access.has_users and not self.caller.is_admitted:  # the first user was created meanwhile
+            raise AccessDeniedError(f"Command {self.name} requires authentication")
+        if self.is_killed:
+            raise Killed("the command was interrupted: its session or cursor was killed")
 
     @property
     def allowance(self) -> Allowance:
@@ -126,18 +187,22 @@ class Call:
 
     def _interruption(self) -> str:
         """Why the command must end. Without its client a read is of no use, but a write should be whole."""
+        self.confirm()
         if self.gateway.is_stopped:
             return "the gateway is shutting down"
         closed_s = self.peer.closed_s
-        if closed_s is None or (not self._is_read and machine.monotonic_s() < closed_s + limits.ORPHANED_WRITE_S):
+        if closed_s is None or (not self.is_read and machine.monotonic_s() < closed_s + limits.ORPHANED_WRITE_S):
             return ""
         return "its connection has closed"
 
     @property
-    def _is_read(self) -> bool:
+    def is_read(self) -> bool:
+        """Whether the command only reads documents."""
+        if self.declared.right is not Needs.READ:
+            return False
         stages = self.command.get("pipeline")
         last = stages[-1] if isinstance(stages, list) and stages else None
-        return self.name in _READS and not (isinstance(last, Mapping) and ("$out" in last or "$merge" in last))
+        return not (isinstance(last, Mapping) and ("$out" in last or "$merge" in last))
 
     @property
     def caller(self) -> Caller:
@@ -145,9 +210,31 @@ class Call:
         return Caller(self.gateway.access, self.peer.login, host=self.peer.host, command=self.name)
 
     @property
+    def owner(self) -> Owner:
+        """The owner of the cursors, transactions and sessions that the command uses."""
+        return owner_of(self.peer.login, self.peer.host, self.gateway.access.rules.policy.secret)
+
+    @property
+    def retry_id(self) -> RetryId:
+        """The session and number of a retryable write or a transaction."""
+        if not self.session or self.command.get("txnNumber") is None:
+            raise DocumentError("a retryable write or a transaction needs lsid and txnNumber", Code.InvalidOptions)
+        return RetryId(self.session, self.number("txnNumber", 0), "" if self.peer.login is None else self.owner.id)
+
+    @property
+    def authority(self) -> Authority:
+        """What the command may open."""
+        return ALL_RIGHTS if self.rights is None else self.rights
+
+    @property
     def store(self) -> DocumentStore:
-        """The operations on documents; `run` runs them."""
-        store = self.gateway.store if self.transaction is None else self.transaction.store
+        """The operations on documents, with the rights of the client; `run` runs them."""
+        if self.transaction is not None:
+            store = self.transaction.store.acting_for(self.authority)
+        elif self.rights is not None:
+            store = self.gateway.store.acting_for(self.rights)
+        else:
+            store = self.gateway.store_without_users
         if self.command.get("bypassDocumentValidation"):
             store = store.without_validation()
         return store.with_collation(self.document("collation")) if self.command.get("collation") else store
@@ -161,15 +248,13 @@ class Call:
     def namespace(self) -> Namespace:
         """The collection that the command is for."""
         name = self.command[self.name]
-        if not isinstance(name, str):
-            raise DocumentError(f"collection name has invalid type {type(name).__name__}", Code.InvalidNamespace)
+        if type(name) is not str:  # JavaScript is a subclass
+            raise DocumentError(f"collection name has invalid type {type_name(name)}", Code.InvalidNamespace)
+        if len(name) > _COLLECTION_CHARACTERS_MAX:
+            raise DocumentError(
+                f"a collection name has at most {_COLLECTION_CHARACTERS_MAX} bytes", Code.InvalidNamespace
+            )
         return Namespace(self.database, name)
-
-    @property
-    def session(self) -> bytes:
-        """The id of the session; empty if there is none."""
-        given = self.command.get("lsid")
-        return b"" if given is None else session_bytes(given)
 
     @property
     def options(self) -> Mapping[str, Any]:
@@ -181,8 +266,8 @@ class Call:
         value = self.command.get(name)
         if value is None:
             return default
-        if isinstance(value, bool) or not isinstance(value, int | float) or value != int(value):
-            raise DocumentError(f"the field '{self.name}.{name}' must be an integer", Code.TypeMismatch)
+        if type(value) is not int and type(value) is not Int64:
+            check_value(f"{self.name}.{name}", value, INTEGER)
         if value < least:
             raise DocumentError(f"the field '{self.name}.{name}' must be at least {least}", Code.BadValue)
         return int(value)
@@ -210,7 +295,11 @@ class Call:
     def statements(self, name: str) -> Sequence[Mapping[str, Any]]:
         """Documents that were sent in the body or beside it."""
         beside = self.request.sequences.get(name)
-        return self.array(name) if beside is None else [bson.decode(document, OPTIONS) for document in beside]
+        if beside is None:
+            return self.array(name)
+        found = list(map(decode, beside))
+        check_value(f"{self.name}.{name}", found, self.declared.fields[name])
+        return found
 
     def refuse(self, *names: str) -> None:
         """Refuse fields that would change the result and are not supported."""
@@ -221,9 +310,14 @@ class Call:
 
     def inner(self, command: Mapping[str, Any]) -> "Call":
         """A command that is a field of this one."""
-        body = {**command, "$db": self.database}
-        inner = Call(self.gateway, self.peer, self.request._replace(name=next(iter(body)), body=body))
+        name = next(iter(command), "")
+        declared = find_command(name)
+        if command.get("$db", self.database) != self.database:
+            raise DocumentError(f"the inner command of {self.name} is for another database", Code.InvalidNamespace)
+        request = self.request._replace(name=name, body={**command, "$db": self.database})
+        inner = Call(self.gateway, self.peer, request, declared)
         inner.deadline = self.deadline = min(self.deadline, inner.deadline)
+        self.rights = inner.rights
         return inner
 
     def run(self, steps: Steps[T]) -> Coroutine[Any, Any, T]:
@@ -231,11 +325,3 @@ class Call:
         if self.transaction is not None:
             steps = self.transaction.within(steps)
         return run_steps(self.gateway.client, steps, self.allowance)
-
-
-class Command(NamedTuple):
-    """A command: its handler and the fields that it knows. `is_for_admin`: only the database `admin` has it."""
-
-    run: Callable[[Call], Awaitable[Reply]]
-    fields: frozenset[str] | None = None  # None: ignores what it does not know
-    is_for_admin: bool = False

@@ -1,33 +1,52 @@
 """Open cursors: what is left of a result, until the client asks for it."""
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass
 from math import inf
 from typing import Generic, TypeVar
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits as store_limits
 from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.footprints import SLICE_OBJECTS, footprint
+from zkv.gateway.mongo.owners import Owner, Selection, Shares
+from zkv.gateway.mongo.rights import Rights
 from zkv.net import machine
 
 C = TypeVar("C")
+_SLICES_PER_BATCH = 2  # of measuring, on average
 
 
 @dataclass(slots=True)
 class OpenCursor(Generic[C]):
-    """`cursor` gives the next documents. `used`: when the client last asked. `left_s`: the rest of `maxTimeMS`."""
+    """`cursor` gives the next documents. `rights`: those that it was opened with; None: there were no users.
+
+    `used`: when the client last asked. `left_s`: the rest of `maxTimeMS`. `size`: the bytes that its owner is charged.
+    `unmeasured`: for how many further batches that size holds.
+    """
 
     cursor: C
     namespace: str
+    owner: Owner
     session: bytes
+    rights: Rights | None = None
     never_expires: bool = False
-    used: float = field(default=0.0)
+    used: float = 0.0
     left_s: float = inf
+    size: int = 0
+    unmeasured: int = 0
+    is_in_use: bool = False
 
 
 class Cursors(Generic[C]):
-    """The cursors of all connections, by id. A cursor that is idle for 10 minutes is deleted."""
+    """The cursors of all connections, by id. A cursor that is idle for 10 minutes is deleted.
 
-    def __init__(self, clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
+    For each owner, the cursors of others do not exist.
+    """
+
+    def __init__(self, memory: Shares, clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
+        self._memory = memory
+        self._slots = Shares(lambda: limits.CURSORS_MAX, "open cursors")
         self._clock = clock
         self._open: dict[int, OpenCursor[C]] = {}  # the least recently used first
 
@@ -35,44 +54,71 @@ class Cursors(Generic[C]):
         return len(self._open)
 
     def add(self, cursor: OpenCursor[C]) -> int:
-        """Keep the cursor and return its id, which is never 0. Raises DocumentError above the limit."""
-        self._delete_idle()
-        if len(self._open) >= limits.CURSORS_MAX:
-            raise DocumentError(f"the gateway has {limits.CURSORS_MAX} open cursors", Code.ExceededMemoryLimit)
+        """Return the id of a new cursor, which is never 0. It is in use until `put_back`. Raises DocumentError."""
+        self.delete_idle()
+        self._slots.add(cursor.owner.account, 1)
         cursor_id = machine.random_id() + 1
-        self.put_back(cursor_id, cursor)
+        cursor.used, cursor.is_in_use = self._clock(), True
+        self._open[cursor_id] = cursor
         return cursor_id
 
-    def take(self, cursor_id: int, namespace: str) -> OpenCursor[C]:
-        """Remove the cursor while a batch is read, so that no other request reads it. Raises DocumentError."""
-        self._delete_idle()
-        found = self._open.get(cursor_id)
-        if found is None:
+    def take(self, cursor_id: int, namespace: str, owner: Owner) -> OpenCursor[C]:
+        """Begin to read a batch. No other request reads the cursor until `put_back`. Raises DocumentError."""
+        self.delete_idle()
+        found = self.find(cursor_id, owner)
+        if found is None or found.is_in_use:
             raise DocumentError(f"cursor id {cursor_id} not found", Code.CursorNotFound)
         if found.namespace != namespace:
-            what = f"the cursor belongs to the namespace '{found.namespace}', not to '{namespace}'"
+            what = f"the cursor belongs to the namespace '{found.namespace}', not to the one of this command"
             raise DocumentError(what, Code.Unauthorized)
-        return self._open.pop(cursor_id)
+        found.is_in_use = True
+        return found
 
-    def put_back(self, cursor_id: int, cursor: OpenCursor[C]) -> None:
-        """Keep a cursor that has further documents."""
-        cursor.used = self._clock()
-        self._open[cursor_id] = cursor
+    def find(self, cursor_id: int, owner: Owner) -> OpenCursor[C] | None:
+        """The cursor, if it is of this owner."""
+        found = self._open.get(cursor_id)
+        return found if found is not None and found.owner.id == owner.id else None
 
-    def delete(self, cursor_id: int) -> bool:
-        """Returns whether there was one."""
-        return self._open.pop(cursor_id, None) is not None
+    async def put_back(self, cursor_id: int, *, is_begun: bool = True) -> None:
+        """Keep a cursor that has further documents, unless it was deleted. Raises DocumentError if it is too large.
 
-    def delete_of(self, sessions: Iterable[bytes]) -> None:
-        """Delete the cursors of sessions that have ended."""
-        ended = frozenset(sessions)
-        for cursor_id in [number for number, cursor in self._open.items() if cursor.session in ended]:
-            del self._open[cursor_id]
+        `is_begun`: it has returned a document, so its sorts and groups are complete. A large one is then measured only
+        now and again, and is charged one further page.
+        """
+        cursor = self._open.get(cursor_id)
+        if cursor is None:
+            return
+        size, account = cursor.size, cursor.owner.account
+        if cursor.unmeasured:
+            cursor.unmeasured -= 1
+        else:
+            size, references = await footprint(cursor.cursor, size + max(self._memory.left(account), 0))
+            cursor.unmeasured = references // (_SLICES_PER_BATCH * SLICE_OBJECTS) if is_begun else 0
+            size += min(size, store_limits.PAGE_BYTES) if cursor.unmeasured else 0
+        if cursor_id in self._open:
+            self._memory.add(account, size - cursor.size)
+            cursor.size, cursor.used, cursor.is_in_use = size, self._clock(), False
+            self._open[cursor_id] = self._open.pop(cursor_id)
 
-    def _delete_idle(self) -> None:
-        oldest = self._clock() - limits.CURSOR_IDLE_S
-        for cursor_id, cursor in list(self._open.items()):
+    def delete(self, cursor_id: int) -> None:
+        """Delete the cursor, if it is still open."""
+        cursor = self._open.pop(cursor_id, None)
+        if cursor is not None:
+            self._slots.add(cursor.owner.account, -1)
+            self._memory.add(cursor.owner.account, -cursor.size)
+
+    def delete_of(self, is_chosen: Selection) -> None:
+        """Delete the cursors of some owners or sessions."""
+        for cursor_id in [number for number, one in self._open.items() if is_chosen(one.owner, one.session)]:
+            self.delete(cursor_id)
+
+    def delete_idle(self) -> None:
+        """Delete the cursors that have expired."""
+        oldest, idle = self._clock() - limits.CURSOR_IDLE_S, []
+        for cursor_id, cursor in self._open.items():
             if cursor.used > oldest:
-                return
-            if not cursor.never_expires:
-                del self._open[cursor_id]
+                break
+            if not cursor.never_expires and not cursor.is_in_use:
+                idle.append(cursor_id)
+        for cursor_id in idle:
+            self.delete(cursor_id)

@@ -5,9 +5,11 @@ from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.errors import AccessDeniedError, Conflict, InvalidRequest, Overloaded, Timeout, TooLarge, Unavailable, ZkvError
+from zkv.gateway.mongo.owners import Killed
 
 _CODES: Final[dict[type[ZkvError], Code]] = {
     AccessDeniedError: Code.Unauthorized,
+    Killed: Code.Interrupted,
     Unavailable: Code.HostUnreachable,
     Timeout: Code.HostUnreachable,
     Overloaded: Code.IngressRequestRateLimitExceeded,

@@ -5,12 +5,20 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.gateway.mongo.fields import BOOLEAN, DOCUMENT, INTEGER, TEXT, Fields, array_of
 
 _COMMAND: Final = "failCommand"
 _RETRYABLE_WRITE: Final = "onPrimaryTransactionalWrite"
 _GET_MORE: Final = "failGetMoreAfterCursorCheckout"
 _NAMES: Final = (_COMMAND, _RETRYABLE_WRITE, _GET_MORE)
 _BEFORE_COMMIT: Final = "failBeforeCommitExceptionCode"
+DATA_FIELDS: Final[Fields] = {
+    **dict.fromkeys(("failCommands", "errorLabels"), array_of(TEXT)),
+    **dict.fromkeys(("closeConnection", "blockConnection", "failInternalCommands"), BOOLEAN),
+    **dict.fromkeys(("errorCode", "blockTimeMS", _BEFORE_COMMIT), INTEGER),
+    "writeConcernError": DOCUMENT,
+    "appName": TEXT,
+}
 
 
 @dataclass(slots=True)
@@ -41,13 +49,14 @@ class FailPoints:
 
     def configure(self, command: Mapping[str, Any]) -> None:
         """Apply the command `configureFailPoint`. Raises DocumentError."""
-        name, mode, data = command["configureFailPoint"], command.get("mode"), command.get("data", {})
+        name, mode = command["configureFailPoint"], command.get("mode")
+        data = {field: value for field, value in (command.get("data") or {}).items() if value is not None}
         if name not in _NAMES:
             raise DocumentError(f"the gateway has no fail point {name}; use failCommand", Code.BadValue)
         self._set.pop(name, None)
         if mode == "alwaysOn":
             self._set[name] = _FailPoint(data, -1)
-        elif isinstance(mode, dict) and isinstance(mode.get("times", mode.get("skip")), int):
+        elif isinstance(mode, dict) and mode and all(isinstance(count, int) for count in mode.values()):
             self._set[name] = _FailPoint(data, mode.get("times", -1), mode.get("skip", 0))
         elif mode != "off":
             raise DocumentError('mode must be "off", "alwaysOn", {times: N} or {skip: N}', Code.BadValue)

@@ -140,6 +140,8 @@ def _request(request_id: int, raw: bytes, sequences: dict[str, list[bytes]], fla
     body = _decoded(raw)
     name = next(iter(body), "")
     if name == "insert" and "documents" in body:
+        if "documents" in sequences:
+            raise DocumentError("BSON field 'insert.documents' is a duplicate field", 40413)
         # Bytes that were stored and read again are those that the client sent.
         sequences["documents"] = _raw_documents(raw)
         del body["documents"]

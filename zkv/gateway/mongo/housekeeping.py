@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 
+from zkv.documents.store.authority import ALL_RIGHTS
 from zkv.documents.store.requests import Steps
 from zkv.errors import ZkvError
 from zkv.gateway.mongo import limits
@@ -15,12 +16,21 @@ log = logging.getLogger("zkv")
 
 async def keep_tidy(gateway: Gateway) -> None:
     """Repeat each kind of work on its own, so that a long or failing one does not delay the others."""
-    store = gateway.store
+    store = gateway.store.acting_for(ALL_RIGHTS)
     await asyncio.gather(
+        _end_idle(gateway),
         _repeat(gateway, store.expire, "delete expired documents"),
         _repeat(gateway, store.finish_builds, "finish an index build"),
         _repeat(gateway, store.collect_garbage, "delete what was dropped"),
     )
+
+
+async def _end_idle(gateway: Gateway) -> None:
+    """Free the memory of expired cursors and transactions. Each gateway has its own."""
+    while True:
+        await asyncio.sleep(limits.HOUSEKEEPING_S)
+        gateway.cursors.delete_idle()
+        gateway.transactions.abort_idle()
 
 
 async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:

@@ -13,7 +13,14 @@ SEQUENCE_DOCUMENTS_MAX = 10_000
 # The name of the application in `hello`. Above it, `hello` fails.
 APPLICATION_BYTES_MAX = 128
 
-CURSORS_MAX = 10_000
+# Open cursors of one gateway. Above it, a query that would leave one fails with ExceededMemoryLimit.
+CURSORS_MAX = 20_000
+# Memory of all open cursors and transactions of one gateway. Above it, the command fails with ExceededMemoryLimit, and
+# its cursor or transaction ends.
+OPEN_BYTES_MAX = 384 * 1024 * 1024
+# The part that one user, or one address without a login, may have of the cursors, the transactions and their memory
+# that the others have left. Above it, its command fails with ExceededMemoryLimit.
+SHARE_PERCENT_MAX = 75
 CURSOR_IDLE_S = 600.0
 BATCH_BYTES_MAX = 16 * 1024 * 1024  # of the documents in one reply
 FIRST_BATCH = 101  # documents, if the client does not say
@@ -31,5 +38,6 @@ SESSION_MINUTES: Final = 30
 HELLO_WAIT_S_MAX = 60.0
 HELLO_STREAM_S = 0.5  # the least time between two replies of a streamed `hello` without a change
 
-TRANSACTIONS_MAX: Final = 1_000
+# Open transactions of one gateway. Above it, a new one fails with ExceededMemoryLimit.
+TRANSACTIONS_MAX = 2_000
 TRANSACTION_IDLE_S: Final = 60.0

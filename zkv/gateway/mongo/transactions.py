@@ -1,14 +1,17 @@
 """Transactions in progress, by session. Their writes are in memory until the commit."""
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.owners import Owner, Selection, Shares
+from zkv.gateway.mongo.rights import Opened
 from zkv.net import machine
 
 
@@ -16,60 +19,74 @@ from zkv.net import machine
 class OpenTransaction:
     """A transaction with its number in the session. `used`: when the client last sent a command of it.
 
-    `running` is held by a command. A driver that got no answer can send the next one meanwhile.
+    `running` is held by a command. A driver that got no answer can send the next one meanwhile. `opened`: the
+    rights that its commands have used. `cursors`: those that end with it. `size`: the bytes that its owner is charged.
     """
 
-    number: int
+    retry: RetryId
+    owner: Owner
     documents: DocumentTransaction
     used: float
     running: asyncio.Lock = field(default_factory=asyncio.Lock)
+    opened: Opened = field(default_factory=dict)
+    cursors: list[int] = field(default_factory=list)
+    size: int = 0
 
 
 class Transactions:
     """The transactions of all connections. One that is idle for 60 seconds is aborted."""
 
-    def __init__(self, clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
+    def __init__(
+        self,
+        memory: Shares,
+        close_cursor: Callable[[int], None],
+        clock: Callable[[], float] = lambda: machine.monotonic_s(),
+    ) -> None:
+        self._memory = memory
+        self._close_cursor = close_cursor
+        self._slots = Shares(lambda: limits.TRANSACTIONS_MAX, "open transactions")
         self._clock = clock
-        self._open: dict[bytes, OpenTransaction] = {}  # the least recently used first
+        self._open: dict[bytes, OpenTransaction] = {}  # by owner and session, the least recently used first
         self._aborted: dict[RetryId, None] = {}  # the latest that an error has ended, the oldest first
 
-    def begin(self, retry: RetryId, store: DocumentStore) -> None:
+    def begin(self, retry: RetryId, owner: Owner, store: DocumentStore) -> None:
         """Begin a transaction. An earlier one of the session is aborted. Raises DocumentError."""
-        self._abort_idle()
-        earlier = self._open.get(retry.session)
-        if earlier is not None and earlier.number >= retry.number:
-            what = f"Transaction {retry.number} is not newer than {earlier.number}, which is in progress"
+        self.abort_idle()
+        earlier = self._open.get(retry.owned_session)
+        if earlier is not None and earlier.retry.number >= retry.number:
+            what = f"Transaction {retry.number} is not newer than {earlier.retry.number}, which is in progress"
             raise DocumentError(what, Code.TransactionTooOld)
-        documents = store.begin_transaction(retry)
-        self._open.pop(retry.session, None)
+        transaction = OpenTransaction(retry, owner, store.begin_transaction(retry), self._clock())
+        if earlier is not None:
+            self._remove(earlier)
         self._aborted.pop(retry, None)
-        if len(self._open) >= limits.TRANSACTIONS_MAX:
-            raise DocumentError(f"the gateway has {limits.TRANSACTIONS_MAX} transactions", Code.ExceededMemoryLimit)
-        self._open[retry.session] = OpenTransaction(retry.number, documents, self._clock())
+        self._slots.add(owner.account, 1)
+        transaction.documents.reserve = partial(self._reserve, retry)
+        self._open[retry.owned_session] = transaction
 
     async def enter(self, retry: RetryId) -> OpenTransaction:
         """Begin a command of the transaction, after the one in progress. Raises DocumentError if it has ended."""
-        self._abort_idle()
-        found = self._open.get(retry.session)
-        if found is not None and found.number == retry.number:
-            await found.running.acquire()
-            if self._open.get(retry.session) is found:
-                return found
+        self.abort_idle()
+        found = self._find(retry)
+        await found.running.acquire()
+        if self._open.get(retry.owned_session) is not found:
             found.running.release()
-        what = f"Given transaction number {retry.number} does not match any in-progress transactions."
-        raise DocumentError(what, Code.NoSuchTransaction)
+            raise _no_such_transaction(retry)
+        return found
 
     def leave(self, retry: RetryId, transaction: OpenTransaction) -> None:
         """The command has ended, and the transaction continues."""
         transaction.running.release()
         transaction.used = self._clock()
-        if self._open.get(retry.session) is transaction:
-            self._open[retry.session] = self._open.pop(retry.session)
+        if self._open.get(retry.owned_session) is transaction:
+            self._open[retry.owned_session] = self._open.pop(retry.owned_session)
+        else:
+            self._close_cursors(transaction)
 
     def end(self, retry: RetryId, transaction: OpenTransaction) -> None:
         """Forget the transaction. Writes that are not committed have no effect."""
-        if self._open.get(retry.session) is transaction:
-            del self._open[retry.session]
+        if self._open.get(retry.owned_session) is transaction:
+            self._remove(transaction)
         transaction.running.release()
 
     def fail(self, retry: RetryId, transaction: OpenTransaction) -> None:
@@ -79,19 +96,49 @@ class Transactions:
         if len(self._aborted) > limits.TRANSACTIONS_MAX:
             del self._aborted[next(iter(self._aborted))]
 
-    def abort_of(self, sessions: Iterable[bytes]) -> None:
-        """Abort the transactions of these sessions. A commit that has begun still decides its outcome."""
-        for session in sessions:
-            self._open.pop(session, None)
+    def abort_of(self, is_chosen: Selection) -> None:
+        """Abort the transactions of some owners or sessions. A commit that has begun still decides its outcome."""
+        for transaction in [one for one in self._open.values() if is_chosen(one.owner, one.retry.session)]:
+            self._remove(transaction)
 
     def has_failed(self, retry: RetryId) -> bool:
         """Whether an error is known to have ended the transaction before any commit."""
         return retry in self._aborted
 
-    def _abort_idle(self) -> None:
-        oldest = self._clock() - limits.TRANSACTION_IDLE_S
-        for session, transaction in list(self._open.items()):
+    def abort_idle(self) -> None:
+        """Abort the transactions that have expired."""
+        oldest, idle = self._clock() - limits.TRANSACTION_IDLE_S, []
+        for transaction in self._open.values():
             if transaction.used > oldest:
-                return
+                break
             if not transaction.running.locked():
-                del self._open[session]
+                idle.append(transaction)
+        for transaction in idle:
+            self._remove(transaction)
+
+    def _find(self, retry: RetryId) -> OpenTransaction:
+        found = self._open.get(retry.owned_session)
+        if found is None or found.retry != retry:
+            raise _no_such_transaction(retry)
+        return found
+
+    def _reserve(self, retry: RetryId, size: int) -> None:
+        transaction = self._find(retry)
+        self._memory.add(transaction.owner.account, size - transaction.size)
+        transaction.size = size
+
+    def _remove(self, transaction: OpenTransaction) -> None:
+        del self._open[transaction.retry.owned_session]
+        self._slots.add(transaction.owner.account, -1)
+        self._memory.add(transaction.owner.account, -transaction.size)
+        self._close_cursors(transaction)
+
+    def _close_cursors(self, transaction: OpenTransaction) -> None:
+        """They would keep the caches of the transaction in memory."""
+        while transaction.cursors:
+            self._close_cursor(transaction.cursors.pop())
+
+
+def _no_such_transaction(retry: RetryId) -> DocumentError:
+    what = f"Given transaction number {retry.number} does not match any in-progress transactions."
+    return DocumentError(what, Code.NoSuchTransaction)

@@ -32,7 +32,7 @@ def _name_of_collection(stage: str, name: Any, scope: Scope) -> str:
     if isinstance(name, Mapping):
         message = f"{stage} with syntax {{from: {{db:<>, coll:<>}},..}} is not supported"
         raise DocumentError(f"{message} for {shown(name)}", Code.FailedToParse)
-    if not isinstance(name, str):
+    if not isinstance(name, str) or type_name(name) != "string":  # JavaScript is a subclass
         message = f"{stage} 'from' field must be a string, but found {type_name(name)}"
         raise DocumentError(message, Code.FailedToParse)
     scope.foreign[name] = scope.foreign.get(name, 0) + 1
@@ -105,7 +105,7 @@ def _compile_search(fields: list[str], stages: Any, let: Mapping[str, Any]) -> C
 
 def _string(stage: str, spec: Mapping[str, Any], name: str) -> str:
     value = spec[name]
-    if not isinstance(value, str):
+    if not isinstance(value, str) or type_name(value) != "string":
         message = f"{stage} argument '{name}' must be a string, found {type_name(value)}"
         raise DocumentError(f"{message}: {shown(value)}", Code.FailedToParse)
     return value

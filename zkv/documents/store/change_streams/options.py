@@ -6,8 +6,11 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.aggregation.pipeline import compile_event_stages
 from zkv.documents.aggregation.stage import Stages, parse_stage
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.change_streams.resume_tokens import ResumeToken, parse_token
+from zkv.documents.store.authority import ALL, ALL_DOCUMENTS
+from zkv.documents.store.catalogue import check_database
+from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection, parse_token
 from zkv.documents.store.collection import Namespace
+from zkv.documents.store.keys import COLLECTION_ID_BYTES
 
 _UNKNOWN_FIELD: Final = 40415
 _TWO_STARTS: Final = 50674
@@ -27,6 +30,11 @@ class Scope(NamedTuple):
     def has(self, namespace: Namespace) -> bool:
         """Whether the stream has the changes of this collection."""
         return self.database in ("", namespace.database) and self.collection in ("", namespace.collection)
+
+    @property
+    def namespace(self) -> Namespace:
+        """What the stream needs the right to read."""
+        return Namespace(self.database, self.collection or ALL) if self.database else ALL_DOCUMENTS
 
     def __str__(self) -> str:
         return ".".join(self) if self.database else "all databases"
@@ -57,7 +65,7 @@ def parse_options(
 
     `names`: the variables that expressions can use.
     """
-    spec = pipeline[0]["$changeStream"]
+    _, spec = parse_stage(pipeline[0])
     if not isinstance(spec, Mapping):
         raise DocumentError("the $changeStream stage specification must be an object", 50808)
     for name in spec:
@@ -85,6 +93,7 @@ def _choice(spec: Mapping[str, Any], name: str, allowed: Sequence[str]) -> str:
 
 
 def _scope(database: str, collection: str, *, is_cluster: bool) -> Scope:
+    check_database(database)
     if not is_cluster:
         return Scope(database, collection)
     if database != "admin" or collection:
@@ -107,6 +116,8 @@ def _start(spec: Mapping[str, Any], scope: Scope) -> ResumeToken | None:
     token = parse_token(spec[given[0]])
     if token.scope != str(scope):
         raise DocumentError(f"the resume token is of a change stream on {token.scope}", Code.InvalidResumeToken)
+    if token.prefix and (not scope.collection or len(token.prefix) != COLLECTION_ID_BYTES):
+        raise other_collection()
     if token.is_end and given == ["resumeAfter"]:
         what = "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification"
         raise DocumentError(f"{what}: use startAfter", Code.InvalidResumeToken)

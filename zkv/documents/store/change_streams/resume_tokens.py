@@ -5,9 +5,12 @@ from typing import Any, NamedTuple
 
 from bson.errors import BSONError
 
-from zkv.core.client.changefeeds.cursor import decode_cursor
+from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
+from zkv.core.shard.key_layout import VERSION_BYTES
+from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import decode, encode
+from zkv.documents.store.keys import SLASH
 from zkv.errors import InvalidRequest
 
 _NOT_A_TOKEN = 40647
@@ -34,6 +37,29 @@ class ResumeToken(NamedTuple):
         fields = {name: value for name, value in self._asdict().items() if value}
         return {"_data": encode(fields).hex().upper()}
 
+    def without_keys(self) -> "ResumeToken":
+        """The same position. A cursor has the key of the last change that a shard has passed, in any collection."""
+        return self._replace(cursor=_without_keys(self.cursor), returned=_without_keys(self.returned))
+
+
+def other_collection() -> DocumentError:
+    """The error for a token whose changes are not those of the stream."""
+    what = "the resume token is of another collection, or of one that was renamed to a name that the user may not read"
+    return DocumentError(what, Code.InvalidResumeToken)
+
+
+def _without_keys(cursor: str) -> str:
+    """Each change in a bucket has a version of its own. So the end of the bucket is the same position as its key."""
+    if not cursor:
+        return cursor
+    table, ranges = decode_cursor(cursor)
+    return encode_cursor(table, [one._replace(position=_end_of_bucket(one.position)) for one in ranges])
+
+
+def _end_of_bucket(position: bytes) -> bytes:
+    at = position.find(SLASH, VERSION_BYTES)
+    return position if at < 0 else position[:at] + after_prefix(SLASH)
+
 
 def parse_token(given: Mapping[str, Any]) -> ResumeToken:
     """Parse what `encode` has returned. Raises DocumentError."""
@@ -43,17 +69,11 @@ def parse_token(given: Mapping[str, Any]) -> ResumeToken:
         raise DocumentError(what, _NOT_A_TOKEN)
     try:
         fields = decode(bytes.fromhex(data))
-        token = ResumeToken(
-            str(fields["cursor"]),
-            bytes(fields.get("prefix", b"")),
-            str(fields["scope"]),
-            str(fields.get("returned", "")),
-            bytes(fields.get("key", b"")),
-            int(fields.get("part", 0)),
-            bool(fields.get("is_end", False)),
-        )
+        token = ResumeToken(**{"prefix": b"", **fields})
+        if not all(map(isinstance, token, (str, bytes, str, str, bytes, int, bool))) or token.part < 0:
+            raise TypeError("a field has another type")
         for cursor in filter(None, (token.cursor, token.returned)):
             decode_cursor(cursor)
         return token
-    except (BSONError, DocumentError, InvalidRequest, KeyError, TypeError, ValueError) as error:
+    except (BSONError, DocumentError, InvalidRequest, TypeError, ValueError) as error:
         raise DocumentError("the resume token is not one of this cluster", Code.InvalidResumeToken) from error

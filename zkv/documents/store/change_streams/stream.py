@@ -8,17 +8,19 @@ from typing import Any, Final
 from bson import Timestamp
 from bson.datetime_ms import DatetimeMS
 
+from zkv.core.access.rules import Right
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
 from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
+from zkv.documents.store.authority import ALL_DOCUMENTS
 from zkv.documents.store.bson_codec import Document, decode, encode_result
 from zkv.documents.store.change_streams.options import Scope, StreamOptions
 from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.records import DROP_DATABASE, RENAME, SHARD, UPDATE
-from zkv.documents.store.change_streams.resume_tokens import ResumeToken
+from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.row_events import DROP, Event, RowEvents
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.keys import KEEP_CHANGES_S, TABLE
@@ -27,7 +29,7 @@ from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.large_documents import complete_content
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
-from zkv.errors import HistoryGone, NoSuchTable, TableExists
+from zkv.errors import AccessDeniedError, HistoryGone, NoSuchTable, TableExists
 
 _FINAL: Final = {"errorLabels": ["NonResumableChangeStreamError"]}
 _INVALIDATE: Final = "invalidate"
@@ -58,6 +60,7 @@ class ChangeStream:
         self._ready_bytes = 0
         self._is_ended = False
         self._events = 0
+        self._readable: set[bytes] = set()  # the collections whose names were checked after the last changes arrived
         self._run: Chain = options.stages(Context({}, variables_of(state.environment())))
 
     @property
@@ -94,6 +97,7 @@ class ChangeStream:
                 raise DocumentError(f"{what}: {error.what}", Code.ChangeStreamHistoryLost, details=_FINAL) from error
             self._changes.extend(batch.changes)
             self._behind = batch.cursor
+            self._readable.clear()
         for _ in range(min(limits.CHANGES_AT_ONCE, len(self._changes))):
             yield from self._add_change(self._changes.popleft())
         if self._changes:
@@ -101,7 +105,7 @@ class ChangeStream:
             return
         self._progress.end_batch(self._behind, is_settled=self._rows.is_settled)
         if not self._ready and not self._is_ended:
-            self.resume_token = self._progress.token
+            self.resume_token = self._shown(self._progress.token)
 
     def _add_change(self, change: Change) -> Steps[None]:
         events = self._rows.add(change.key, change.value)
@@ -126,13 +130,28 @@ class ChangeStream:
 
     def _add(self, event: Event, token: ResumeToken) -> Steps[None]:
         namespace = Namespace(**event.fields["ns"]) if event.type == RENAME else self._names[event.collection]
+        if event.key and event.collection not in self._readable and not self._reads_all:
+            yield from self._require_readable(event.collection, namespace)
         content = yield from self._content(event, namespace)
-        self._emit(event.type, content, token)
+        self._emit(event.type, content, self._shown(token))
         scope = self._options.scope
         if (event.type in (DROP, RENAME) and scope.collection) or (event.type == DROP_DATABASE and scope.database):
             start = yield from _begin(self._state, Changefeed(TABLE, prefix=None, keep_s=KEEP_CHANGES_S, after=None))
             self._emit(_INVALIDATE, {}, ResumeToken(start, b"", token.scope, is_end=True))
             self._is_ended = True
+
+    @property
+    def _reads_all(self) -> bool:
+        return self._state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
+
+    def _shown(self, token: ResumeToken) -> ResumeToken:
+        return token if self._reads_all else token.without_keys()
+
+    def _require_readable(self, collection: bytes, namespace: Namespace) -> Steps[None]:
+        """The name that the stream knows is a hint: a token can make it skip the event of a rename."""
+        if not (yield from _is_readable(self._state, collection, namespace)):
+            raise AccessDeniedError(f"the collection {namespace} was renamed to a name that the user may not read")
+        self._readable.add(collection)
 
     def _name(self, collection: bytes) -> Steps[Namespace]:
         if collection not in self._names:
@@ -190,16 +209,29 @@ class ChangeStream:
 def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream]:
     """Begin a change stream. It has each change after this call, or after its resume token."""
     scope, start = options.scope, options.start
+    state.catalogue.authority.require(Right.READ, scope.namespace)
     names: dict[bytes, Namespace] = {}
     if start is None:
         prefix = yield from _prefix(state, scope)
         feed = Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=None)
         start = ResumeToken((yield from _begin(state, feed)), prefix, str(scope))
     else:
+        is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
+        if is_limited and not (yield from _is_readable(state, start.prefix, scope.namespace)):
+            raise other_collection()
         feed = Changefeed(TABLE, prefix=start.prefix, keep_s=KEEP_CHANGES_S, after=start.cursor)
     if start.prefix:
         names[start.prefix] = Namespace(*scope)
     return ChangeStream(state, options, feed, start, names)
+
+
+def _is_readable(state: StoreState, collection: bytes, likely: Namespace) -> Steps[bool]:
+    """Whether the user may read the collection with this id by its present name, or its last one."""
+    found = yield from state.catalogue.current(likely)
+    if found is not None and found.id == collection:
+        return True
+    namespace = (yield from state.catalogue.all_ids()).get(collection)
+    return namespace is not None and state.catalogue.authority.may(Right.READ, namespace)
 
 
 def _prefix(state: StoreState, scope: Scope) -> Steps[bytes]:

@@ -25,6 +25,7 @@ from zkv.documents.store.writing.changes import DESCRIPTION_BYTES_MAX
 from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX
 
 _OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
+ROW_OVERHEAD_BYTES: Final = 400  # of the Python objects for a row or a range that a transaction keeps
 _NOT_APPLIED: Final = Failed(ConditionError.NOT_APPLIED, 0)
 
 Rows = dict[bytes, Row | None]
@@ -39,6 +40,17 @@ class Overlay:
         self._increments: dict[bytes, int] = {}
         self._ttls: dict[bytes, int] = {}  # of the written rows that expire
         self._version = _OWN_VERSIONS
+        self._read_bytes = self._written_bytes = 0
+
+    @property
+    def size(self) -> int:
+        """The bytes of memory that the rows need."""
+        return self._read_bytes + self._written_bytes
+
+    @property
+    def has_writes(self) -> bool:
+        """Whether the transaction has written a row."""
+        return bool(self._written)
 
     def unknown(self, keys: Iterable[bytes]) -> list[bytes]:
         """The keys whose rows must still be read."""
@@ -47,6 +59,7 @@ class Overlay:
     def add_rows(self, rows: Rows) -> None:
         """Rows that were read by their keys."""
         self._read.update(rows)
+        self._read_bytes += _size(rows)
 
     def unwritten(self, keys: Iterable[bytes]) -> Rows:
         """Those of these known rows that the transaction has not replaced, as the store has them."""
@@ -87,6 +100,7 @@ class Overlay:
             self._written, self._increments = before
             what = f"a transaction writes at most {BATCH_OPERATIONS_MAX} rows and {BATCH_BYTES_MAX} bytes"
             raise DocumentError(what, Code.OperationNotSupportedInTransaction)
+        self._written_bytes = _size(self._written)
         return results
 
     def _is_too_large(self) -> bool:
@@ -149,6 +163,12 @@ class Overlay:
             return Deleted(True, self._version)
         self._written[key] = Row(self._version, operation.value)
         return self._version
+
+
+def _size(rows: Rows) -> int:
+    return sum([len(key) + len(row.value if row else b"") for key, row in rows.items()]) + ROW_OVERHEAD_BYTES * len(
+        rows
+    )
 
 
 def range_check(window: ScanWindow, page: ScanPage) -> CheckRange:

@@ -18,6 +18,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.store import limits, requests
 from zkv.documents.store.keys import COLLECTION_ID_BYTES, INDEXES, MARKERS, SLASH, TABLE, group_of
 from zkv.documents.store.requests import Steps
+from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES
 from zkv.errors import Conflict, NoSuchTable
 from zkv.limits import BATCH_OPERATIONS_MAX
 
@@ -29,6 +30,7 @@ class Reads:
 
     def __init__(self) -> None:
         self.ranges: dict[CheckRange, None] = {}
+        self.size = 0  # the bytes of memory that the ranges need
         self._rows: Versions = {}
         self._markers: Versions = {}  # as they were before the reads that they cover, or before a full check of them
         self._loose: dict[bytes, int] = {}  # the sizes of the rows that no markers cover
@@ -43,6 +45,8 @@ class Reads:
     def add_range(self, check: CheckRange) -> None:
         """A page of a scan."""
         self._is_checked = not self._rows and not self.ranges  # one page shows one moment
+        if check not in self.ranges:
+            self.size += len(check.start) + len(check.end) + ROW_OVERHEAD_BYTES
         self.ranges[check] = None
 
     def add_rows(self, rows: Mapping[bytes, Row | None], *, is_fresh: bool) -> None:

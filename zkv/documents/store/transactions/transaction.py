@@ -12,16 +12,17 @@ from zkv import limits
 from zkv.core.client.request import READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.transactions.transaction import commit_request
-from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Failed, Increment, Put
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import requests
-from zkv.documents.store.keys import SESSION_TTL_MS, TABLE, transaction_key
+from zkv.documents.store.keys import TABLE
 from zkv.documents.store.parallel import Together
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import OutdatedNumber, RetryId, Sessions
+from zkv.documents.store.sessions import RetryId, Sessions
 from zkv.documents.store.state import attempts
+from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, outcome_operations, read_outcome
 from zkv.documents.store.transactions.overlay import Overlay, range_check
 from zkv.documents.store.transactions.reads import Reads
 from zkv.errors import Conflict, NoSuchTable, Unavailable, ZkvError
@@ -32,15 +33,17 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _REPLY: Final = ReplyInfo(0, "")
-_COMMITTED: Final = b"committed"
-_ABORTED: Final = b"aborted"
 
 
 class DocumentTransaction:
-    """One transaction. All of its operations come from `store`, and run within it, one after the other."""
+    """One transaction. All of its operations come from `store`, and run within it, one after the other.
+
+    `reserve` is told the bytes of the rows in memory after each request. It ends the operation by a DocumentError.
+    """
 
     def __init__(self, store: "DocumentStore", sessions: Sessions) -> None:
         self.store = store
+        self.reserve: Callable[[int], object] = int
         self._has_conflict = False  # then all further operations raise WriteConflict
         self._sessions = sessions
         self._overlay = Overlay()
@@ -59,6 +62,11 @@ class DocumentTransaction:
         yield from self._check()
         return result
 
+    @property
+    def has_writes(self) -> bool:
+        """Whether the commit changes rows."""
+        return self._overlay.has_writes
+
     def is_conflict(self, error: Exception) -> bool:
         """Whether to repeat the transaction after this error. Callers can raise their own in place of WriteConflict."""
         return self._has_conflict or (isinstance(error, DocumentError) and error.code == Code.WriteConflict)
@@ -72,7 +80,7 @@ class DocumentTransaction:
         if self._has_conflict:
             raise _write_conflict()
         operations = self._overlay.commit_operations(self._reads.ranges)
-        if len(operations) + (retry is not None) > limits.BATCH_OPERATIONS_MAX:
+        if len(operations) + outcome_operations(retry) > limits.BATCH_OPERATIONS_MAX:
             what = f"the transaction has {len(operations)} rows; the maximum is {limits.BATCH_OPERATIONS_MAX}"
             raise DocumentError(what, Code.OperationNotSupportedInTransaction)
         try:
@@ -87,13 +95,13 @@ class DocumentTransaction:
                 raise _write_conflict() from error
 
     def _commit_once(self, operations: Sequence[AtomicOperation], retry: RetryId) -> Steps[None]:
-        row = yield from _read_outcome(retry)
-        if _has_ended(row, retry):
-            if _is_committed(row, retry):
+        stored = yield from read_outcome(retry)
+        if stored.has_ended:
+            if stored.is_committed:
                 return
             raise DocumentError(f"Transaction {retry.number} has been aborted", Code.NoSuchTransaction)
         self._sessions.require_newest(retry)
-        yield _commit_request([*operations, _put_outcome(retry, row, _COMMITTED)])
+        yield _commit_request([*operations, *stored.operations(COMMITTED)])
 
     def _run(self, steps: Steps[T]) -> Steps[T]:
         answer: Any = None
@@ -103,6 +111,7 @@ class DocumentTransaction:
             except StopIteration as end:
                 return cast(T, end.value)
             answer = yield from self._answer_or_error(request)
+            self.reserve(self._overlay.size + self._reads.size)
         raise _write_conflict()
 
     def _check(self) -> Steps[None]:
@@ -174,14 +183,14 @@ class DocumentTransaction:
         return convert(results, _REPLY)
 
 
-def commit_again(retry: RetryId) -> Steps[bool]:
-    """Whether the transaction was committed. If not, it cannot be committed from now on, through any gateway."""
+def commit_again(retry: RetryId, *, aborts: bool = True) -> Steps[bool]:
+    """Whether the transaction was committed. `aborts`: if not, it cannot be from now on, through any gateway."""
     try:
         for _ in attempts():
-            row = yield from _read_outcome(retry)
-            if _has_ended(row, retry):
-                return _is_committed(row, retry)
-            if (yield requests.write([_put_outcome(retry, row, _ABORTED)])).failed is None:
+            stored = yield from read_outcome(retry)
+            if stored.has_ended or not aborts:
+                return stored.is_committed
+            if (yield requests.write(stored.operations(ABORTED))).failed is None:
                 break
     except NoSuchTable:  # a transaction that writes has created the table
         pass
@@ -199,29 +208,3 @@ def _write_conflict() -> DocumentError:
 
 def _commit_request(operations: Sequence[AtomicOperation]) -> Request[None]:
     return commit_request([(TABLE, operation) for operation in operations], ())
-
-
-def _read_outcome(retry: RetryId) -> Steps[Row | None]:
-    key = transaction_key(retry.session)
-    row: Row | None = (yield requests.read_rows([key]))[key]
-    if row is not None and _number(row) > retry.number:
-        raise OutdatedNumber(retry.number, _number(row))
-    return row
-
-
-def _put_outcome(retry: RetryId, row: Row | None, outcome: bytes) -> PutWithTtl:
-    """The row with the outcome of the session's last transaction, on condition that there is no later one."""
-    version = row.version if row is not None else 0
-    return PutWithTtl(transaction_key(retry.session), b"%d %b" % (retry.number, outcome), SESSION_TTL_MS, version)
-
-
-def _has_ended(row: Row | None, retry: RetryId) -> bool:
-    return row is not None and _number(row) == retry.number
-
-
-def _is_committed(row: Row | None, retry: RetryId) -> bool:
-    return row is not None and row.value == b"%d %b" % (retry.number, _COMMITTED)
-
-
-def _number(row: Row) -> int:
-    return int(row.value.partition(b" ")[0])

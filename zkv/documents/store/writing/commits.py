@@ -77,7 +77,7 @@ def until_done(
             if creates:
                 collection: Collection | None = yield from state.catalogue.find_or_create(namespace)
             else:
-                collection = yield from state.catalogue.find(namespace)
+                collection = yield from state.catalogue.find_to_write(namespace)
             if collection is not None and retry is not None and not retry.knows_former(collection):
                 yield from read_former(state, collection, retry)
             try:

@@ -64,7 +64,7 @@ def _insert(
     namespace = collection.namespace
     new_id: Callable[[], object] = state.environment().new_object_id
     if write is not None and collection.is_sharded:
-        new_id = partial(_id_in_bucket, new_id, collection, collection.bucket(b"%b%d" % write.id))
+        new_id = partial(_id_in_bucket, new_id, collection, collection.bucket(b"%b%d" % write.id[:2]))
     errors: Errors = {}
     prepared: list[NewDocument] = []
     for place, given in enumerate(documents):

@@ -4,12 +4,25 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.aggregates import NO_COLLECTION
+from zkv.documents.store.catalogue import check_name
 from zkv.documents.store.change_streams.options import is_change_stream
 from zkv.documents.store.collection import Namespace
-from zkv.gateway.mongo.call import Call, Command, Reply
+from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.reads import first_batch
+from zkv.gateway.mongo.declarations import Needs, command
+from zkv.gateway.mongo.fields import ARRAY, CURSOR, DOCUMENT, FLAG, HINT, TEXT, Fields
+
+_AGGREGATE_FIELDS: Final[Fields] = {
+    **dict.fromkeys(("let", "collation"), DOCUMENT),
+    **dict.fromkeys(("explain", "bypassDocumentValidation"), FLAG),
+    "pipeline": ARRAY,
+    "cursor": CURSOR,
+    "hint": HINT,
+}
 
 
+@command("aggregate", right=Needs.READ, fields=_AGGREGATE_FIELDS, is_in_transactions=True)
 async def aggregate(call: Call) -> Reply:
     """Return the first results of a pipeline, and a cursor for the rest."""
     if call.command.get("explain"):
@@ -33,7 +46,10 @@ async def _watch(call: Call, pipeline: Sequence[Mapping[str, Any]], options: Map
     level = call.document("readConcern").get("level", "majority")
     if level != "majority":
         raise DocumentError(f"$changeStream cannot run with a readConcern other than 'majority': {level}", 72)
-    collection = "" if call.command["aggregate"] == 1 else call.namespace.collection
+    is_on_database = call.command["aggregate"] == 1
+    collection = "" if is_on_database else call.namespace.collection
+    if not is_on_database:
+        check_name(call.namespace)  # an empty name must not stand for the database
     stream = call.store.watch(call.database, collection, pipeline)
     return await first_batch(call, stream, options, _source(call))
 
@@ -41,9 +57,15 @@ async def _watch(call: Call, pipeline: Sequence[Mapping[str, Any]], options: Map
 def _source(call: Call) -> Namespace:
     """The collection that the pipeline reads. A pipeline on a database brings its own documents."""
     is_on_database = call.command["aggregate"] == 1
-    return Namespace(call.database, "$cmd.aggregate") if is_on_database else call.namespace
+    return Namespace(call.database, NO_COLLECTION) if is_on_database else call.namespace
 
 
+@command(
+    "distinct",
+    right=Needs.READ,
+    fields={"key": TEXT, "query": DOCUMENT, "collation": DOCUMENT, "hint": HINT},
+    is_in_transactions=True,
+)
 async def distinct(call: Call) -> Reply:
     """Return the different values of a field."""
     query, hint = call.document("query"), call.command.get("hint")
@@ -51,18 +73,9 @@ async def distinct(call: Call) -> Reply:
     return {"values": values, "ok": 1.0}
 
 
+@command("explain", right=Needs.READ, value=DOCUMENT, fields={"verbosity": TEXT})
 async def explain(call: Call) -> Reply:
     """Return how the store runs a command."""
-    command = call.document("explain")
-    inner = call.inner(command)
+    inner = call.inner(call.document("explain"))
     executes = call.command.get("verbosity", "allPlansExecution") != "queryPlanner"
-    return {**await inner.run(inner.store.explain(inner.namespace, command, executes=executes)), "ok": 1.0}
-
-
-COMMANDS: Final = {
-    "aggregate": Command(
-        aggregate, frozenset({"pipeline", "cursor", "explain", "let", "collation", "hint", "bypassDocumentValidation"})
-    ),
-    "distinct": Command(distinct, frozenset({"key", "query", "collation", "hint"})),
-    "explain": Command(explain, frozenset({"verbosity"})),
-}
+    return {**await call.run(inner.store.explain(inner.namespace, inner.command, executes=executes)), "ok": 1.0}

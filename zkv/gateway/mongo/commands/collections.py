@@ -5,16 +5,53 @@ from typing import Any, Final
 
 import bson
 
+from zkv.core.access.rules import Right
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
+from zkv.documents.store.authority import ALL
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.parallel import at_once
-from zkv.documents.store.validation import OPTIONS
-from zkv.gateway.mongo.call import Call, Command, Reply
-from zkv.gateway.mongo.rights import may_see
+from zkv.documents.store.validation import IMAGES
+from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.declarations import Needs, command
+from zkv.gateway.mongo.fields import (
+    ARRAY,
+    BOOLEAN,
+    CURSOR,
+    DOCUMENT,
+    FLAG,
+    HINT,
+    NUMBER,
+    TEXT,
+    Fields,
+    array_of,
+    check_value,
+    document_of,
+    either,
+)
 from zkv.gateway.mongo.splicing import cursor_reply
 
+_OPTIONS: Final[Fields] = {
+    "validator": DOCUMENT,
+    "validationLevel": TEXT,
+    "validationAction": TEXT,
+    IMAGES: document_of(enabled=FLAG),
+}
+# The store refuses the options that would change what a collection does.
+_CREATE_FIELDS: Final[Fields] = {
+    **_OPTIONS,
+    **dict.fromkeys(("collation", "idIndex", "storageEngine", "indexOptionDefaults"), DOCUMENT),
+    **dict.fromkeys(("timeseries", "encryptedFields"), DOCUMENT),
+    **dict.fromkeys(("capped", "autoIndexId", "temp", "recordIdsReplicated"), FLAG),
+    **dict.fromkeys(("size", "max", "flags", "expireAfterSeconds"), NUMBER),
+    "clusteredIndex": either(DOCUMENT, BOOLEAN),
+    "viewOn": TEXT,
+    "pipeline": ARRAY,
+}
+_LIST_FIELDS: Final[Fields] = {"filter": DOCUMENT, "nameOnly": FLAG}
 
+
+@command("create", right=Needs.WRITE, fields=_CREATE_FIELDS, is_in_transactions=True)
 async def create(call: Call) -> Reply:
     """Create a collection."""
     # Tools that restore a collection name the index of `_id`, which each collection has.
@@ -23,21 +60,25 @@ async def create(call: Call) -> Reply:
     return {"ok": 1.0}
 
 
+@command("collMod", right=Needs.WRITE, fields={**_OPTIONS, "index": DOCUMENT})
 async def modify(call: Call) -> Reply:
     """Change which documents a collection accepts, or an option of an index."""
     return {**await call.run(call.store.modify_collection(call.namespace, call.options)), "ok": 1.0}
 
 
+@command("drop", right=Needs.WRITE)
 async def drop(call: Call) -> Reply:
     """Drop a collection."""
     return {**await call.run(call.store.drop_collection(call.namespace)), "ok": 1.0}
 
 
+@command("dropDatabase", right=Needs.ADMIN)
 async def drop_database(call: Call) -> Reply:
     """Drop all collections of the database."""
     return {**await call.run(call.store.drop_database(call.database)), "ok": 1.0}
 
 
+@command("renameCollection", right=Needs.WRITE, value=TEXT, fields={"to": TEXT, "dropTarget": FLAG}, is_for_admin=True)
 async def rename_collection(call: Call) -> Reply:
     """Rename a collection, also into another database."""
     source, target = _namespace(call.text("renameCollection")), _namespace(call.text("to"))
@@ -53,10 +94,15 @@ def _namespace(text: str) -> Namespace:
     return Namespace(database, collection)
 
 
+@command(
+    "listCollections",
+    right=Needs.READ,
+    fields={**_LIST_FIELDS, "authorizedCollections": FLAG, "includePendingDrops": FLAG, "cursor": CURSOR},
+)
 async def list_collections(call: Call) -> Reply:
-    """The collections of the database."""
+    """The collections of the database that the user may read."""
     found = await call.run(call.store.list_collections(call.database))
-    listed = await _matching(call, [one for one in found if may_see(call, call.database, one["name"])])
+    listed = await _matching(call, found)
     if call.command.get("nameOnly"):
         listed = [{"name": one["name"], "type": one["type"]} for one in listed]
     return _all_documents(f"{call.database}.$cmd.listCollections", listed)
@@ -68,9 +114,10 @@ async def _matching(call: Call, found: list[dict[str, Any]]) -> list[dict[str, A
     return await call.run(at_once(lambda: list(filter(compile_filter(spec).matches, found))))
 
 
+@command("listDatabases", right=Needs.READ, fields={**_LIST_FIELDS, "authorizedDatabases": FLAG}, is_for_admin=True)
 async def list_databases(call: Call) -> Reply:
-    """All databases. Their sizes are estimates."""
-    names = [name for name in await call.run(call.store.list_databases()) if await _may_see_any(call, name)]
+    """The databases with collections that the user may read, and estimates of their sizes."""
+    names = await call.run(call.store.list_databases())
     databases: list[dict[str, Any]] = [{"name": name} for name in names]
     if not call.command.get("nameOnly"):
         for one in databases:
@@ -83,27 +130,29 @@ async def list_databases(call: Call) -> Reply:
     return {"databases": listed, "totalSize": bson.Int64(total), "totalSizeMb": total >> 20, "ok": 1.0}
 
 
-async def _may_see_any(call: Call, database: str) -> bool:
-    """Whether the client may read a collection of the database."""
-    if may_see(call, database):
-        return True
-    found = await call.run(call.store.list_collections(database))
-    return any(may_see(call, database, one["name"]) for one in found)
-
-
+@command(
+    "createIndexes",
+    right=Needs.WRITE,
+    fields={"indexes": array_of(DOCUMENT), "commitQuorum": either(TEXT, NUMBER), "ignoreUnknownIndexOptions": FLAG},
+    is_in_transactions=True,
+)
 async def create_indexes(call: Call) -> Reply:
     """Create indexes while other clients write."""
     specs = call.array("indexes")
-    if any(isinstance(spec, Mapping) and "name" not in spec for spec in specs):
-        raise DocumentError("The 'name' field is a required property of an index specification", Code.FailedToParse)
+    for spec in specs:
+        if "name" not in spec:
+            raise DocumentError("The 'name' field is a required property of an index specification", Code.FailedToParse)
+        check_value("createIndexes.indexes.name", spec["name"], TEXT)
     return {**await call.run(call.store.create_indexes(call.namespace, specs)), "ok": 1.0}
 
 
+@command("listIndexes", right=Needs.READ, fields={"cursor": CURSOR, "includeBuildUUIDs": FLAG})
 async def list_indexes(call: Call) -> Reply:
     """The indexes of a collection."""
     return _all_documents(str(call.namespace), await call.run(call.store.list_indexes(call.namespace)))
 
 
+@command("dropIndexes", "deleteIndexes", right=Needs.WRITE, fields={"index": either(HINT, ARRAY)})
 async def drop_indexes(call: Call) -> Reply:
     """Drop one, several or all indexes."""
     wanted = call.command.get("index")
@@ -112,13 +161,16 @@ async def drop_indexes(call: Call) -> Reply:
     return {"nIndexesWas": before, **note, "ok": 1.0}
 
 
+@command("collStats", "collstats", right=Needs.READ, fields={"scale": NUMBER, "verbose": FLAG})
 async def collection_stats(call: Call) -> Reply:
     """Number and size of the documents of a collection."""
     return {**await call.run(call.store.collection_stats(call.namespace)), "ok": 1.0}
 
 
+@command("dbStats", "dbstats", right=Needs.READ, fields={"scale": NUMBER, "freeStorage": FLAG})
 async def database_stats(call: Call) -> Reply:
     """Number and size of the documents of the database."""
+    call.authority.require(Right.READ, Namespace(call.database, ALL))  # else they would be those of a part of it
     return {"db": call.database, **await _database_stats(call, call.database), "scaleFactor": 1, "ok": 1.0}
 
 
@@ -143,25 +195,3 @@ async def _database_stats(call: Call, database: str) -> dict[str, Any]:
 
 def _all_documents(namespace: str, documents: Sequence[Mapping[str, Any]]) -> Reply:
     return cursor_reply(namespace, 0, [bson.encode(document) for document in documents])
-
-
-_DROP_INDEXES: Final = Command(drop_indexes, frozenset({"index"}))
-COMMANDS: Final = {
-    "create": Command(create),
-    "collMod": Command(modify, frozenset({*OPTIONS, "index"})),
-    "drop": Command(drop),
-    "dropDatabase": Command(drop_database),
-    "renameCollection": Command(rename_collection, frozenset({"to", "dropTarget"}), is_for_admin=True),
-    "listCollections": Command(
-        list_collections, frozenset({"filter", "nameOnly", "authorizedCollections", "cursor", "includePendingDrops"})
-    ),
-    "listDatabases": Command(
-        list_databases, frozenset({"filter", "nameOnly", "authorizedDatabases"}), is_for_admin=True
-    ),
-    "createIndexes": Command(create_indexes, frozenset({"indexes", "commitQuorum", "ignoreUnknownIndexOptions"})),
-    "listIndexes": Command(list_indexes, frozenset({"cursor", "includeBuildUUIDs"})),
-    "dropIndexes": _DROP_INDEXES,
-    "deleteIndexes": _DROP_INDEXES,
-    **dict.fromkeys(("collStats", "collstats"), Command(collection_stats)),
-    **dict.fromkeys(("dbStats", "dbstats"), Command(database_stats)),
-}

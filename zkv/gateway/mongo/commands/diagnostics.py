@@ -14,8 +14,10 @@ import zkv
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import DOCUMENT_BYTES_MAX
 from zkv.gateway import limits as gateway_limits
-from zkv.gateway.mongo.call import Call, Command, Reply
+from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.logins import MECHANISM
+from zkv.gateway.mongo.declarations import COMMANDS, Needs, command
+from zkv.gateway.mongo.fields import TEXT
 from zkv.net import machine
 
 VERSION: Final = "7.0.0"  # of the MongoDB whose commands and errors the gateway has
@@ -24,11 +26,13 @@ _PAGE: Final = 1024 * 1024
 _OPERATIONS: Final = {"insert": "insert", "find": "query", "update": "update", "delete": "delete", "getMore": "getmore"}
 
 
+@command("ping", right=Needs.NOTHING)
 async def ping(call: Call) -> Reply:
-    """Reply."""
+    """Show that the gateway answers."""
     return {"ok": 1.0}
 
 
+@command("buildInfo", "buildinfo", right=Needs.NOTHING)
 async def build_info(call: Call) -> Reply:
     """The MongoDB version that the gateway follows, and its own."""
     return {
@@ -46,6 +50,7 @@ async def build_info(call: Call) -> Reply:
     }
 
 
+@command("getParameter", right=Needs.LOGIN, takes_other_fields=True, is_for_admin=True)
 async def get_parameter(call: Call) -> Reply:
     """The few parameters that drivers and tools read."""
     known: Mapping[str, Any] = {
@@ -62,19 +67,22 @@ async def get_parameter(call: Call) -> Reply:
     return {**found, "ok": 1.0}
 
 
+@command("getCmdLineOpts", right=Needs.READ_CLUSTER, is_for_admin=True)
 async def get_command_line(call: Call) -> Reply:
     """How the gateway was started, in the form of MongoDB's options."""
     parameters = {"enableTestCommands": "1"} if call.gateway.fail_points is not None else {}
     return {"argv": ["zkv", "gateway"], "parsed": {"setParameter": parameters}, "ok": 1.0}
 
 
+@command("getLog", right=Needs.READ_CLUSTER, value=TEXT, is_for_admin=True)
 async def get_log(call: Call) -> Reply:
-    """The gateway writes its log to stderr and keeps no lines."""
+    """An empty log: the gateway writes its lines to stderr and keeps none."""
     if call.command["getLog"] == "*":
         return {"names": ["global", "startupWarnings"], "ok": 1.0}
     return {"totalLinesWritten": 0, "log": [], "ok": 1.0}
 
 
+@command("serverStatus", right=Needs.READ_CLUSTER, takes_other_fields=True)
 async def server_status(call: Call) -> Reply:
     """Connections, commands and memory of the gateway."""
     counters = call.gateway.counters
@@ -104,6 +112,7 @@ async def server_status(call: Call) -> Reply:
     }
 
 
+@command("hostInfo", right=Needs.READ_CLUSTER, is_for_admin=True)
 async def host_info(call: Call) -> Reply:
     """The machine of the gateway."""
     system = {
@@ -115,19 +124,23 @@ async def host_info(call: Call) -> Reply:
     return {"system": system, "os": kind, "extra": {}, "ok": 1.0}
 
 
+@command("whatsmyuri", right=Needs.NOTHING)
 async def what_is_my_uri(call: Call) -> Reply:
     """The address of the client, as the gateway sees it."""
     return {"you": call.peer.remote, "ok": 1.0}
 
 
-COMMANDS: Final = {
-    "ping": Command(ping),
-    "buildInfo": Command(build_info),
-    "buildinfo": Command(build_info),
-    "getParameter": Command(get_parameter, is_for_admin=True),
-    "getCmdLineOpts": Command(get_command_line, is_for_admin=True),
-    "getLog": Command(get_log, is_for_admin=True),
-    "serverStatus": Command(server_status),
-    "hostInfo": Command(host_info, is_for_admin=True),
-    "whatsmyuri": Command(what_is_my_uri),
-}
+@command("listCommands", right=Needs.LOGIN)
+async def list_commands(call: Call) -> Reply:
+    """All commands, with their help and the right that they need."""
+    described = {
+        name: {
+            "help": one.help,
+            "requiresAuth": one.right is not Needs.NOTHING,
+            "secondaryOk": True,
+            "adminOnly": one.is_for_admin,
+            "right": one.right.value,
+        }
+        for name, one in sorted(COMMANDS.items())
+    }
+    return {"commands": described, "ok": 1.0}

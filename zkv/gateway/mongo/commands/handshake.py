@@ -8,15 +8,25 @@ from bson import Int64, Timestamp
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import DOCUMENT_BYTES_MAX
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.call import Call, Command, Reply
+from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.logins import speculative
+from zkv.gateway.mongo.declarations import Needs, command
+from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, INTEGER, Fields, document_of
 from zkv.gateway.mongo.frames import EXHAUST_ALLOWED
 from zkv.gateway.mongo.replica_set import NAME
 
 MAX_WIRE_VERSION: Final = 21  # of MongoDB 7.0
 _TERM: Final = Int64(1)
+# New drivers announce their abilities in further fields.
+_FIELDS: Final[Fields] = {
+    **dict.fromkeys(("client", "speculativeAuthenticate"), DOCUMENT),
+    "topologyVersion": document_of(processId=ANY, counter=INTEGER),
+    "maxAwaitTimeMS": INTEGER,
+    "helloOk": FLAG,
+}
 
 
+@command("hello", "isMaster", "ismaster", right=Needs.NOTHING, fields=_FIELDS, takes_other_fields=True)
 async def hello(call: Call) -> Reply:
     """Describe the gateway as a member of a replica set.
 
@@ -91,6 +101,3 @@ def _abilities(call: Call, *, is_legacy: bool) -> dict[str, Any]:
     }
     abilities |= speculative(call)
     return {"helloOk": True} | abilities if is_legacy and call.command.get("helloOk") else abilities
-
-
-COMMANDS: Final = {name: Command(hello) for name in ("hello", "isMaster", "ismaster")}

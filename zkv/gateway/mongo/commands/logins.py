@@ -9,14 +9,22 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import LoginRefused
 from zkv.documents.errors import Code, DocumentError
 from zkv.gateway.access.logins import TooManyFailures
-from zkv.gateway.mongo.call import Call, Command, Reply
+from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.declarations import Needs, command
+from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, INTEGER, TEXT
+from zkv.gateway.mongo.owners import USERS_DATABASE
 
 MECHANISM: Final = "SCRAM-SHA-256"
 _MECHANISM_UNAVAILABLE: Final = 334
 _CONVERSATION: Final = 1  # a connection has one at a time
-_DATABASE: Final = "admin"  # of all users; clients can name any
+_SHOWN: Final = ("showCredentials", "showCustomData", "showPrivileges", "showAuthenticationRestrictions")
 
 
+@command(
+    "saslStart",
+    right=Needs.NOTHING,
+    fields={"mechanism": TEXT, "payload": ANY, "options": DOCUMENT, "autoAuthorize": FLAG},
+)
 async def start(call: Call) -> Reply:
     """Begin a login: return the challenge to the client's first message."""
     _require_users(call)
@@ -55,6 +63,7 @@ def _challenge(call: Call, command: Mapping[str, Any]) -> dict[str, Any]:
     return {"conversationId": _CONVERSATION, "done": False, "payload": Binary(reply)}
 
 
+@command("saslContinue", right=Needs.NOTHING, fields={"conversationId": INTEGER, "payload": ANY, "mechanism": TEXT})
 async def proceed(call: Call) -> Reply:
     """Check the client's proof. Older drivers send one more, empty message."""
     _require_users(call)
@@ -88,18 +97,21 @@ def _require_users(call: Call) -> None:
         raise DocumentError("the gateway has no users; connect without a user name", Code.AuthenticationFailed)
 
 
+@command("authenticate", right=Needs.NOTHING, fields={"mechanism": TEXT, "user": TEXT})
 async def other_mechanism(call: Call) -> Reply:
-    """X.509 certificates are the only use of this command."""
+    """Refuse a login with an X.509 certificate."""
     _require_users(call)
     raise DocumentError(f"the mechanism must be {MECHANISM}", _MECHANISM_UNAVAILABLE)
 
 
+@command("logout", right=Needs.NOTHING)
 async def logout(call: Call) -> Reply:
     """End the login."""
     call.peer.login = None
     return {"ok": 1.0}
 
 
+@command("connectionStatus", right=Needs.NOTHING, fields={"showPrivileges": FLAG})
 async def connection_status(call: Call) -> Reply:
     """The user of the connection and its roles."""
     caller, rules = call.caller, call.gateway.access.rules
@@ -114,6 +126,7 @@ async def connection_status(call: Call) -> Reply:
     return {"authInfo": info, "ok": 1.0}
 
 
+@command("usersInfo", right=Needs.LOGIN, fields={**dict.fromkeys(_SHOWN, FLAG), "filter": DOCUMENT})
 async def users(call: Call) -> Reply:
     """The users of the cluster for an administrator, and for others only their own."""
     caller, rules = call.caller, call.gateway.access.rules
@@ -123,15 +136,11 @@ async def users(call: Call) -> Reply:
 
 
 def _described(name: str, roles: tuple[str, ...]) -> dict[str, Any]:
-    described = [{"role": role, "db": _DATABASE} for role in roles]
-    return {"_id": f"{_DATABASE}.{name}", "user": name, "db": _DATABASE, "roles": described, "mechanisms": [MECHANISM]}
-
-
-COMMANDS: Final = {
-    "saslStart": Command(start),
-    "saslContinue": Command(proceed),
-    "authenticate": Command(other_mechanism),
-    "logout": Command(logout),
-    "connectionStatus": Command(connection_status),
-    "usersInfo": Command(users),
-}
+    described = [{"role": role, "db": USERS_DATABASE} for role in roles]
+    return {
+        "_id": f"{USERS_DATABASE}.{name}",
+        "user": name,
+        "db": USERS_DATABASE,
+        "roles": described,
+        "mechanisms": [MECHANISM],
+    }

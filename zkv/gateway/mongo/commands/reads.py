@@ -4,29 +4,41 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any, Final
 
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.change_streams.stream import ChangeStream
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.reading.bounds import hint_of
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.call import Call, Command, Reply
+from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.cursors import OpenCursor
+from zkv.gateway.mongo.declarations import Needs, command
+from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, HINT, INTEGER, TEXT, Fields, array_of
 from zkv.gateway.mongo.splicing import cursor_reply
 
-_FIND_FIELDS: Final = frozenset(
-    {"filter", "sort", "projection", "hint", "skip", "limit", "batchSize", "singleBatch", "noCursorTimeout", "let"}
-    | {"min", "max", "allowPartialResults", "oplogReplay", "awaitData", "collation"}
-)
 # Fields that would change the results, and are refused unless they are false.
-_FIND_UNSUPPORTED: Final = frozenset({"returnKey", "showRecordId", "tailable"})
+_FIND_UNSUPPORTED: Final = ("returnKey", "showRecordId", "tailable")
+_FIND_FIELDS: Final[Fields] = {
+    **dict.fromkeys(("filter", "sort", "projection", "let", "min", "max", "collation"), DOCUMENT),
+    **dict.fromkeys(("skip", "limit", "batchSize"), INTEGER),
+    **dict.fromkeys(("singleBatch", "noCursorTimeout", "allowPartialResults", "oplogReplay", "awaitData"), FLAG),
+    **dict.fromkeys(_FIND_UNSUPPORTED, FLAG),
+    "hint": HINT,
+}
+_COUNT_FIELDS: Final[Fields] = {
+    **dict.fromkeys(("query", "collation"), DOCUMENT),
+    **dict.fromkeys(("skip", "limit"), INTEGER),
+    "hint": HINT,
+    "fields": ANY,
+}
 
 
+@command("find", right=Needs.READ, fields=_FIND_FIELDS, is_in_transactions=True)
 async def find(call: Call) -> Reply:
     """Return the first documents that match, and a cursor for the rest."""
     call.refuse(*_FIND_UNSUPPORTED)
-    command = call.command
-    namespace = call.namespace
+    body, namespace = call.command, call.namespace
     found = call.store.find(
         namespace,
         filter=call.document("filter"),
@@ -34,24 +46,34 @@ async def find(call: Call) -> Reply:
         projection=call.document("projection"),
         skip=call.number("skip", 0),
         limit=call.number("limit", 0),
-        hint=hint_of({"hint": command.get("hint"), "min": call.document("min"), "max": call.document("max")}),
+        hint=hint_of({"hint": body.get("hint"), "min": call.document("min"), "max": call.document("max")}),
         let=call.document("let"),
     )
-    return await first_batch(call, found, command, namespace)
+    return await first_batch(call, found, body, namespace)
 
 
 async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, Any], source: Namespace) -> Reply:
     """Open a cursor and return its first documents. `options` has `batchSize`."""
     wanted = options.get("batchSize")
+    if wanted is not None and wanted < 0:
+        raise DocumentError(f"the field '{call.name}.batchSize' must be at least 0", Code.BadValue)
     cursor, batch = await call.run(_begin(found, limits.FIRST_BATCH if wanted is None else int(wanted)))
     namespace = str(source)
     if cursor.is_exhausted or options.get("singleBatch"):
         return cursor_reply(namespace, 0, batch)
     never_expires = bool(options.get("noCursorTimeout"))
-    opened = OpenCursor(cursor, namespace, call.session, never_expires=never_expires)
+    opened = OpenCursor(cursor, namespace, call.owner, call.session, call.rights, never_expires)
     if not isinstance(cursor, ChangeStream):  # it waits most of the time
         opened.left_s = call.allowance.left_s
-    return cursor_reply(namespace, call.gateway.cursors.add(opened), batch, fields=_position(cursor))
+    cursors = call.gateway.cursors
+    call.confirm()
+    cursor_id = call.cursor_id = cursors.add(opened)
+    try:
+        await cursors.put_back(cursor_id, is_begun=bool(batch))
+    except BaseException:
+        cursors.delete(cursor_id)
+        raise
+    return cursor_reply(namespace, cursor_id, batch, fields=_position(cursor))
 
 
 def _begin(found: Steps[Cursor], count: int) -> Steps[tuple[Cursor, list[bytes]]]:
@@ -71,32 +93,49 @@ def _position(cursor: Cursor) -> Mapping[str, Any]:
     return {"postBatchResumeToken": cursor.resume_token.encode()} if isinstance(cursor, ChangeStream) else {}
 
 
+@command(
+    "getMore",
+    right=Needs.READ,
+    value=INTEGER,
+    fields={"collection": TEXT, "batchSize": INTEGER, "term": INTEGER},
+    is_in_transactions=True,
+)
 async def get_more(call: Call) -> Reply:
     """Return the next documents of a cursor."""
     cursor_id = call.number("getMore", 0)
     namespace = f"{call.database}.{call.text('collection')}"
     cursors = call.gateway.cursors
-    opened = cursors.take(cursor_id, namespace)
     count = call.number("batchSize", 0) or limits.NEXT_BATCH
-    cursor = opened.cursor
     wait_ms = min(call.number("maxTimeMS", limits.AWAIT_MS), limits.AWAIT_MS_MAX)
+    opened = cursors.take(cursor_id, namespace, call.owner)
+    cursor, is_kept = opened.cursor, False
+    call.cursor_id, call.rights = cursor_id, opened.rights or call.rights
     call.deadline = asyncio.get_running_loop().time() + opened.left_s
-    batch = await call.run(_next_batch(cursor, count, wait_ms))
-    if opened.cursor.is_exhausted:
-        cursor_id = 0
-    else:
-        opened.left_s = call.allowance.left_s
-        cursors.put_back(cursor_id, opened)
-    return cursor_reply(namespace, cursor_id, batch, is_first=False, fields=_position(cursor))
+    try:
+        batch = await call.run(_next_batch(cursor, count, wait_ms))
+        if not cursor.is_exhausted:
+            opened.left_s = call.allowance.left_s
+            await cursors.put_back(cursor_id)
+            is_kept = True
+    finally:
+        if not is_kept:
+            cursors.delete(cursor_id)
+    return cursor_reply(namespace, cursor_id if is_kept else 0, batch, is_first=False, fields=_position(cursor))
 
 
+@command("killCursors", right=Needs.LOGIN, fields={"cursors": array_of(INTEGER)}, is_in_transactions=True)
 async def kill_cursors(call: Call) -> Reply:
-    """Close cursors."""
-    given = call.array("cursors")
-    killed = [cursor_id for cursor_id in given if call.gateway.cursors.delete(cursor_id)]
+    """Close cursors of the user."""
+    cursors, owner = call.gateway.cursors, call.owner
+    given = dict.fromkeys(call.array("cursors"))
+    killed = dict.fromkeys(cursor_id for cursor_id in given if cursors.find(cursor_id, owner) is not None)
+    for cursor_id in killed:
+        cursors.delete(cursor_id)
+    for other in call.gateway.running:
+        other.is_killed |= other.cursor_id in killed
     missing = [cursor_id for cursor_id in given if cursor_id not in killed]
     return {
-        "cursorsKilled": killed,
+        "cursorsKilled": list(killed),
         "cursorsNotFound": missing,
         "cursorsAlive": [],
         "cursorsUnknown": [],
@@ -104,17 +143,10 @@ async def kill_cursors(call: Call) -> Reply:
     }
 
 
+@command("count", right=Needs.READ, fields=_COUNT_FIELDS)
 async def count(call: Call) -> Reply:
     """Return how many documents match."""
     limit = abs(call.number("limit", 0, least=-(2**63)))
     query, hint = call.document("query"), call.command.get("hint")
     found = await call.run(call.store.count(call.namespace, query, call.number("skip", 0), limit, hint=hint))
     return {"n": found, "ok": 1.0}
-
-
-COMMANDS: Final = {
-    "find": Command(find, _FIND_FIELDS | _FIND_UNSUPPORTED),
-    "getMore": Command(get_more, frozenset({"collection", "batchSize", "term"})),
-    "killCursors": Command(kill_cursors, frozenset({"cursors"})),
-    "count": Command(count, frozenset({"query", "limit", "skip", "hint", "collation", "fields"})),
-}

@@ -5,14 +5,18 @@ from typing import Any, Final
 
 from zkv.core.shardmap.messages import NodeAdminState, NodeState
 from zkv.documents.store.collection import Namespace
-from zkv.gateway.mongo.call import Call, Command, Reply
+from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.declarations import Needs, command
+from zkv.gateway.mongo.fields import DOCUMENT, FLAG, INTEGER, TEXT, Fields
 from zkv.gateway.mongo.replica_set import NAME
 from zkv.net import machine
 
 _PRIMARY: Final = 1
 _SECONDARY: Final = 2
+_SHARD_FIELDS: Final[Fields] = {"key": DOCUMENT, "unique": FLAG, "collation": DOCUMENT, "numInitialChunks": INTEGER}
 
 
+@command("listShards", right=Needs.READ_CLUSTER, is_for_admin=True)
 async def list_shards(call: Call) -> Reply:
     """The nodes of the cluster. Each has replicas of many shards."""
     cluster = await call.gateway.client.shard_map()
@@ -28,6 +32,9 @@ async def list_shards(call: Call) -> Reply:
     return {"shards": shards, "ok": 1.0}
 
 
+@command(
+    "replSetGetStatus", right=Needs.READ_CLUSTER, fields={"initialSync": FLAG, "forShell": FLAG}, is_for_admin=True
+)
 async def replica_set_status(call: Call) -> Reply:
     """The gateways as members of the replica set that `hello` describes."""
     view = call.gateway.replica_set.view
@@ -50,23 +57,18 @@ def _member(number: int, host: str, call: Call, *, is_primary: bool) -> dict[str
     return member | ({"self": True} if host == call.peer.address else {})
 
 
+@command("shardCollection", right=Needs.ADMIN, value=TEXT, fields=_SHARD_FIELDS, is_for_admin=True)
 async def shard_collection(call: Call) -> Reply:
     """Spread a collection over all shards."""
+    call.refuse("unique", "collation")
     name = call.text(call.name)
     database, _, collection = name.partition(".")
     await call.run(call.store.shard_collection(Namespace(database, collection), call.document("key")))
     return {"collectionsharded": name, "ok": 1.0}
 
 
+@command("enableSharding", right=Needs.LOGIN, value=TEXT, is_for_admin=True)
 async def enable_sharding(call: Call) -> Reply:
     """Nothing is needed: each collection of each database can be sharded."""
     call.text(call.name)
     return {"ok": 1.0}
-
-
-COMMANDS: Final = {
-    "enableSharding": Command(enable_sharding, is_for_admin=True),
-    "shardCollection": Command(shard_collection, is_for_admin=True),
-    "listShards": Command(list_shards, is_for_admin=True),
-    "replSetGetStatus": Command(replica_set_status, is_for_admin=True),
-}

@@ -2,35 +2,36 @@
 
 from typing import Final
 
+from zkv.core.access.rules import Right
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
-from zkv.gateway.mongo.call import Call, Command, Reply
+from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.declarations import Needs, command
+from zkv.gateway.mongo.fields import DOCUMENT, Fields
 
-_ENDS: Final = frozenset({"commitTransaction", "abortTransaction"})
-# Other commands are refused within a transaction, as MongoDB does.
-_ALLOWED: Final = _ENDS | {
-    *("find", "getMore", "killCursors", "insert", "update", "delete", "findAndModify", "findandmodify"),
-    *("aggregate", "distinct", "create", "createIndexes"),
-}
+_FIELDS: Final[Fields] = {"recoveryToken": DOCUMENT}
 
 
-async def run_in_transaction(command: Command, call: Call) -> Reply:
+async def run_in_transaction(call: Call) -> Reply:
     """Run a command as a part of its transaction. An error aborts the transaction."""
-    if call.name not in _ALLOWED:
+    if call.declared.ends_transaction:
+        return await call.declared.run(call)
+    if not call.declared.is_in_transactions:
         what = f"Cannot run '{call.name}' in a multi-document transaction."
         raise DocumentError(what, Code.OperationNotSupportedInTransaction)
-    if call.name in _ENDS:
-        return await command.run(call)
-    transactions, retry = call.gateway.transactions, _identity(call)
+    transactions, retry = call.gateway.transactions, call.retry_id
     if call.command.get("startTransaction"):
-        transactions.begin(retry, call.gateway.store)
+        transactions.begin(retry, call.owner, call.gateway.store)
     opened = await transactions.enter(retry)
     call.transaction = opened.documents
     has_failed = True
     try:
-        reply = await command.run(call)
+        call.share_rights(opened.opened)
+        reply = await call.declared.run(call)
         has_failed = "writeErrors" in reply
+        if call.cursor_id and call.name != "getMore":
+            opened.cursors.append(call.cursor_id)
     finally:
         if has_failed:
             transactions.fail(retry, opened)
@@ -39,42 +40,41 @@ async def run_in_transaction(command: Command, call: Call) -> Reply:
     return reply
 
 
+@command("commitTransaction", right=Needs.LOGIN, fields=_FIELDS, is_for_admin=True, ends_transaction=True)
 async def commit(call: Call) -> Reply:
     """Write everything that the transaction has changed. A repetition gets the outcome of the first attempt."""
-    transactions, retry = call.gateway.transactions, _identity(call)
+    transactions, retry = call.gateway.transactions, call.retry_id
     try:
         opened = await transactions.enter(retry)
     except DocumentError:
-        if not await call.run(commit_again(retry)):
+        if not await _is_committed(call, retry):
             raise
         return {"ok": 1.0}
     try:
-        await call.run(opened.documents.commit(retry))
+        call.share_rights(opened.opened)
+        stores_outcome = opened.documents.has_writes or call.authority.may_some(Right.WRITE)
+        await call.run(opened.documents.commit(retry if stores_outcome else None))
     finally:
         transactions.end(retry, opened)
     return {"ok": 1.0}
 
 
+@command("abortTransaction", right=Needs.LOGIN, fields=_FIELDS, is_for_admin=True, ends_transaction=True)
 async def abort(call: Call) -> Reply:
     """Forget what the transaction has changed. If another gateway has it, it cannot commit it from now on."""
-    transactions, retry = call.gateway.transactions, _identity(call)
+    transactions, retry = call.gateway.transactions, call.retry_id
     try:
         transactions.end(retry, await transactions.enter(retry))
     except DocumentError:
-        if not transactions.has_failed(retry) and await call.run(commit_again(retry)):
+        if not transactions.has_failed(retry) and await _is_committed(call, retry):
             what = f"Transaction with {{ txnNumber: {retry.number} }} has been committed."
             raise DocumentError(what, Code.TransactionCommitted, effect="done") from None
         raise
     return {"ok": 1.0}
 
 
-def _identity(call: Call) -> RetryId:
-    if not call.session or call.command.get("txnNumber") is None:
-        raise DocumentError("a command of a transaction needs lsid and txnNumber", Code.InvalidOptions)
-    return RetryId(call.session, call.number("txnNumber", 0))
-
-
-COMMANDS: Final = {
-    "commitTransaction": Command(commit, is_for_admin=True),
-    "abortTransaction": Command(abort, is_for_admin=True),
-}
+async def _is_committed(call: Call, retry: RetryId) -> bool:
+    """See `commit_again`. A user without the right to write has no commit to prevent."""
+    if not call.authority.may_some(Right.READ):
+        return False
+    return await call.run(commit_again(retry, aborts=call.authority.may_some(Right.WRITE)))

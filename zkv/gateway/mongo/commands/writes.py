@@ -5,9 +5,38 @@ from typing import Final
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.sessions import RetryId
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.call import Call, Command, Reply
+from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.declarations import Needs, command
+from zkv.gateway.mongo.fields import (
+    ARRAY,
+    BOOLEAN,
+    DOCUMENT,
+    FLAG,
+    HINT,
+    INTEGER,
+    Fields,
+    array_of,
+    document_of,
+    either,
+)
+
+_CHANGE: Final = either(DOCUMENT, ARRAY)
+_ORDERED: Final[Fields] = {"ordered": BOOLEAN, "bypassDocumentValidation": FLAG, "let": DOCUMENT}
+_OF_QUERY: Final[Fields] = {"hint": HINT, "collation": DOCUMENT}
+_OF_UPDATE: Final[Fields] = {**_OF_QUERY, "upsert": FLAG, "arrayFilters": array_of(DOCUMENT)}
+_UPDATE: Final = document_of(q=DOCUMENT, u=_CHANGE, c=DOCUMENT, multi=FLAG, **_OF_UPDATE)
+_DELETE: Final = document_of(q=DOCUMENT, limit=INTEGER, **_OF_QUERY)
+_FIND_AND_MODIFY: Final[Fields] = {
+    **dict.fromkeys(("query", "sort", "fields", "let"), DOCUMENT),
+    **dict.fromkeys(("remove", "new", "bypassDocumentValidation"), FLAG),
+    **_OF_UPDATE,
+    "update": _CHANGE,
+}
 
 
+@command(
+    "insert", right=Needs.WRITE, fields={**_ORDERED, "documents": ARRAY}, sequence="documents", is_in_transactions=True
+)
 async def insert(call: Call) -> Reply:
     """Store new documents."""
     documents = call.request.sequences.get("documents", [])
@@ -16,17 +45,29 @@ async def insert(call: Call) -> Reply:
     return {**await call.run(steps), "ok": 1.0}
 
 
+@command(
+    "update",
+    right=Needs.WRITE,
+    fields={**_ORDERED, "updates": array_of(_UPDATE)},
+    sequence="updates",
+    is_in_transactions=True,
+)
 async def update(call: Call) -> Reply:
     """Change documents."""
     statements = call.statements("updates")
     _check_size(len(statements))
-    if any("sort" in statement for statement in statements):  # MongoDB has it from 8.0 on
-        raise DocumentError("BSON field 'update.updates.sort' is an unknown field.", 40415)
     ordered, let = _is_ordered(call), call.document("let")
     steps = call.store.update(call.namespace, statements, ordered=ordered, retry=_retry_id(call), let=let)
     return {**await call.run(steps), "ok": 1.0}
 
 
+@command(
+    "delete",
+    right=Needs.WRITE,
+    fields={**_ORDERED, "deletes": array_of(_DELETE)},
+    sequence="deletes",
+    is_in_transactions=True,
+)
 async def delete(call: Call) -> Reply:
     """Delete documents."""
     statements = call.statements("deletes")
@@ -36,6 +77,7 @@ async def delete(call: Call) -> Reply:
     return {**await call.run(steps), "ok": 1.0}
 
 
+@command("findAndModify", "findandmodify", right=Needs.WRITE, fields=_FIND_AND_MODIFY, is_in_transactions=True)
 async def find_and_modify(call: Call) -> Reply:
     """Change or delete one document, and return it."""
     steps = call.store.find_and_modify(call.namespace, call.command, retry=_retry_id(call))
@@ -54,23 +96,4 @@ def _is_ordered(call: Call) -> bool:
 
 def _retry_id(call: Call) -> RetryId | None:
     """The session and number with which a driver may send the write again."""
-    if call.command.get("txnNumber") is None or call.transaction is not None:
-        return None
-    if not call.session:
-        raise DocumentError("txnNumber needs the field lsid", Code.InvalidOptions)
-    return RetryId(call.session, call.number("txnNumber", 0))
-
-
-_ORDERED: Final = frozenset({"ordered", "bypassDocumentValidation", "let"})
-_FIND_AND_MODIFY: Final = Command(
-    find_and_modify,
-    frozenset({"query", "sort", "remove", "update", "new", "fields", "upsert", "arrayFilters", "hint"})
-    | {"bypassDocumentValidation", "collation", "let"},
-)
-COMMANDS: Final = {
-    "insert": Command(insert, _ORDERED),
-    "update": Command(update, _ORDERED | {"updates"}),
-    "delete": Command(delete, _ORDERED | {"deletes"}),
-    "findAndModify": _FIND_AND_MODIFY,
-    "findandmodify": _FIND_AND_MODIFY,
-}
+    return None if call.command.get("txnNumber") is None or call.transaction is not None else call.retry_id

@@ -1,0 +1,226 @@
+"""The store opens a collection only for a user with the right, whatever form the command has."""
+
+import random
+from collections.abc import Iterator
+from typing import Any
+
+import bson
+import pytest
+from bson import Int64
+
+from tests.gateway.mongo.examples import EXAMPLES, pipeline
+from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
+from zkv.core.access.rules import Right
+from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
+from zkv.core.client.request import READ, SCAN, KeyRequest
+from zkv.core.shard.changefeed.records import position_after, position_of
+from zkv.documents.errors import Code
+from zkv.documents.store.change_streams.resume_tokens import ResumeToken, parse_token
+from zkv.documents.store.collection import decode_name_row
+from zkv.documents.store.keys import CATALOGUE_NAMES, name_key
+
+SECRET = "of-another-database"
+UNKNOWN_FIELD = 40415
+WATCH = pipeline({"$changeStream": {}})
+
+
+def token_of(reply: Document, **changes: object) -> Document:
+    fields = bson.decode(bytes.fromhex(reply["cursor"]["postBatchResumeToken"]["_data"]))
+    return {"_data": bson.encode(fields | changes).hex()}
+
+
+def resumed(token: Document, on: object = "people") -> Document:
+    return pipeline({"$changeStream": {"resumeAfter": token}}, on=on)
+
+
+def more(reply: Document, **fields: object) -> Document:
+    cursor = reply["cursor"]
+    return {"getMore": cursor["id"], "collection": cursor["ns"].partition(".")[2], "maxTimeMS": 5, **fields}
+
+
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        (
+            pipeline({"$documents": [{}]}, {"$merge": {"into": {"db": "shop", "coll": "people", "into": 1}}}, on=1),
+            UNKNOWN_FIELD,
+        ),
+        (pipeline({"$changeStream": {}, "$documents": []}, on=1), 40323),
+        ({"explain": {"unknown": "people", "find": 1}}, Code.CommandNotFound),
+        ({"explain": {"listCollections": "people", "find": 1}}, UNKNOWN_FIELD),
+        ({"explain": {"whatsmyuri": "people"}}, Code.CommandNotSupported),
+    ],
+)
+def test_a_second_meaning_of_a_command_is_refused(secured: Secured, command: Document, code: int) -> None:
+    secured.insert("shop.people", {"_id": 1})
+    assert secured.run("none", command).get("code") == code
+    assert secured.documents("shop.people") == [{"_id": 1}]
+
+
+def test_a_refusal_does_not_depend_on_the_collection(secured: Secured) -> None:
+    def refusals() -> list[str]:
+        replies = [secured.run("other", command) for command in EXAMPLES.values()]
+        return [reply["errmsg"] for reply in replies if reply.get("code") == Code.Unauthorized]
+
+    without = refusals()
+    secured.insert("shop.people", {"_id": 1})
+    assert refusals() == without
+
+
+def test_statistics_count_only_what_the_user_may_read(secured: Secured) -> None:
+    secured.insert("shop.people", {"_id": 1})
+    before = secured.ok("reader", {"listDatabases": 1, "$db": "admin"})["databases"]
+    secured.insert("shop.orders", {"text": SECRET})
+    assert secured.ok("reader", {"listDatabases": 1, "$db": "admin"})["databases"] == before
+
+
+def test_the_unfinished_results_of_out_need_the_right_to_the_database(secured: Secured) -> None:
+    secured.grant("reader", (Right.READ, "documents.shop.t*"))
+    assert secured.run("reader", {"find": "tmp.out." + 24 * "a"}).get("code") == Code.Unauthorized
+
+
+@pytest.mark.parametrize("database", ["shop.people", "", "Shop", "shop\n", "shop\0", "*"])
+def test_a_similar_name_is_not_the_granted_one(secured: Secured, database: str) -> None:
+    for command in ({"insert": "x", "documents": [{}]}, pipeline({"$changeStream": {}}, on=1), {"dropDatabase": 1}):
+        assert secured.run("owner", command | {"$db": database}).get("code") in (
+            Code.Unauthorized,
+            Code.InvalidNamespace,
+        )
+
+
+@pytest.mark.parametrize(("on", "scope"), [("people", "shop.people"), (1, "shop.")])
+def test_a_resume_token_does_not_open_another_collection(secured: Secured, on: object, scope: str) -> None:
+    secured.insert("crm.people", {})
+    opened = secured.ok("admin", WATCH | {"$db": "crm"})
+    secured.insert("crm.people", {"text": SECRET})
+    reply = secured.run("browser", resumed(token_of(opened, scope=scope), on))
+    assert reply.get("code") == Code.InvalidResumeToken
+
+
+def test_a_stream_does_not_follow_a_collection_out_of_the_grant(secured: Secured) -> None:
+    """The token says that the stream has returned the event of the rename already."""
+    secured.insert("shop.people", {})
+    opened = secured.ok("reader", WATCH)
+    ahead = RangePosition(b"", b"", position_of(secured.memory.version + 9))
+    stream = secured.ok("reader", resumed(token_of(opened, returned=encode_cursor(1, [ahead]))))
+    secured.ok("admin", {"renameCollection": "shop.people", "to": "crm.people", "$db": "admin"})
+    secured.insert("crm.people", *({"text": SECRET} for _ in range(9)))
+    reply = secured.run("reader", more(stream))
+    assert SECRET not in str(reply)
+    assert reply["code"] == Code.Unauthorized
+
+
+def test_a_stream_is_resumed_up_to_the_rename_of_its_collection(secured: Secured) -> None:
+    secured.insert("shop.people", {})
+    opened = secured.ok("browser", WATCH)
+    secured.insert("shop.people", {})
+    secured.ok("admin", {"renameCollection": "shop.people", "to": "shop.persons", "$db": "admin"})
+    events = secured.ok("browser", resumed(token_of(opened)))["cursor"]["firstBatch"]
+    assert [event["operationType"] for event in events] == ["insert", "rename", "invalidate"]
+
+
+def test_a_cursor_needs_the_rights_to_all_its_collections_again(secured: Secured) -> None:
+    secured.insert("shop.people", {})
+    secured.insert("shop.orders", {}, {})
+    opened = secured.ok("browser", pipeline({"$unionWith": "orders"}) | {"cursor": {"batchSize": 1}})
+    secured.grant("browser", (Right.READ, "documents.shop.people"))
+    assert secured.run("browser", more(opened)).get("code") == Code.Unauthorized
+
+
+def test_a_commit_needs_the_rights_of_its_writes_again(secured: Secured) -> None:
+    fields = {"lsid": SESSION, "txnNumber": Int64(1), "autocommit": False}
+    secured.insert("shop.people", {"_id": 1})
+    secured.ok("writer", {"insert": "people", "documents": [{}], "startTransaction": True, **fields})
+    secured.grant("writer", (Right.READ, "documents.shop.people"), (Right.WRITE, "documents.shop.orders"))
+    assert secured.run("writer", {"commitTransaction": 1, "$db": "admin", **fields}).get("code") == Code.Unauthorized
+    assert secured.documents("shop.people") == [{"_id": 1}]
+
+
+@pytest.mark.parametrize("name", ["find", "update", "aggregate $out", "aggregate $lookup", "createIndexes"])
+def test_a_command_ends_when_its_right_is_revoked(secured: Secured, name: str) -> None:
+    secured.insert("shop.people", {"_id": 1})
+    secured.memory.before = lambda _: secured.grant("database")
+    version = secured.memory.version
+    assert secured.run("database", EXAMPLES[name]).get("code") == Code.Unauthorized
+    assert secured.memory.version == version
+
+
+def random_stage(source: random.Random, depth: int = 0) -> Document:
+    name = source.choice(["people", "orders"])
+    target = source.choice([name, {"db": source.choice(["shop", "crm"]), "coll": name}])
+    inner = [random_stage(source, depth + 1) for _ in range(source.randrange(3 - depth))]
+    stages: list[Document] = [
+        {"$lookup": {"from": source.choice([name, target]), "pipeline": inner, "as": "x"}},
+        {"$unionWith": {"coll": name, "pipeline": inner}},
+        {"$facet": {"a": inner}},
+        {"$out": target},
+        {"$merge": {"into": target}},
+        {"$documents": [{"_id": 1}]},
+        {"$collStats": {}},
+        {"$indexStats": {}},
+        {"$changeStream": source.choice([{}, {"allChangesForCluster": True}])},
+    ]
+    return source.choice(stages)
+
+
+def documents_in(value: Any) -> Iterator[Document]:
+    if isinstance(value, dict):
+        yield value
+    for one in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+        yield from documents_in(one)
+
+
+def random_frame(source: random.Random) -> bytes:
+    """A command with further fields at any depth. Names can occur twice."""
+    command = source.choice(list(EXAMPLES.values()))
+    if source.random() < 0.4:
+        stages = [random_stage(source) for _ in range(source.randint(1, 2))]
+        command = pipeline(*stages, on=source.choice([1, "people"])) | {"cursor": {"batchSize": 2}}
+    if source.random() < 0.1:
+        command = {"explain": command}
+    if source.random() < 0.2:
+        command = {**command, "lsid": SESSION, "txnNumber": Int64(source.randrange(2**40))}
+        command |= source.choice([{}, {"autocommit": False, "startTransaction": True}])
+    command = bson.decode(bson.encode({**command, "$db": command.get("$db", source.choice(["shop", "crm"]))}))
+    donors = [*documents_in(source.choice(list(EXAMPLES.values()))), *documents_in(random_stage(source))]
+    fields = [{"$db": "crm"}, {"db": "crm"}, {"into": 1}, *({name: one[name]} for one in donors for name in one)]
+    if source.random() < 0.3:
+        source.choice(list(documents_in(command))).update(bson.decode(bson.encode(source.choice(fields))))
+    extra = source.choice([{}, {}, {}, source.choice(fields), {next(iter(command)): "orders"}, {"$db": "crm"}])
+    elements = bson.encode(command)[4:-1] + bson.encode(extra)[4:]
+    return frame((len(elements) + 4).to_bytes(4, "little") + elements)
+
+
+@pytest.mark.parametrize("user", ["", "none", "browser"])
+def test_no_command_reaches_rows_beyond_the_grant(secured: Secured, user: str) -> None:
+    memory, source = secured.memory, random.Random(user)
+    for name in ("people", "orders"):
+        secured.insert(f"shop.{name}", {"_id": 1}, {"_id": 2})
+        secured.insert(f"crm.{name}", {"_id": 1, "text": SECRET})
+    ids = [decode_name_row(None, memory.rows[name_key("shop", name)][1], 0).id for name in ("people", "orders")]
+    own = (*ids, name_key("shop", ""), b"catalogue/pshop\0")
+    requests: list[Any] = []
+    memory.before, version = requests.append, memory.version
+    for _ in range(1_000):
+        reply = secured.loop.run_until_complete(secured.send(user, random_frame(source)))
+        assert SECRET not in str(reply)
+    assert memory.version == version
+    assert bool(requests) == (user == "browser")
+    reads = [one for one in requests if isinstance(one, KeyRequest) and one.kind in (READ, SCAN)]
+    keys = {item if one.kind == READ else item.start for one in reads for item in one.items}
+    # Names are listed for `listDatabases`, and are filtered.
+    others = {key for key in keys if not key.startswith(own) and b"transactions/" not in key}
+    assert others <= {CATALOGUE_NAMES}
+
+
+def test_a_resume_token_has_no_key_of_another_collection(secured: Secured) -> None:
+    """A shard ends a page at any change, and its position has the key of that change."""
+    secured.insert("crm.people", {"_id": SECRET})
+    ((key, version, _),) = [change for change in secured.memory.changes if SECRET.encode() in change[0]]
+    secured.insert("shop.people", {"_id": 1})
+    token = ResumeToken(encode_cursor(1, [RangePosition(b"", b"", position_after(version, key))]), b"", "shop.")
+    ((_, _, position),) = decode_cursor(token.without_keys().cursor)[1]
+    assert SECRET.encode() not in position
+    (event,) = secured.ok("browser", resumed(token.without_keys().encode(), 1))["cursor"]["firstBatch"]
+    shown = parse_token(event["_id"])
+    assert (event["documentKey"], shown) == ({"_id": 1}, shown.without_keys())

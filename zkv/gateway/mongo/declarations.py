@@ -1,0 +1,135 @@
+"""The table of commands. `command` declares one: its handler, right, fields and flags."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from zkv.core.access.rules import Right
+from zkv.documents.errors import Code, DocumentError
+from zkv.gateway.mongo.fields import ANY, GENERIC_FIELDS, Fields, Kind, check_fields, unknown_field
+from zkv.gateway.mongo.frames import Request
+
+if TYPE_CHECKING:
+    from zkv.gateway.mongo.call import Call
+
+Reply = dict[str, Any]
+Handler = Callable[["Call"], Awaitable[Reply]]
+_NAME_CHARACTERS: Final = 100  # of an unknown command in a message
+_DATABASE_CHARACTERS_MAX: Final = 63
+_DUPLICATE_FIELD: Final = 40413
+
+
+class Needs(Enum):
+    """The right of a command.
+
+    READ, WRITE and ADMIN are the least rights on each database and collection that the command opens. The store asks
+    for them, and for more where it writes: see `rights.Rights`.
+    """
+
+    NOTHING = "nothing"  # not even a login
+    LOGIN = "a login"
+    READ = "read"
+    WRITE = "write"
+    ADMIN = "admin"
+    READ_CLUSTER = "read on the cluster"
+    ADMIN_CLUSTER = "admin on the cluster"
+
+
+_ON_DATA: Final = {Needs.WRITE: Right.WRITE, Needs.ADMIN: Right.ADMIN}
+_ON_CLUSTER: Final = {Needs.READ_CLUSTER: Right.READ, Needs.ADMIN_CLUSTER: Right.ADMIN}
+
+
+class Command(NamedTuple):
+    """A declared command: see `command`. `fields` has the command's own name and the generic fields, too."""
+
+    run: Handler
+    help: str
+    right: Needs
+    on_data: Right
+    on_cluster: Right | None
+    fields: Fields
+    sequence: str
+    takes_other_fields: bool
+    is_for_admin: bool
+    is_in_transactions: bool
+    ends_transaction: bool
+
+
+COMMANDS: Final[dict[str, Command]] = {}
+
+
+def command(
+    *names: str,
+    right: Needs,
+    value: Kind = ANY,
+    fields: Fields | None = None,
+    sequence: str = "",
+    takes_other_fields: bool = False,
+    is_for_admin: bool = False,
+    is_in_transactions: bool = False,
+    ends_transaction: bool = False,
+) -> Callable[[Handler], Handler]:
+    """Declare a command with its names. The first line of the handler's docstring is its help.
+
+    `value`: the kind of the command's first field. `sequence`: the field that drivers can send beside the body.
+    `takes_other_fields`: unknown fields are no error. `is_for_admin`: only the database `admin` has the command.
+    `is_in_transactions`: it can be a part of a transaction. `ends_transaction`: it is the last part of one.
+    """
+
+    def declare(run: Handler) -> Handler:
+        for name in names:
+            assert name not in COMMANDS
+            COMMANDS[name] = Command(
+                run,
+                (run.__doc__ or "").partition("\n")[0],
+                right,
+                _ON_DATA.get(right, Right.READ),
+                _ON_CLUSTER.get(right),
+                {**GENERIC_FIELDS, **(fields or {}), name: value},
+                sequence,
+                takes_other_fields,
+                is_for_admin,
+                is_in_transactions,
+                ends_transaction,
+            )
+        return run
+
+    return declare
+
+
+def find_command(name: str) -> Command:
+    """The command with this name. Raises DocumentError."""
+    found = COMMANDS.get(name)
+    if found is None:
+        raise DocumentError(f"no such command: '{name[:_NAME_CHARACTERS]}'", Code.CommandNotFound)
+    return found
+
+
+def check_request(declared: Command, request: Request) -> None:
+    """Refuse fields that the command does not know or cannot respect. Raises DocumentError.
+
+    The body is decoded once, so all code sees the same value of a name that occurs twice in it: the last one.
+    """
+    name, body = request.name, request.body
+    database = body.get("$db")
+    if not isinstance(database, str):
+        raise DocumentError("OP_MSG requests require a $db argument", 40571)
+    if len(database) > _DATABASE_CHARACTERS_MAX:
+        raise DocumentError(f"a database name has at most {_DATABASE_CHARACTERS_MAX} bytes", Code.InvalidNamespace)
+    if declared.is_for_admin and database != "admin":
+        raise DocumentError(f"{name} may only be run against the admin database.", Code.Unauthorized)
+    check_fields(name, body, declared.fields, takes_others=declared.takes_other_fields)
+    for field in request.sequences:
+        if not field or field != declared.sequence:
+            raise unknown_field(name, field)
+        if field in body:
+            raise DocumentError(f"BSON field '{name}.{field}' is a duplicate field", _DUPLICATE_FIELD)
+    if body.get("autocommit") is not False:
+        _check_outside_transaction(body)
+
+
+def _check_outside_transaction(body: Mapping[str, Any]) -> None:
+    if body.get("autocommit") or body.get("startTransaction"):
+        raise DocumentError("a command of a transaction needs autocommit: false", Code.InvalidOptions)
+    if (concern := body.get("readConcern")) and concern.get("level") == "snapshot":
+        raise DocumentError("reads as of one moment are not supported: use another readConcern", Code.InvalidOptions)

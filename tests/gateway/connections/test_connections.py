@@ -163,7 +163,7 @@ async def test_a_connection_without_a_login_or_first_command_is_closed(protocol,
 @pytest.mark.parametrize("listen", [b"SUBSCRIBE news\r\n", b"MONITOR\r\n"])
 @in_loop
 async def test_a_listener_that_does_not_read_is_closed(monkeypatch, listen):
-    monkeypatch.setattr(limits, "CONNECTION_BYTES_MAX", 100_000)
+    monkeypatch.setattr(redis_limits, "UNREAD_MESSAGES_BYTES_MAX", 100_000)
     gateway = MemoryGateway()
     slow, fast, sender = gateway.connect("redis", reads=False), gateway.connect("redis"), gateway.connect("redis")
     await slow.send(listen)

@@ -221,6 +221,25 @@ def test_commands_before_the_connection_breaks_are_executed():
     assert ended(INCREMENTS, reset) == (b"", 300)
 
 
+def test_gets_are_skipped_after_the_connection_breaks():
+    async def run():
+        started = []
+
+        def start(database, version, pipeline):
+            started.append(asyncio.Future())
+            return PlainBatch(started[-1], 1, b"")
+
+        connection, transport = RedisServer(MemoryRows(), start, 6379, Channels()).connection(), Transport()
+        connection.connection_made(transport)
+        connection.data_received(b"GET a\r\n" * 3)
+        reset(connection, transport)
+        started[0].set_result(ONE)
+        await asyncio.sleep(0)
+        return len(started), connection.is_busy
+
+    assert asyncio.run(run()) == (1, False)
+
+
 def test_a_blocked_command_ends_when_the_client_closes_its_side():
     assert ended(b"INCR a\r\nBLPOP l 0\r\nINCR b\r\n", close_own_side) == (b":1\r\n", 1)
 

@@ -18,6 +18,7 @@ from zkv.net import machine
 SLICE_BYTES: Final = 16 * 1024  # parsed at once at most
 _OBJECT_BYTES: Final = 64  # the memory of a slice beside its content
 _UNREAD_BYTES: Final = 64 * 1024  # with more, the socket is not read
+_UNCOUNTED_BYTES: Final = 2 * 1024  # a usual command is too small to be worth counting
 _PARTS_PER_TURN: Final = 8
 _LINGER_S: Final = 2.0  # a client that still sends gets this long to read the last reply
 
@@ -199,7 +200,7 @@ class Connection(asyncio.Protocol, ABC):
         what = f"{protocol}: closed the connection of {self.host}:{self.port} with {self.held_bytes} bytes: {reason}"
         client_log.warn(f"{protocol} memory", what)
         self._refuse_memory(reason)
-        self._set_held()
+        self._count_memory()
 
     # Input ----------------------------------------------------------------------------------------------------------
 
@@ -224,6 +225,11 @@ class Connection(asyncio.Protocol, ABC):
         self._count_memory()
         if not self._has_input and not self._unread and not self.is_busy:
             self._close_idle()
+
+    def answered_all(self) -> None:
+        """No command is left. As `advance`, but faster in the usual case."""
+        if self._unread or self.held_bytes or not self._has_input:
+            self.advance()
 
     def advance_later(self) -> None:
         """Advance after the other connections have had their turns."""
@@ -290,6 +296,11 @@ class Connection(asyncio.Protocol, ABC):
             self._flush()
         self._count_memory()
 
+    @property
+    def unsent_bytes(self) -> int:
+        """The size of the replies that the client has not read."""
+        return self._unsent.size + self._buffered_bytes
+
     async def writable(self) -> None:
         """Wait until the client has read its replies, or is gone."""
         while not self.can_write:
@@ -337,16 +348,15 @@ class Connection(asyncio.Protocol, ABC):
         self._count_memory()
         return True
 
-    def _set_held(self) -> int:
-        """Returns the growth."""
+    def _count_memory(self) -> None:
+        """Bring the budget up to date. If it has grown above a limit, close this connection or others."""
         held = self._unread_bytes + self._unsent.size + self._buffered_bytes + self._state_bytes + self._command_bytes()
+        if held <= _UNCOUNTED_BYTES and not self.held_bytes:
+            return
         growth = (held if self._is_member else 0) - self.held_bytes
         self.held_bytes += growth
         self._connections.process.held_bytes += growth
-        return growth
-
-    def _count_memory(self) -> None:
-        if self._set_held() <= 0:
+        if growth <= 0:
             return
         if self.held_bytes > SMALL_BYTES and self.held_bytes > self._bytes_max():
             self.evict(f"a connection can hold {self._bytes_max()} bytes")
@@ -391,5 +401,5 @@ class Connection(asyncio.Protocol, ABC):
         elif self._is_member:
             self._is_member = False
             self._end()
-            self._set_held()
+            self._count_memory()
             self._connections.remove(self)

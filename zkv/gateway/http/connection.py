@@ -91,7 +91,8 @@ class HttpConnection(Connection):
         return gateway_limits.CONNECTION_BYTES_MAX if has_credentials else super()._bytes_max()
 
     def _command_bytes(self) -> int:
-        return self._reader.held_bytes + self._reader.unfinished_bytes + self._reply_bytes
+        reader = self._reader
+        return reader.held_bytes + self._reply_bytes + (0 if reader.is_between_requests else reader.unfinished_bytes)
 
     # The end of the connection --------------------------------------------------------------------------------------
 
@@ -251,8 +252,10 @@ class HttpConnection(Connection):
         if len(self._replies) > 1:  # other responses may be complete in the same turn of the event loop
             self._count_memory()
             self.advance_later()
-        else:
+        elif self._replies or self._reader.requests or self._reader.wants_continue:
             self.advance()
+        else:
+            self.answered_all()
 
     def _failure(self, error: Exception) -> Response:
         return self._server.failure(error if isinstance(error, ZkvError) else self.unexpected(error))
@@ -297,7 +300,7 @@ class HttpConnection(Connection):
             return
         self._reply_bytes -= size
         self.active_s = machine.monotonic_s()
-        for data in [b"".join(ready)] if len(ready) > 1 and size < _JOINED_BYTES else ready:
+        for data in ready if len(ready) == 1 or size > _JOINED_BYTES else [b"".join(ready)]:
             self.write(data)
 
     async def _stream(self, request: Request, parts: AsyncGenerator[bytes, None]) -> None:

@@ -46,9 +46,7 @@ class RequestReader:
 
     @property
     def unfinished_bytes(self) -> int:
-        """The memory of the request that is being received."""
-        if self.is_between_requests:
-            return 0
+        """The memory of the request that is being received, if there is one."""
         return self.body_bytes + max(self._head_bytes, self._silent_bytes) + _HEADER_BYTES * len(self.headers)
 
     def feed(self, data: bytes) -> None:

@@ -154,7 +154,7 @@ class Connection(AnyConnection):
             self.abort()
         self._running, self._running_bytes, self._is_serving = None, 0, False
         self.active_s = machine.monotonic_s()
-        self.advance()
+        self.answered_all()
 
     async def _answer_next(self) -> None:
         """Run the command that begins the buffer. Raises BadFrame and CloseConnection."""

@@ -14,7 +14,7 @@ from zkv.gateway.connections.registry import ConnectionSet
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.parser import CommandParser, SpeaksHttp, Words
-from zkv.gateway.redis.plain_strings import PlainBatch, outcome_of
+from zkv.gateway.redis.plain_strings import PlainBatch, is_get, outcome_of
 from zkv.gateway.redis.replies import RedisError, encode
 from zkv.gateway.redis.sessions.session import Session, Wire, command_names
 from zkv.net import machine
@@ -60,8 +60,14 @@ class RedisConnection(Connection):
         return self._is_waiting or self._task is not None
 
     def _begin(self) -> None:
-        wire = Wire(self.write, self.is_open, self.disconnect, f"{self.host}:{self.port}", self.hold)
+        wire = Wire(self._push, self.is_open, self.disconnect, f"{self.host}:{self.port}", self.hold)
         self._session = self._new_session(wire)
+
+    def _push(self, message: bytes) -> None:
+        """Send a message that the client has not asked for, and so cannot hold back."""
+        if not self.can_write and self.unsent_bytes > limits.UNREAD_MESSAGES_BYTES_MAX:
+            self.evict(f"it has not read {limits.UNREAD_MESSAGES_BYTES_MAX} bytes of messages")
+        self.write(message)
 
     def _turn_away(self) -> None:
         self.write(b"-ERR max number of clients reached\r\n")
@@ -150,6 +156,10 @@ class RedisConnection(Connection):
     def _proceed(self) -> None:
         if not self._pending or self._is_waiting or self._task is not None or self._session.is_closing:
             return
+        while self._is_lost and self._session.is_plain and is_get(self._pending[0]):  # its reply has no reader
+            self._remove(1)
+            if not self._pending:
+                return
         if self._to_execute or not self._start_plain():
             self._task = self._loop.create_task(self._run())
             self._task.add_done_callback(self._ended)
@@ -186,7 +196,10 @@ class RedisConnection(Connection):
             for (name, outcome), count in batch.counts(replies).items():
                 self._metrics.add(name, outcome, seconds, count)
             self._answer(replies)
-        self.advance()
+        if self._pending:
+            self.advance()
+        else:
+            self.answered_all()
 
     def _answer(self, replies: Sequence[bytes]) -> None:
         """Send the replies of the commands at the front. After large ones, fewer commands are started together."""

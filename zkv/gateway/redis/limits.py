@@ -9,6 +9,8 @@ COMMAND_BYTES_MAX = 8 * 1024 * 1024
 COMMAND_WORDS_MAX = 1024 * 1024
 # One inline command, as telnet sends it. Above it, the client gets a protocol error and its connection is closed.
 INLINE_BYTES_MAX = 64 * 1024
+# The messages that a subscriber or a client of MONITOR has not read. Above it, its connection is closed.
+UNREAD_MESSAGES_BYTES_MAX = 32 * 1024 * 1024
 
 PAGE_BYTES = 4_096  # a page of a collection with more is split
 PAGES_AHEAD = 64  # loaded together with the first page that a command needs; then as many as it has read

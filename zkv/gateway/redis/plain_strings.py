@@ -105,8 +105,10 @@ class _BoundedReader(RowReader):
         self._request: KeyRequest[dict[bytes, bytes | None]] | None = None
 
     def close(self) -> None:
-        """The request has ended. It refers to this reader, so its rows would stay until a garbage collection."""
+        """The request has ended. Release its rows: attempts without a reply still refer to it."""
         self._total.size -= self.size
+        if self._request is not None:
+            self._request.results = {}
         self._request = None
 
     def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
@@ -198,7 +200,8 @@ class PlainStrings:
         try:
             request = reader.request(database, tuple(dict.fromkeys(keys)))
             rows = await self._client.ask(request, timeout_s=limits.REQUEST_S)
-        except ZkvError:
+        except ZkvError as error:
+            error.results = {}  # its traceback keeps it until a garbage collection
             if not reader.is_full:
                 raise
         finally:
@@ -217,6 +220,11 @@ def _first_rows(rows: list[bytes | None]) -> list[bytes | None]:
     if sum(map(len, filter(None, rows))) <= limits.PLAIN_REPLY_BYTES:
         return rows
     return rows[: bisect([*accumulate([len(row or b"") for row in rows])], limits.PLAIN_REPLY_BYTES) + 1]
+
+
+def is_get(words: Words | RedisError) -> bool:
+    """Whether a command is a plain GET."""
+    return type(words) is list and len(words) == 2 and words[0] in _GET
 
 
 def _is_set(words: Words) -> bool:

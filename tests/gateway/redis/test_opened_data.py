@@ -14,6 +14,7 @@ from zkv.core.access.rules import Right
 from zkv.gateway.redis.commands.flags import BLOCKS, RUNS_SCRIPT
 from zkv.gateway.redis.commands.needs import ANY_USER
 from zkv.gateway.redis.commands.registry import COMMANDS
+from zkv.gateway.redis.plain_strings import PlainBatch
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
@@ -154,6 +155,28 @@ def test_rights_are_asked_again_after_a_request_to_the_cluster(connect, rows, ac
     monkeypatch.setattr(rows, "names", names_after_revoke)
     assert client(*words.split()).startswith("NOPERM ")
     assert rows.changed == set()
+
+
+def test_a_get_without_an_execution_is_refused_after_a_revocation(rows, access, loop):
+    def start(database, version, pipeline):
+        if next(iter(pipeline))[0] != b"GET":
+            return None
+        request = loop.create_future()
+        request.set_result([b"+" + SECRET + b"\r\n"])
+        access.use(REVOKED)
+        return PlainBatch(request, 1, b"")
+
+    async def exchange():
+        server = RedisServer(rows, start, 6379, Channels(), access=access)
+        async with await loop.create_server(server.connection, "127.0.0.1", 0) as listening:
+            reader, writer = await asyncio.open_connection(*listening.sockets[0].getsockname())
+            writer.write(b"AUTH app appapp\r\nGET string\r\nQUIT\r\n")
+            replies = await reader.read()
+            writer.close()
+            await writer.wait_closed()
+        return replies
+
+    assert loop.run_until_complete(exchange()).startswith(b"+OK\r\n-NOPERM ")
 
 
 def test_a_revoked_write_does_not_share_the_commit_of_others(connect, rows, access, monkeypatch):

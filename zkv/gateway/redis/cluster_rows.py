@@ -29,6 +29,7 @@ from zkv.gateway.redis.data.store import (
     Versions,
     version_of,
 )
+from zkv.gateway.redis.data.view import too_much_data
 from zkv.gateway.redis.table_drops import TableDrops
 from zkv.gateway.redis.tables import create_table, has_table, scan_pages, table_name
 from zkv.net import machine
@@ -54,6 +55,17 @@ class RowReader:
         return rows
 
 
+class _LimitedReader(RowReader):
+    """Drops the rows that arrive when `size` is above what one execution may read."""
+
+    size = 0
+
+    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
+        self.replies += 1
+        self.size += sum([len(row) for row in rows if isinstance(row, bytes)])
+        return rows if self.size <= limits.EXECUTION_BYTES_MAX else [None] * len(rows)
+
+
 class ClusterRows:
     """Reads and writes rows through a client. A table is created with the first write to its database.
 
@@ -69,7 +81,7 @@ class ClusterRows:
 
     async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
         """See Rows.load."""
-        reader, parts = RowReader(), _parts(addresses, limits.LOAD_ROWS_MAX)
+        reader, parts = _LimitedReader(), _parts(addresses, limits.LOAD_ROWS_MAX)
         if len(parts) == 1:
             return Loaded(await self._load(reader, *parts[0]), reader.replies <= 1)
         rows: dict[RowAddress, StoredRow | None] = {}
@@ -78,11 +90,13 @@ class ClusterRows:
                 rows.update(loaded)
         return Loaded(rows, not parts)
 
-    async def _load(self, reader: RowReader, database: int, keys: Sequence[bytes]) -> RowsByAddress:
+    async def _load(self, reader: _LimitedReader, database: int, keys: Sequence[bytes]) -> RowsByAddress:
         try:
             found = await self._client.ask(reader.request(database, tuple(keys)), timeout_s=limits.REQUEST_S)
         except NoSuchTable:
             found = dict.fromkeys(keys)
+        if reader.size > limits.EXECUTION_BYTES_MAX:
+            raise too_much_data()
         return {RowAddress(database, key): None if raw is None else _stored_row(raw) for key, raw in found.items()}
 
     async def hold(self, versions: Versions) -> bool:

@@ -186,7 +186,7 @@ class RedisConnection(Connection):
             self.abort()
             return
         try:
-            replies = batch.replies()
+            replies = None if self._session.rights.is_limited and self._lost_right(batch) else batch.replies()
         except Exception as error:
             replies = [self._failed(error)] * len(batch)
         if replies is None:
@@ -200,6 +200,10 @@ class RedisConnection(Connection):
             self.advance()
         else:
             self.answered_all()
+
+    def _lost_right(self, batch: PlainBatch) -> bool:
+        """Whether the right to read has ended during the request of GETs. An execution then refuses them."""
+        return batch.only_reads and not self._session.rights.may_read(self._session.database)
 
     def _answer(self, replies: Sequence[bytes]) -> None:
         """Send the replies of the commands at the front. After large ones, fewer commands are started together."""

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 from zlib import crc32
 
 from zkv.errors import Overloaded, StorageError, Timeout, Unavailable, ZkvError
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.attempts import Attempts
 from zkv.gateway.redis.commands.flags import BLIND, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, Message
@@ -24,10 +25,11 @@ from zkv.gateway.redis.data.view import View
 from zkv.gateway.redis.groups import Call, Group
 from zkv.gateway.redis.key_queues import KeyQueues, ScriptLocks
 from zkv.gateway.redis.pubsub import Relay
-from zkv.gateway.redis.replies import NULL_ARRAY, RedisError, Reply
+from zkv.gateway.redis.replies import NULL_ARRAY, RedisError, Reply, reply_bytes
 from zkv.gateway.redis.scripts.memory import ViewMemory
 from zkv.gateway.redis.scripts.runner import Lua, Runner, ScriptContext, ScriptEnded
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.turns import Turn
 from zkv.net import machine
 
 C = TypeVar("C", bound=Context)
@@ -48,7 +50,7 @@ class Executor:
     `subscribers` returns the number of clients that get a message of a channel.
     """
 
-    def __init__(self, rows: Rows, relay: Relay, subscribers: Callable[[bytes], int], lua: Lua) -> None:
+    def __init__(self, rows: Rows, relay: Relay, subscribers: Callable[[Message], int], lua: Lua) -> None:
         self.rows = rows
         self.recent = RecentRows()
         self._relay = relay
@@ -75,7 +77,10 @@ class Executor:
             raise error_reply(error) from error
 
     async def execute(self, group: Group) -> list[Reply]:
-        """Return the replies. An error of the store is a reply, too. Raises RedisError if a key is too long."""
+        """Return the replies. An error of the store is a reply, too. Raises RedisError if a key is too long.
+
+        The commands of a pipeline after PIPELINE_REPLY_BYTES of replies are not executed, and have no reply.
+        """
         keys: Sequence[Hashable] = sorted({key for call in group.calls for key in call.keys})
         if not any(call.command.flags & RUNS_SCRIPT for call in group.calls):
             return await self._wait_for_keys(self._queues, keys, group)
@@ -127,11 +132,13 @@ class Executor:
 
         `locks`: the groups have scripts.
         """
-        run: Callable[[View], list[_Outcome] | Coroutine[Any, Any, list[_Outcome]]] = (
-            (lambda view: [self._outcome(view, group) for group in groups])
-            if locks is None
-            else partial(self._script_outcomes, groups, locks)
-        )
+        run: Callable[[View], list[_Outcome] | Coroutine[Any, Any, list[_Outcome]]]
+        if locks is not None:
+            run = partial(self._script_outcomes, groups, locks)
+        elif len(groups) == 1 and len(groups[0].calls) == 1 and not groups[0].watched:
+            run = partial(self._only_outcome, groups[0])
+        else:
+            run = partial(self._outcomes, groups)
         is_divisible = len(groups) == 1 and groups[0].is_divisible
         attempts = Attempts(self.rows, self.recent, self._used_rows(groups), run, is_divisible=is_divisible)
         try:
@@ -144,7 +151,7 @@ class Executor:
                 return [*await self._commit(groups[:middle], locks), *await self._commit(groups[middle:], locks)]
             if not is_divisible:
                 return [groups[0].refuse(error)]
-            return [[reply for half in groups[0].halves() for reply in (await self._commit([half]))[0]]]
+            return [await self._commit_halves(*groups[0].halves())]
         except ZkvError as error:
             return _refuse_all(groups, error)
         is_last = True  # otherwise the commit can have an element that the blocked command has not seen
@@ -158,6 +165,12 @@ class Executor:
         if any(outcome.messages for outcome in outcomes):
             await self._publish(groups, outcomes)
         return [outcome.replies for outcome in outcomes]
+
+    async def _commit_halves(self, first: Group, second: Group) -> list[Reply]:
+        replies, room = (await self._commit([first]))[0], limits.PIPELINE_REPLY_BYTES
+        if len(replies) < len(first.calls) or reply_bytes(replies, room) > room:
+            return replies
+        return replies + (await self._commit([second]))[0]
 
     async def _publish(self, groups: Sequence[Group], outcomes: Sequence[_Outcome]) -> None:
         """Send the messages. If that fails, an error replaces the reply of each command that has published."""
@@ -188,12 +201,28 @@ class Executor:
             used.want(dict.fromkeys((*named, *(address for group in groups for address in group.watched))))
         return used
 
-    def _outcome(self, view: View, group: Group) -> _Outcome:
+    def _only_outcome(self, group: Group, view: View) -> list[_Outcome]:
+        """As `_outcomes` for one command, without the cost of a coroutine."""
+        outcome, call = _Outcome([], {}, {**group.memory}), group.calls[0]
+        self._run(call, self._context(Context, view, group, call, outcome), outcome)
+        view.count_reply(outcome.replies[0])
+        return [outcome]
+
+    async def _outcomes(self, groups: Sequence[Group], view: View) -> list[_Outcome]:
+        turn = Turn()
+        return [await self._outcome(view, group, turn) for group in groups]
+
+    async def _outcome(self, view: View, group: Group, turn: Turn) -> _Outcome:
         if group.watched and _has_changed(view, group.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
         outcome = _Outcome([], {}, {**group.memory})  # a copy, because the view can be outdated
         for call in group.calls:
+            if turn.is_over():
+                await turn.pause()
             self._run(call, self._context(Context, view, group, call, outcome), outcome)
+            view.count_reply(outcome.replies[-1])
+            if view.reply_bytes > limits.PIPELINE_REPLY_BYTES and not group.is_transaction:
+                break
         return outcome
 
     async def _script_outcomes(self, groups: Sequence[Group], locks: ScriptLocks, view: View) -> list[_Outcome]:
@@ -210,7 +239,10 @@ class Executor:
         assert group.runner is not None
         group.runner.begin_attempt()
         outcome, scripts = _Outcome([], {}, {**group.memory}), group.runner.scripts
+        turn = Turn()
         for place, call in enumerate(group.calls):
+            if turn.is_over():
+                await turn.pause()
             context = self._context(ScriptContext, view, group, call, outcome)
             context.runner, context.scripts, context.used = group.runner, scripts, used
             self._run(call, context, outcome)
@@ -221,6 +253,7 @@ class Executor:
                     outcome.replies[place] = error
                 if context.messages:
                     outcome.messages[place] = context.messages
+            view.count_reply(outcome.replies[place])
             scripts = context.scripts
         return outcome
 

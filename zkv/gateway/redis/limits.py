@@ -90,3 +90,42 @@ GATEWAYS_KNOWN_S = 1.0  # how long the list of gateways is used; the same for al
 TRANSACTION_COMMANDS_MAX = 10_000
 # The name of a connection, and the name and version of its client library. A longer one is refused.
 CLIENT_NAME_BYTES_MAX = 4_096
+# The keys that one command or transaction names. With more, it is refused.
+KEYS_MAX = 100_000
+# The keys for which one blocking command waits. With more, it is refused in place of the wait.
+AWAITED_KEYS_MAX = 1_000
+# A string, an element, or the consumer groups of a stream. A command that would make a larger one is refused.
+VALUE_BYTES_MAX = 1_000_000
+# The name of a consumer group. A longer one is refused.
+GROUP_NAME_BYTES_MAX = 4_096
+# The reply of one command or transaction, with 16 bytes for each element. Above it, it is refused and writes nothing.
+REPLY_BYTES_MAX = 64 * 1024 * 1024
+# The values that one command or transaction reads and makes, with 48 bytes for each element that it reads. Above it,
+# it is refused and writes nothing.
+EXECUTION_BYTES_MAX = 128 * 1024 * 1024
+# The repeating members of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER with a negative count. More are refused.
+RANDOM_MEMBERS_MAX = 100_000
+# The product of the lengths of the two strings of LCS. Above it, the command is refused.
+LCS_CELLS_MAX = 25_000_000
+# How often a command goes through the same elements: ZUNION, ZINTER or XREAD with a repeated key, or the GET options of
+# SORT. Above it, the command is refused, unless it has at most REPEATED_ELEMENTS_MAX elements in all.
+PASSES_MAX = 32
+# The elements of a command with more than PASSES_MAX passes. With more, it is refused.
+REPEATED_ELEMENTS_MAX = 10_000
+
+# A glob pattern, as KEYS, SCAN and PSUBSCRIBE take it. A longer one is refused.
+PATTERN_BYTES_MAX = 8_192
+# The `*`, `?` and `[...]` of a glob pattern. With more, it is refused.
+PATTERN_WILDCARDS_MAX = 256
+# What a glob pattern matches between two stars, if that part has a `?` or `[...]`. With more, it is refused.
+PATTERN_PART_BYTES_MAX = 128
+# The name of a channel. PUBLISH and SUBSCRIBE refuse a longer one.
+CHANNEL_BYTES_MAX = 1_024
+# The subscribed patterns of one connection. Above it, PSUBSCRIBE is refused. A pattern that is slower to test counts
+# several times: `*news*` 8 times, and `*n?ws*` 24 times.
+CONNECTION_PATTERNS_MAX = 5_000
+# The different subscribed patterns of a gateway, counted in the same way. Above it, PSUBSCRIBE is refused.
+GATEWAY_PATTERNS_MAX = 20_000
+
+PIPELINE_REPLY_BYTES = 16 * 1024 * 1024  # after so many, the next commands of a pipeline wait until they are sent
+SCAN_KEYS = 10_000  # in place of a larger COUNT

@@ -1,7 +1,8 @@
 """Published messages as values of a row.
 
-A value is (text, messages), and its text is the name of the sender. A value that is too large is sent in parts. A part
-has no messages, and its text is `name id number count base64`. So a gateway of release 0.2.0 ignores it.
+A value is (text, messages). Its text is the name of the sender, a slash, and a digit for each message: 1 if it is of
+SPUBLISH. A value that is too large is sent in parts. A part has no messages, and its text is `name id number count
+base64`. A gateway of release 0.2.0 ignores digits and parts, and sends neither.
 """
 
 from base64 import b64decode, b64encode
@@ -16,12 +17,13 @@ from zkv.net import machine
 
 _PARTS_S: Final = 600.0  # how long parts are kept whose sender has not sent the others
 _pack = msgspec.msgpack.Encoder().encode
-_unpack = msgspec.msgpack.Decoder(tuple[str, list[Message]]).decode
+_unpack = msgspec.msgpack.Decoder(tuple[str, list[tuple[bytes, bytes]]]).decode
 
 
 def message_rows(sender: str, messages: Sequence[Message]) -> list[bytes]:
     """The values to write, in order. The messages are published with the last one."""
-    whole = _pack((sender, messages))
+    kinds = "".join(["1" if message.is_sharded else "0" for message in messages])
+    whole = _pack((f"{sender}/{kinds}", [message[:2] for message in messages]))
     if len(whole) <= limits.MESSAGE_BYTES_MAX:
         return [whole]
     size, name = limits.MESSAGE_BYTES_MAX * 2 // 3, machine.token_bytes(8).hex()
@@ -47,11 +49,18 @@ class MessageReader:
     def _decode(self, value: bytes, now_s: float) -> Sequence[Message] | None:
         text, messages = _unpack(value)
         if " " not in text:
-            return messages
+            return _with_kinds(text, messages)
         _, name, number, count, part = text.split(" ")
         parts = self._parts.setdefault(name, (now_s, []))[1]
         parts.append(b64decode(part))
         if number != count:
             return ()
         del self._parts[name]
-        return _unpack(b"".join(parts))[1] if len(parts) == int(count) else None
+        return _with_kinds(*_unpack(b"".join(parts))) if len(parts) == int(count) else None
+
+
+def _with_kinds(text: str, messages: Sequence[tuple[bytes, bytes]]) -> list[Message]:
+    kinds = text.partition("/")[2]
+    if not kinds:
+        return [Message(*message, None) for message in messages]
+    return [Message(*message, kind == "1") for message, kind in zip(messages, kinds, strict=True)]

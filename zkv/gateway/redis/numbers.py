@@ -9,10 +9,12 @@ from typing import Final
 from zkv.gateway.redis.replies import RedisError
 
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
-_FLOAT: Final = re.compile(rb"[+-]?(\d+\.?\d*([eE][+-]?\d+)?|\.\d+([eE][+-]?\d+)?|inf(inity)?)", re.IGNORECASE)
-_HEXADECIMAL: Final = re.compile(rb"[+-]?0x([0-9a-f]+\.?[0-9a-f]*|\.[0-9a-f]+)(p[+-]?\d+)?", re.IGNORECASE)
+_FLOAT: Final = re.compile(rb"[+-]?((\d++\.?\d*+|\.\d++)(e[+-]?\d++)?|inf(inity)?)", re.IGNORECASE)  # `+`: no way back
+_HEXADECIMAL: Final = re.compile(rb"[+-]?0x([0-9a-f]++\.?[0-9a-f]*+|\.[0-9a-f]++)(p[+-]?\d++)?", re.IGNORECASE)
 _COUNTERS: Final = Context(prec=34, traps=[])  # the digits of a C `long double` of 128 bits
 _COUNTER_EXPONENT_MAX: Final = 4_931  # and its range
+_COUNTER_CHARACTERS: Final = 5_120  # Redis reads no longer text as a counter
+_UNSIGNED_DIGITS: Final = 127  # or as a stream ID, leading zeros included
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 NOT_FLOAT: Final = "ERR value is not a valid float"
 NOT_POSITIVE: Final = "ERR value is out of range, must be positive"
@@ -36,10 +38,17 @@ def count(text: bytes, error: str = NOT_POSITIVE) -> int:
     return number
 
 
+def unsigned(text: bytes, error: str) -> int:
+    """Return an integer of 64 bits without a sign, such as a cursor. It can have leading zeros."""
+    if len(text) > _UNSIGNED_DIGITS or not text.isdigit() or int(text) >= 2**64:
+        raise RedisError(error)
+    return int(text)
+
+
 def number(text: bytes, error: str = NOT_FLOAT) -> float:
     """Return a floating-point number; `inf` is one, `nan` and those outside the range of a double are not."""
     value = limit(text, error)
-    is_rounded_away = (not value or isinf(value)) and re.match(rb"[+-]?[0.]*[1-9]", text)
+    is_rounded_away = (not value or isinf(value)) and re.match(rb"[+-]?[0.]*+[1-9]", text)
     if is_rounded_away or not text:
         raise RedisError(error)
     return value
@@ -59,6 +68,8 @@ def limit(text: bytes, error: str) -> float:
 
 def counter(text: bytes, error: str = NOT_FLOAT) -> Decimal:
     """Return the value or the increment of a floating-point counter. These have more digits than a double."""
+    if len(text) >= _COUNTER_CHARACTERS:
+        raise RedisError(error)
     if not _FLOAT.fullmatch(text):
         return Decimal(number(text, error))
     with suppress(InvalidOperation):

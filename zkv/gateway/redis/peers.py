@@ -23,6 +23,7 @@ from zkv.gateway.redis.key_queues import QUEUED_S
 from zkv.gateway.redis.message_rows import MessageReader, message_rows
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.tables import CHANNELS_TABLE, create_table, scan_pages
+from zkv.gateway.redis.turns import in_turns
 from zkv.net import machine
 
 log = logging.getLogger("zkv")
@@ -72,8 +73,9 @@ class Peers:
 
     async def publish(self, messages: Sequence[Message]) -> None:
         """See Relay.publish."""
-        if self._sending is None and self._is_ready() and self._is_known() and not self._others.rows:
-            self._deliver(messages)
+        is_alone = self._is_ready() and self._is_known() and not self._others.rows
+        if is_alone and self._sending is None and len(messages) == 1:  # several can take more than one turn
+            self._deliver(messages[0])
             return
         unsent = _Unsent(messages, asyncio.get_running_loop().create_future(), machine.monotonic_s())
         self._unsent.append(unsent)
@@ -124,7 +126,8 @@ class Peers:
     async def _send(self, messages: Sequence[Message]) -> int:
         await self._until(self._is_ready)
         if not await self._other_gateways():
-            self._deliver(messages)
+            async for message in in_turns(messages):
+                self._deliver(message)
             return 0
         *parts, last = message_rows(self._name, messages)
         try:
@@ -195,15 +198,15 @@ class Peers:
             messages = reader.read(change.value, machine.monotonic_s()) if change.value is not None else ()
             if messages is None:
                 self._channels.disconnect_subscribers()
-            self._deliver(messages or ())
+            async for message in in_turns(messages or ()):
+                self._deliver(message)
             self._delivered = max(self._delivered, change.version)
             self._notify()
 
-    def _deliver(self, messages: Sequence[Message]) -> None:
+    def _deliver(self, message: Message) -> None:
         if not self._is_ready():  # no subscriber may get a message after one that it has missed
             self._channels.disconnect_subscribers()
-        for message in messages:
-            self._channels.publish(*message)
+        self._channels.publish(message)
 
     async def _register(self) -> float:
         """Write the row of this gateway. Returns until when it certainly exists."""

@@ -20,7 +20,6 @@ from zkv.gateway.redis.cluster_rows import ClusterRows, RowReader
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.rows import KEY_BYTES_MAX, encode_string, head_key
 from zkv.gateway.redis.data.store import RowAddress
-from zkv.gateway.redis.data.view import VALUE_BYTES_MAX
 from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.replies import OK, WRONG_TYPE, RedisError, bulk, encode
 from zkv.gateway.redis.tables import table_name
@@ -55,6 +54,11 @@ class PlainBatch:
 
     def __len__(self) -> int:
         return self._count
+
+    @property
+    def only_reads(self) -> bool:
+        """Whether the commands are GETs."""
+        return self._stored is None
 
     def when_done(self, call: Callable[[asyncio.Future[Any]], object]) -> None:
         """Call a function once all replies are there."""
@@ -229,7 +233,7 @@ def is_get(words: Words | RedisError) -> bool:
 
 def _is_set(words: Words) -> bool:
     is_plain = len(words) == 3 and words[0] in _SET
-    return is_plain and len(words[1]) <= KEY_BYTES_MAX and len(words[2]) <= VALUE_BYTES_MAX
+    return is_plain and len(words[1]) <= KEY_BYTES_MAX and len(words[2]) <= limits.VALUE_BYTES_MAX
 
 
 def outcome_of(reply: bytes) -> str:

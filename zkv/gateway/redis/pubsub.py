@@ -1,12 +1,13 @@
 """Channels and their subscribers."""
 
-from collections.abc import Callable, Sequence
-from re import Pattern
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Protocol
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Message
-from zkv.gateway.redis.patterns import compile_glob
-from zkv.gateway.redis.replies import Push
+from zkv.gateway.redis.patterns import Glob
+from zkv.gateway.redis.replies import Push, above_limit
+from zkv.gateway.redis.turns import in_turns
 
 Receive = Callable[[Push], None]
 
@@ -21,7 +22,8 @@ class Channels:
 
     def __init__(self) -> None:
         self._subscribers: dict[str, dict[bytes, dict[Receive, None]]] = {kind: {} for kind in KINDS}
-        self._patterns: dict[bytes, Pattern[bytes]] = {}
+        self._patterns: dict[bytes, Glob] = {}
+        self._cost = 0  # of all patterns; see Glob.cost
         self.disconnect_subscribers: Callable[[], None] = lambda: None
 
     @property
@@ -30,10 +32,20 @@ class Channels:
         return any(self._subscribers.values())
 
     def subscribe(self, kind: str, name: bytes, receive: Receive) -> None:
-        """Add a subscriber. A name of `psubscribe` is a pattern."""
+        """Add a subscriber. A name of `psubscribe` is a pattern, which `add_patterns` has got just before."""
         self._subscribers[kind].setdefault(name, {})[receive] = None
-        if kind == "psubscribe":
-            self._patterns[name] = compile_glob(name)
+
+    def add_patterns(self, patterns: Mapping[bytes, Glob]) -> None:
+        """Add all patterns, or raise RedisError: each message is tested against each pattern."""
+        cost = self._cost + sum([glob.cost for name, glob in patterns.items() if name not in self._patterns])
+        if cost > limits.GATEWAY_PATTERNS_MAX:
+            raise above_limit("the set of subscriptions of the gateway", limits.GATEWAY_PATTERNS_MAX, "patterns")
+        self._patterns |= patterns
+        self._cost = cost
+
+    def cost_of(self, pattern: bytes) -> int:
+        """See Glob.cost. The pattern has a subscriber."""
+        return self._patterns[pattern].cost
 
     def unsubscribe(self, kind: str, name: bytes, receive: Receive) -> None:
         """Remove a subscriber."""
@@ -42,28 +54,35 @@ class Channels:
         if not receivers:
             self._subscribers[kind].pop(name, None)
             if kind == "psubscribe":
-                self._patterns.pop(name, None)
+                self._cost -= self._patterns.pop(name).cost
 
-    def count(self, channel: bytes) -> int:
-        """The number of subscribers that a message for this channel reaches."""
-        direct = len(self._subscribers["subscribe"].get(channel, ())) + len(
-            self._subscribers["ssubscribe"].get(channel, ())
-        )
-        return direct + sum([len(self._subscribers["psubscribe"][pattern]) for pattern in self._matching(channel)])
+    def count(self, message: Message) -> int:
+        """The number of subscribers that a message reaches."""
+        return sum([len(receivers) for _, receivers in self._receivers(message)])
 
-    def publish(self, channel: bytes, text: bytes) -> None:
+    def publish(self, message: Message) -> None:
         """Send a message to all subscribers."""
-        for kind, word in (("subscribe", b"message"), ("ssubscribe", b"smessage")):
-            for receive in [*self._subscribers[kind].get(channel, ())]:
-                receive(Push([word, channel, text]))
-        for pattern in self._matching(channel):
-            for receive in [*self._subscribers["psubscribe"][pattern]]:
-                receive(Push([b"pmessage", pattern, channel, text]))
+        for head, receivers in self._receivers(message):
+            push = Push([*head, message.channel, message.text])
+            for receive in [*receivers]:
+                receive(push)
 
-    def names(self, kind: str, pattern: bytes) -> Sequence[bytes]:
-        """The channels with subscribers that match a pattern."""
-        wanted = compile_glob(pattern)
-        return [name for name in self._subscribers[kind] if wanted.fullmatch(name)]
+    def _receivers(self, message: Message) -> list[tuple[tuple[bytes, ...], dict[Receive, None]]]:
+        """The first words of each form of the message, with the subscribers that get it."""
+        channel, by_kind = message.channel, self._subscribers
+        found: list[tuple[tuple[bytes, ...], dict[Receive, None]]] = []
+        if message.is_sharded is not False and channel in by_kind["ssubscribe"]:
+            found.append(((b"smessage",), by_kind["ssubscribe"][channel]))
+        if message.is_sharded:
+            return found
+        if channel in by_kind["subscribe"]:
+            found.append(((b"message",), by_kind["subscribe"][channel]))
+        matching = [name for name, glob in self._patterns.items() if glob.fullmatch(channel)]
+        return found + [((b"pmessage", name), by_kind["psubscribe"][name]) for name in matching]
+
+    def names(self, kind: str) -> list[bytes]:
+        """The channels with subscribers."""
+        return [*self._subscribers[kind]]
 
     def subscribers(self, kind: str, name: bytes) -> int:
         """The number of subscribers of one name."""
@@ -72,9 +91,6 @@ class Channels:
     def patterns(self) -> int:
         """The number of patterns with subscribers."""
         return len(self._patterns)
-
-    def _matching(self, channel: bytes) -> list[bytes]:
-        return [name for name, pattern in self._patterns.items() if pattern.fullmatch(channel)]
 
 
 class Relay(Protocol):
@@ -98,8 +114,8 @@ class LocalRelay:
 
     async def publish(self, messages: Sequence[Message]) -> None:
         """Deliver the messages."""
-        for message in messages:
-            self._channels.publish(*message)
+        async for message in in_turns(messages):
+            self._channels.publish(message)
 
     async def catch_up(self) -> None:
         """No message is on its way."""

@@ -7,6 +7,8 @@ simple string such as OK. The classes below are the other types.
 from collections.abc import Iterable
 from typing import Final
 
+from zkv.gateway.redis import limits
+
 Reply = object
 
 
@@ -25,6 +27,14 @@ class Pairs(list[tuple[Reply, Reply]]):
 class Push(list[Reply]):
     """A message of a subscription: a push in version 3, an array in version 2."""
 
+    _encoded: tuple[int, bytes] = (0, b"")
+
+    def encoded(self, version: int) -> bytes:
+        """Its bytes, which subscribers share."""
+        if self._encoded[0] != version:
+            self._encoded = version, encode(self, version)
+        return self._encoded[1]
+
 
 class NullArray:
     """No result of a command that returns an array. Version 3 has only one null."""
@@ -38,6 +48,33 @@ NULL_ARRAY: Final = NullArray()
 OK: Final = "OK"
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 SYNTAX_ERROR: Final = "ERR syntax error"
+ELEMENT_BYTES: Final = 16  # of an element of a reply, besides its text
+
+
+def above_limit(what: str, limit: int, unit: str = "bytes") -> RedisError:
+    """The error for something that exceeds a limit."""
+    return RedisError(f"ERR {what} is larger than {limit} {unit}, the maximum of zkv")
+
+
+def reply_bytes(reply: Reply, room: int) -> int:
+    """About the size of the encoded reply, which can repeat one value many times. It stops to count above `room`."""
+    if isinstance(reply, bytes):
+        return len(reply) + ELEMENT_BYTES
+    if not isinstance(reply, (list, tuple, dict)):
+        return ELEMENT_BYTES + (len(str(reply)) if isinstance(reply, (str, RedisError)) else 0)
+    size = ELEMENT_BYTES
+    for one in reply.items() if isinstance(reply, dict) else reply:
+        size += len(one) + ELEMENT_BYTES if type(one) is bytes else reply_bytes(one, room - size)
+        if size > room:
+            break
+    return size
+
+
+def limited(reply: Reply) -> Reply:
+    """Return the reply. Raises RedisError if it is too large to be encoded."""
+    if reply_bytes(reply, limits.REPLY_BYTES_MAX) > limits.REPLY_BYTES_MAX:
+        raise above_limit("the reply", limits.REPLY_BYTES_MAX)
+    return reply
 
 
 def encode(reply: Reply, version: int) -> bytes:
@@ -73,12 +110,12 @@ def _add(reply: Reply, version: int, parts: list[bytes]) -> None:
             text = reply.encode()
             parts.append(b"=%d\r\ntxt:%b\r\n" % (len(text) + 4, text) if version == 3 else bulk(text))
         case str():
-            parts.append(b"+%b\r\n" % reply.encode())
+            parts.append(b"+%b\r\n" % _line(reply))
         case float():
             text = format_float(reply)
             parts.append(b",%b\r\n" % text if version == 3 else bulk(text))
         case RedisError():
-            parts.append(b"-%b\r\n" % str(reply).replace("\r", " ").replace("\n", " ").encode(errors="replace"))
+            parts.append(b"-%b\r\n" % _line(str(reply)))
         case NullArray():
             parts.append(b"_\r\n" if version == 3 else b"*-1\r\n")
         case dict():
@@ -93,6 +130,11 @@ def _add(reply: Reply, version: int, parts: list[bytes]) -> None:
             _add_all(b"*", len(reply), reply, version, parts)
         case _:
             raise TypeError(f"no reply of type {type(reply).__name__}")
+
+
+def _line(text: str) -> bytes:
+    """A line end inside a status or an error would begin another reply."""
+    return text.replace("\r", " ").replace("\n", " ").encode(errors="replace")
 
 
 def _flat(pairs: Iterable[tuple[Reply, Reply]]) -> list[Reply]:

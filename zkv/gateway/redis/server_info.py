@@ -1,13 +1,11 @@
-"""What the gateway says of itself: INFO, CONFIG, COMMAND, TIME and their kin."""
+"""What the gateway says of itself: INFO and CONFIG."""
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Set
 from typing import Final
 
 import zkv
-from zkv.gateway.redis.commands.registry import COMMANDS, Command
-from zkv.gateway.redis.patterns import compile_glob
-from zkv.gateway.redis.replies import Reply, Verbatim
+from zkv.gateway.redis.replies import Verbatim
 from zkv.net import machine
 
 VERSION: Final = "7.2.4"  # of Redis, whose commands the gateway has
@@ -31,7 +29,7 @@ class ServerInfo:
         self._connections = connections
         self._began_s = machine.wall_s()
 
-    def text(self, wanted: Sequence[str], keys: int) -> Verbatim:
+    def text(self, wanted: Set[str], keys: int) -> Verbatim:
         """The sections by name; none: all."""
         uptime_s = int(machine.wall_s() - self._began_s)
         sections: dict[str, dict[str, object]] = {
@@ -60,27 +58,10 @@ class ServerInfo:
             "keyspace": {"db0": f"keys={keys},expires=0,avg_ttl=0"} if keys else {},
         }
         chosen = [
-            name for name in sections if not wanted or name in wanted or {"all", "default", "everything"} & {*wanted}
+            name for name in sections if not wanted or name in wanted or {"all", "default", "everything"} & wanted
         ]
         blocks = [
             "\r\n".join([f"# {name.capitalize()}", *[f"{key}:{value}" for key, value in sections[name].items()], ""])
             for name in chosen
         ]
         return Verbatim("\r\n".join(blocks))
-
-
-def settings(patterns: Sequence[bytes]) -> Reply:
-    """The reply of CONFIG GET."""
-    tests = [compile_glob(pattern.lower()) for pattern in patterns]
-    return {name: value for name, value in SETTINGS.items() if any(test.fullmatch(name) for test in tests)}
-
-
-def describe(command: Command) -> Reply:
-    """The entry of COMMAND for a command."""
-    flags: list[Reply] = ["write" if command.writes else "readonly"]
-    return [command.name.encode(), command.arity, flags, 1, 1, 1, [], [], [], []]
-
-
-def find_command(name: bytes) -> Command | None:
-    """The command with this name, or None."""
-    return COMMANDS.get(name.decode("latin-1").lower())

@@ -16,13 +16,13 @@ from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.scripts.runner import Lua
 from zkv.gateway.redis.scripts.workers import LocalWorker, Worker, WorkerProcess
 from zkv.gateway.redis.server_info import ServerInfo
-from zkv.gateway.redis.sessions import connection, server, subscriptions, transactions
+from zkv.gateway.redis.sessions import descriptions
 from zkv.gateway.redis.sessions.session import Session, Sessions, Wire
 from zkv.gateway.redis.sweeper import Sweeper
 from zkv.gateway.redis.table_drops import TableDrops
 from zkv.gateway.service import Listener
 
-COMMAND_MODULES = (connection, server, subscriptions, transactions)  # each adds its commands to the table
+COMMAND_MODULES = (descriptions,)  # it imports all commands
 
 
 class RedisServer:

@@ -1,5 +1,6 @@
 """Commands on the bits of strings."""
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
@@ -7,9 +8,10 @@ from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
+from zkv.gateway.redis.commands.work import check_string
 from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply
 
-_OFFSET_MAX: Final = 2**32
+_OFFSETS: Final = 2**32
 _NOT_OFFSET: Final = "ERR bit offset is not an integer or out of range"
 _NOT_TYPE: Final = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
 
@@ -27,7 +29,7 @@ def setbit(c: Context, key: bytes, offset: bytes, bit: bytes) -> Reply:
     place = _offset(offset)
     if bit not in (b"0", b"1"):
         raise RedisError("ERR bit is not an integer or out of range")
-    value = bytearray((c.string(key) or b"").ljust(place // 8 + 1, b"\0"))
+    value = _extended(c.string(key) or b"", place + 1)
     mask = 128 >> place % 8
     old = bool(value[place // 8] & mask)
     value[place // 8] = value[place // 8] | mask if bit == b"1" else value[place // 8] & ~mask
@@ -35,9 +37,16 @@ def setbit(c: Context, key: bytes, offset: bytes, bit: bytes) -> Reply:
     return int(old)
 
 
+def _extended(value: bytes, bits: int) -> bytearray:
+    """A copy of the string that has at least so many bits. Raises RedisError."""
+    length = (bits + 7) // 8
+    check_string(length)
+    return bytearray(value.ljust(length, b"\0"))
+
+
 def _offset(text: bytes) -> int:
     place = n.integer(text, _NOT_OFFSET)
-    if not 0 <= place < _OFFSET_MAX:
+    if not 0 <= place < _OFFSETS:
         raise RedisError(_NOT_OFFSET)
     return place
 
@@ -52,7 +61,15 @@ def bitcount(c: Context, key: bytes, *words: bytes) -> Reply:
     first, last = _bit_range(value, start, stop, unit)
     if first > last or stop < start < 0:
         return 0
-    return (int.from_bytes(value, "big") >> (len(value) * 8 - 1 - last) & ((1 << (last - first + 1)) - 1)).bit_count()
+    return _bits(value, first, last + 1 - first).bit_count()
+
+
+def _bits(value: bytes | bytearray, first: int, count: int) -> int:
+    """Some bits of a string, which is followed by zeros, as a number."""
+    start, stop = first // 8, (first + count + 7) // 8
+    return (
+        int.from_bytes(value[start:stop].ljust(stop - start, b"\0"), "big") >> -(first + count) % 8 & (1 << count) - 1
+    )
 
 
 @command("bitpos", -3, first_key, "Find the first bit that is set or clear", right=READ)
@@ -71,7 +88,9 @@ def bitpos(c: Context, key: bytes, bit: bytes, *words: bytes) -> Reply:
     first, last = _bit_range(value, start, stop, unit)
     if first > last:
         return -1
-    found = "".join([f"{byte:08b}" for byte in value]).find(bit.decode(), first, last + 1)
+    count = last + 1 - first
+    wanted = _bits(value, first, count) ^ (0 if bit == b"1" else (1 << count) - 1)
+    found = last + 1 - wanted.bit_length() if wanted else -1
     if found < 0 and bit == b"0" and len(words) < 2:
         return len(value) * 8  # the string is followed by zeros
     return found
@@ -108,15 +127,18 @@ def bitop(c: Context, name: bytes, target: bytes, *keys: bytes) -> Reply:
         raise RedisError(SYNTAX_ERROR)
     if operation == b"NOT" and len(keys) != 1:
         raise RedisError("ERR BITOP NOT must be called with a single source key.")
-    values = [c.string(key) or b"" for key in keys]
-    length = max(map(len, values))
-    result, *rest = [int.from_bytes(value.ljust(length, b"\0"), "big") for value in values]
+    counts = Counter(keys)
+    values = {key: c.string(key) or b"" for key in counts}
+    length = max(map(len, values.values()))
+    # A repeated key changes only XOR. With the short strings first, no step is longer than its own string.
+    used = sorted([value for key, value in values.items() if operation != b"XOR" or counts[key] % 2], key=len)
+    result = int.from_bytes(used[0], "little") if used else 0
     if operation == b"NOT":
         result = ~result & ((1 << 8 * length) - 1)
-    for one in rest:
-        result = operations[operation](result, one)
+    for value in used[1:]:
+        result = operations[operation](result, int.from_bytes(value, "little"))
     if length:
-        c.set(target, result.to_bytes(length, "big"))
+        c.set(target, result.to_bytes(length, "little"))
     else:
         c.delete(target)
     return length
@@ -137,12 +159,10 @@ class _Field(NamedTuple):
 def bitfield(c: Context, key: bytes, *words: bytes) -> Reply:
     """BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET | INCRBY type offset value ...]"""
     fields, stored = _fields(words), c.string(key) or b""
-    length = max([len(stored), *[(one.offset + one.bits + 7) // 8 for one in fields if one.operation != "GET"]])
-    value = int.from_bytes(stored.ljust(length, b"\0"), "big")
+    value = _extended(stored, max([one.offset + one.bits for one in fields if one.operation != "GET"], default=0))
     results: list[Reply] = []
     for operation, is_signed, bits, offset, operand, overflow in fields:
-        shift = length * 8 - offset - bits
-        old = (value >> shift if shift >= 0 else value << min(-shift, bits)) & ((1 << bits) - 1)
+        old = _bits(value, offset, bits)
         shown = old - (1 << bits) if is_signed and old >> (bits - 1) else old
         if operation == "GET":
             results.append(shown)
@@ -151,9 +171,11 @@ def bitfield(c: Context, key: bytes, *words: bytes) -> Reply:
         new = _fit(wanted, bits, overflow, is_signed=is_signed)
         results.append(shown if operation == "SET" and new is not None else new)
         if new is not None:
-            value = value & ~(((1 << bits) - 1) << shift) | (new & ((1 << bits) - 1)) << shift
-    if (changed := value.to_bytes(length, "big")) != stored:
-        c.update(key, changed)
+            start, stop = offset // 8, (offset + bits + 7) // 8
+            flipped = (old ^ new) % (1 << bits) << -(offset + bits) % 8
+            value[start:stop] = (int.from_bytes(value[start:stop], "big") ^ flipped).to_bytes(stop - start, "big")
+    if value != stored:
+        c.update(key, bytes(value))
     return results
 
 
@@ -185,15 +207,15 @@ def _fields(words: Sequence[bytes]) -> list[_Field]:
 
 def _integer_type(text: bytes) -> tuple[bool, int]:
     """(whether it is signed, bits) of i1 to i64 and u1 to u63."""
-    is_signed, digits = text[:1] == b"i", text[1:]
-    if text[:1] not in (b"i", b"u") or not digits.isdigit() or not 1 <= int(digits) <= (64 if is_signed else 63):
+    is_signed, bits = text[:1] == b"i", n.unsigned(text[1:], _NOT_TYPE)
+    if text[:1] not in (b"i", b"u") or not 1 <= bits <= (64 if is_signed else 63):
         raise RedisError(_NOT_TYPE)
-    return is_signed, int(digits)
+    return is_signed, bits
 
 
 def _field_offset(text: bytes, bits: int) -> int:
     place = n.integer(text.removeprefix(b"#"), _NOT_OFFSET) * (bits if text[:1] == b"#" else 1)
-    if not 0 <= place < _OFFSET_MAX:
+    if not 0 <= place < _OFFSETS:
         raise RedisError(_NOT_OFFSET)
     return place
 

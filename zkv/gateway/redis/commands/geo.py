@@ -53,7 +53,7 @@ def _distance_m(one: Place, other: Place) -> float:
     latitude, other_latitude = radians(one.latitude), radians(other.latitude)
     u = sin((other_latitude - latitude) / 2)
     v = sin((radians(other.longitude) - radians(one.longitude)) / 2)
-    return 2 * _RADIUS_M * asin(sqrt(u * u + cos(latitude) * cos(other_latitude) * v * v))
+    return 2 * _RADIUS_M * asin(min(sqrt(u * u + cos(latitude) * cos(other_latitude) * v * v), 1.0))
 
 
 def _place(longitude: bytes, latitude: bytes) -> Place:
@@ -237,7 +237,7 @@ def _shown(search: Search, found: Sequence[Found]) -> Reply:
         if "WITHDIST" in search.flags:
             reply.append(b"%.4f" % (distance / search.area.unit_m))
         if "WITHHASH" in search.flags:
-            reply.append(int(score))
+            reply.append(int(min(max(score, n.INT_MIN), n.INT_MAX)))
         if "WITHCOORD" in search.flags:
             reply.append(_coordinates(_decode(score)))
         replies.append(reply)

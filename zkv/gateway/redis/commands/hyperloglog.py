@@ -1,11 +1,12 @@
 """Approximate counts of different elements. A HyperLogLog is a string with 16,384 registers of 6 bits, as in Redis."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from math import log
 from typing import Final
 
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key
+from zkv.gateway.redis.numbers import INT_MAX
 from zkv.gateway.redis.replies import OK, RedisError, Reply
 
 _REGISTERS: Final = 1 << 14
@@ -13,6 +14,8 @@ _HEADER: Final = b"HYLL" + bytes(12)
 _BYTES: Final = len(_HEADER) + _REGISTERS * 6 // 8
 _MASK: Final = 2**64 - 1
 _RANK_MAX: Final = 64 - 14 + 1
+_EVEN: Final = int.from_bytes(b"\x3f\xf0\x03" * (_REGISTERS // 4), "little")  # the bits of every second register
+_CARRIES: Final = _EVEN << 1 & ~_EVEN  # the bit above each of these
 
 
 def _hash(data: bytes) -> int:
@@ -29,42 +32,30 @@ def _hash(data: bytes) -> int:
     return result ^ result >> 47
 
 
-def _registers(c: Context, key: bytes) -> list[int] | None:
+def _registers(c: Context, key: bytes) -> bytes | None:
     value = c.string(key)
-    if value is None:
-        return None
-    if value[:4] != _HEADER[:4] or len(value) != _BYTES:
+    if value is not None and (value[:4] != _HEADER[:4] or len(value) != _BYTES):
         raise RedisError("WRONGTYPE Key is not a valid HyperLogLog string value.")
-    registers: list[int] = []
-    for at in range(len(_HEADER), _BYTES, 3):
-        group = int.from_bytes(value[at : at + 3], "little")
-        registers += [group >> shift & 63 for shift in (0, 6, 12, 18)]
-    return registers
-
-
-def _store(c: Context, key: bytes, registers: Sequence[int]) -> None:
-    groups = [
-        (a | b << 6 | d << 12 | e << 18).to_bytes(3, "little")
-        for a, b, d, e in zip(*(registers[start::4] for start in range(4)), strict=True)
-    ]
-    c.update(key, _HEADER + b"".join(groups))
+    return None if value is None else value[len(_HEADER) :]
 
 
 @command("pfadd", -2, first_key, "Add elements to a HyperLogLog", right=WRITE)
 def pfadd(c: Context, key: bytes, *elements: bytes) -> Reply:
     """PFADD key [element ...]"""
     stored = _registers(c, key)
-    registers = stored or [0] * _REGISTERS
+    registers = bytearray(stored or _BYTES - len(_HEADER))
     is_changed = stored is None
     for element in elements:
         hashed = _hash(element)
         rest = hashed >> 14 | 1 << 50
         rank = (rest & -rest).bit_length()
-        if rank > registers[hashed & (_REGISTERS - 1)]:
-            registers[hashed & (_REGISTERS - 1)] = rank
+        at, shift = hashed % _REGISTERS // 4 * 3, hashed % 4 * 6  # four registers are three bytes
+        group = int.from_bytes(registers[at : at + 3], "little")
+        if rank > group >> shift & 63:
+            registers[at : at + 3] = (group & ~(63 << shift) | rank << shift).to_bytes(3, "little")
             is_changed = True
     if is_changed:
-        _store(c, key, registers)
+        c.update(key, _HEADER + registers)
     return int(is_changed)
 
 
@@ -77,29 +68,36 @@ def pfcount(c: Context, *keys: bytes) -> Reply:
 @command("pfmerge", -2, all_keys, "Store the union of HyperLogLogs", right=WRITE)
 def pfmerge(c: Context, target: bytes, *sources: bytes) -> Reply:
     """PFMERGE target [source ...]"""
-    _store(c, target, _merged(c, (target, *sources)))
+    c.update(target, _HEADER + _merged(c, (target, *sources)))
     return OK
 
 
-def _merged(c: Context, keys: Iterable[bytes]) -> list[int]:
-    result = [0] * _REGISTERS
-    for key in keys:
-        registers = _registers(c, key)
-        if registers is not None:
-            result = list(map(max, result, registers))
-    return result
+def _merged(c: Context, keys: Iterable[bytes]) -> bytes:
+    even = odd = 0
+    for key in dict.fromkeys(keys):
+        if (registers := _registers(c, key)) is not None:
+            whole = int.from_bytes(registers, "little")
+            even, odd = _maxima(even, whole & _EVEN), _maxima(odd, whole >> 6 & _EVEN)
+    return (even | odd << 6).to_bytes(_BYTES - len(_HEADER), "little")
 
 
-def _estimate(registers: Sequence[int]) -> int:
+def _maxima(one: int, other: int) -> int:
+    """The larger of each two registers. A subtraction clears the carry above those in which `other` is larger."""
+    carries = (one | _CARRIES) - other & _CARRIES
+    return other ^ (one ^ other) & carries - (carries >> 6)
+
+
+def _estimate(registers: bytes) -> int:
     """The estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017)."""
-    counts = [0] * (_RANK_MAX + 1)
-    for rank in registers:
-        counts[rank] += 1
+    whole = int.from_bytes(registers, "little")
+    groups = [(whole >> shift).to_bytes(len(registers), "little")[::3] for shift in (0, 6, 12, 18)]
+    ranks = b"".join(groups).translate(bytes(range(64)) * 4)
+    counts = [ranks.count(rank) for rank in range(_RANK_MAX + 1)]
     total = _REGISTERS * _tau(1 - counts[_RANK_MAX] / _REGISTERS)
     for rank in range(_RANK_MAX - 1, 0, -1):
         total = (total + counts[rank]) / 2
     total += _REGISTERS * _sigma(counts[0] / _REGISTERS)
-    return round(_REGISTERS * _REGISTERS / (2 * log(2) * total)) if total != float("inf") else 0
+    return min(round(_REGISTERS * _REGISTERS / (2 * log(2) * total)), INT_MAX) if total else INT_MAX
 
 
 def _sigma(x: float) -> float:

@@ -263,8 +263,7 @@ def memory_usage(c: Context, key: bytes, *words: bytes) -> Reply:
     value = c.find(key)
     if value is None:
         return None
-    pages = [] if isinstance(value, bytes) else [page for one in value.lists for page in one.pages]
-    return len(key) + (len(value) if isinstance(value, bytes) else sum([page.size for page in pages]))
+    return len(key) + (len(value) if isinstance(value, bytes) else value.size)
 
 
 @command("dump", 2, first_key, "Serialize a value for RESTORE", right=READ)

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.needs import READ, WRITE
@@ -16,7 +17,8 @@ from zkv.gateway.redis.commands.registry import (
     two_keys,
 )
 from zkv.gateway.redis.data.collections import ListValue
-from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply
+from zkv.gateway.redis.data.keys import C
+from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
 
 @command("lpush", -3, first_key, "Add elements at the head of a list", right=WRITE)
@@ -217,7 +219,7 @@ def _is_left(word: bytes) -> bool:
 
 
 def _move(c: Context, source: bytes, target: bytes, from_left: bool, to_left: bool) -> Reply:
-    value = c.read(source, ListValue)
+    value = read_awaited(c, source, ListValue)
     if value is None:
         return None
     goal = c.open(target, ListValue).elements  # before the pop: a list that is rotated keeps its TTL
@@ -231,7 +233,7 @@ def _lmpop(c: Context, words: Sequence[bytes]) -> tuple[Sequence[bytes], Reply]:
     keys, options = numbered_keys(words)
     is_left, count = _is_left(options.value()), popped_count(options)
     for key in keys:
-        value = c.read(key, ListValue)
+        value = read_awaited(c, key, ListValue)
         if value is not None:
             return keys, [key, _pop(value, count, is_left=is_left)]
     return keys, None
@@ -290,7 +292,7 @@ def brpop(c: Context, *words: bytes) -> Reply:
 def _blocking_pop(c: Context, words: Sequence[bytes], *, is_left: bool) -> Reply:
     keys, limit_s = words[:-1], n.timeout_s(words[-1])
     for key in keys:
-        value = c.read(key, ListValue)
+        value = read_awaited(c, key, ListValue)
         if value is not None:
             return [key, *_pop(value, 1, is_left=is_left)]
     return wait(c, keys, limit_s, NULL_ARRAY)
@@ -317,6 +319,8 @@ def wait(c: Context, keys: Sequence[bytes], limit_s: float, nothing: Reply) -> R
     """Wait for one of the keys, or return `nothing` if the time has passed."""
     if c.is_last_attempt:
         return nothing
+    if len(keys) > limits.AWAITED_KEYS_MAX:
+        raise above_limit("the command that would wait", limits.AWAITED_KEYS_MAX, "keys")
     c.memory[Blocked] = True
     return Blocked(keys, limit_s)
 
@@ -324,3 +328,8 @@ def wait(c: Context, keys: Sequence[bytes], limit_s: float, nothing: Reply) -> R
 def has_waited(c: Context) -> bool:
     """Whether an earlier execution of this command has found nothing to return."""
     return Blocked in c.memory
+
+
+def read_awaited(c: Context, key: bytes, kind: type[C]) -> C | None:
+    """As `c.read`. A key that has got another type while the command has waited counts as absent."""
+    return None if has_waited(c) and type(c.find(key)) is not kind else c.read(key, kind)

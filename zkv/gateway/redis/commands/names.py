@@ -4,7 +4,7 @@ In a transaction or a script, those on a database load the names of all keys.
 """
 
 from zkv.gateway.redis import numbers as n
-from zkv.gateway.redis.commands.flags import ALONE, PUBLISHES, WHILE_SUBSCRIBED
+from zkv.gateway.redis.commands.flags import PUBLISHES, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.needs import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
 from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, wrong_arity
@@ -13,7 +13,7 @@ from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
 
-@command("keys", 2, no_keys, "List the keys that match a pattern", right=READ, flags=ALONE)
+@command("keys", 2, no_keys, "List the keys that match a pattern", right=READ)
 def keys(c: Context, pattern: bytes) -> Reply:
     """KEYS pattern"""
     wanted = compile_glob(pattern)
@@ -40,7 +40,7 @@ def dbsize(c: Context) -> Reply:
     return len(c.names())
 
 
-@command("randomkey", 1, no_keys, "Pick a random key", right=READ, flags=ALONE)
+@command("randomkey", 1, no_keys, "Pick a random key", right=READ)
 def randomkey(c: Context) -> Reply:
     """RANDOMKEY"""
     names = list(c.names())
@@ -90,7 +90,12 @@ def echo(c: Context, text: bytes) -> Reply:
 
 
 @command("publish", 3, no_keys, "Send a message to a channel", right=PUBLISH, flags=PUBLISHES)
-@command("spublish", 3, no_keys, "Send a message to a shard channel", right=PUBLISH, flags=PUBLISHES)
 def publish(c: Context, channel: bytes, text: bytes) -> Reply:
     """PUBLISH channel message"""
     return c.publish(Message(channel, text))
+
+
+@command("spublish", 3, no_keys, "Send a message to a shard channel", right=PUBLISH, flags=PUBLISHES)
+def spublish(c: Context, channel: bytes, text: bytes) -> Reply:
+    """SPUBLISH channel message"""
+    return c.publish(Message(channel, text, is_sharded=True))

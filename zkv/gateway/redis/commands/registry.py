@@ -5,21 +5,26 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from zkv.core.access.rules import Right
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.flags import PUBLISHES
 from zkv.gateway.redis.commands.needs import Need
 from zkv.gateway.redis.data.keys import Keys
 from zkv.gateway.redis.data.view import DatabaseRights, View
-from zkv.gateway.redis.replies import RedisError, Reply
+from zkv.gateway.redis.replies import RedisError, Reply, above_limit
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
 
 KeyFinder = Callable[[Sequence[bytes]], Sequence[bytes]]  # arguments without the name of the command -> keys
 
 
 class Message(NamedTuple):
-    """A message for the subscribers of a channel."""
+    """A message for the subscribers of a channel.
+
+    `is_sharded`: it is of SPUBLISH, not of PUBLISH. None: a gateway of release 0.2.0, which does not tell, has sent it.
+    """
 
     channel: bytes
     text: bytes
+    is_sharded: bool | None = False
 
 
 class Rights(DatabaseRights, Protocol):
@@ -46,7 +51,7 @@ class Rights(DatabaseRights, Protocol):
 class Context(Keys):
     """What a command can use besides its arguments.
 
-    `random` returns a number in [0, 1), `subscribers` the number of clients that will get a message of a channel.
+    `random` returns a number in [0, 1), `subscribers` the number of clients that will get a message.
     """
 
     def __init__(
@@ -54,7 +59,7 @@ class Context(Keys):
         view: View,
         database: int,
         random: Callable[[], float],
-        subscribers: Callable[[bytes], int],
+        subscribers: Callable[[Message], int],
         *,
         version: int = 2,
         rights: Rights | None = None,
@@ -83,8 +88,9 @@ class Context(Keys):
         """Send a message after the commit. Returns the number of its subscribers. Raises RedisError."""
         if self.rights is not None:
             self.rights.require_channels(Right.WRITE)
+        check_channel(message.channel)
         self.messages.append(message)
-        return self._subscribers(message.channel)
+        return self._subscribers(message)
 
 
 Run = Callable[..., Reply]  # of a Context and the arguments
@@ -171,6 +177,12 @@ def without_session(c: Context, *arguments: bytes) -> Reply:
     raise RedisError("ERR This command is not allowed in a transaction or a script")
 
 
+def check_channel(name: bytes) -> None:
+    """Raise RedisError if the name of a channel is too long."""
+    if len(name) > limits.CHANNEL_BYTES_MAX:
+        raise above_limit("the name of the channel", limits.CHANNEL_BYTES_MAX)
+
+
 def wrong_arity(name: str) -> str:
     """The error for a wrong number of arguments."""
     return f"ERR wrong number of arguments for '{name}' command"
@@ -211,7 +223,7 @@ def counted_keys(position: int, *before: int) -> KeyFinder:
 
     def find(arguments: Sequence[bytes]) -> Sequence[bytes]:
         text = arguments[position] if len(arguments) > position else b""
-        count = int(text) if text.isdigit() else 0
+        count = int(text) if text.isdigit() and len(text) < 20 else 0
         return [*(arguments[one] for one in before), *arguments[position + 1 : position + 1 + count]]
 
     return find

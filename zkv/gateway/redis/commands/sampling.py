@@ -3,10 +3,11 @@
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.patterns import compile_glob
-from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply
+from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply, above_limit
 
 T = TypeVar("T")
 
@@ -16,8 +17,10 @@ def sample(items: Sequence[T], count: int, random: Callable[[], float]) -> list[
     if not items:
         return []
     if count < 0:
-        if -count > 1_000_000:
+        if count == n.INT_MIN:
             raise RedisError("ERR value is out of range")
+        if -count > limits.RANDOM_MEMBERS_MAX:
+            raise above_limit("the count", limits.RANDOM_MEMBERS_MAX, "repeating members")
         return [items[int(random() * len(items))] for _ in range(-count)]
     rest = list(items)
     for place in range(min(count, len(rest))):
@@ -34,8 +37,7 @@ def scan_page(
     shown: Callable[[T], Sequence[Reply]],
 ) -> Reply:
     """Return all matching items with the cursor 0: the reply of a SCAN command can have more than COUNT items."""
-    if not cursor.isdigit():
-        raise RedisError("ERR invalid cursor")
+    n.unsigned(cursor, "ERR invalid cursor")
     options, pattern = Options(words), compile_glob(b"*")
     while options:
         word = options.word()

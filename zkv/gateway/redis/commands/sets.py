@@ -100,11 +100,11 @@ def sscan(c: Context, key: bytes, cursor: bytes, *words: bytes) -> Reply:
 
 
 def _combined(c: Context, how: str, keys: Sequence[bytes]) -> list[bytes]:
-    first, *others = [_members(c, key) for key in keys]
+    first, *others = [_members(c, key) for key in dict.fromkeys(keys)]
     if how == "union":
         return sorted({*first}.union(*others))
     if how == "diff":
-        return sorted({*first}.difference(*others))
+        return [] if keys[0] in keys[1:] else sorted({*first}.difference(*others))
     return sorted({*first}.intersection(*others))
 
 

@@ -8,6 +8,7 @@ from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys
 from zkv.gateway.redis.commands.sorted_set_ranges import store
+from zkv.gateway.redis.commands.work import check_repeated_keys
 from zkv.gateway.redis.data.collections import SetValue, SortedSet
 from zkv.gateway.redis.replies import SYNTAX_ERROR, WRONG_TYPE, Pairs, RedisError, Reply
 
@@ -36,7 +37,9 @@ def _combine(c: Context, name: str, words: Sequence[bytes]) -> tuple[list[tuple[
     """((member, score) in the order of scores, whether scores are wanted)."""
     keys, options = _keys(name, words)
     how, is_stored = name[1:].removesuffix("store"), name.endswith("store")
-    sets = [_scores(c, key) for key in keys]
+    by_key = {key: _scores(c, key) for key in dict.fromkeys(keys)}
+    check_repeated_keys(keys, lambda key: len(by_key[key]))
+    sets = [by_key[key] for key in keys]
     weights, aggregate, with_scores = [1.0] * len(keys), "SUM", False
     while options:
         word = options.word()
@@ -51,7 +54,8 @@ def _combine(c: Context, name: str, words: Sequence[bytes]) -> tuple[list[tuple[
         else:
             raise RedisError(SYNTAX_ERROR)
     if how == "diff":
-        result = {member: score for member, score in sets[0].items() if not any(member in one for one in sets[1:])}
+        removed = set[bytes]().union(*sets[1:])
+        result = {member: score for member, score in sets[0].items() if member not in removed}
     else:
         result = _aggregated(sets, weights, aggregate, is_union=how == "union")
     return sorted(result.items(), key=lambda item: (item[1], item[0])), with_scores
@@ -135,6 +139,6 @@ def zintercard(c: Context, *words: bytes) -> Reply:
         if options.word() != "LIMIT":
             raise RedisError(SYNTAX_ERROR)
         limit = n.count(options.value(), "ERR LIMIT can't be negative")
-    first, *others = [_scores(c, key) for key in keys]
+    first, *others = [_scores(c, key) for key in dict.fromkeys(keys)]
     found = len({*first}.intersection(*others))
     return min(found, limit) if limit else found

@@ -5,7 +5,7 @@ from math import isnan
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import BLOCKS
-from zkv.gateway.redis.commands.lists import numbered_keys, popped_count, wait
+from zkv.gateway.redis.commands.lists import numbered_keys, popped_count, read_awaited, wait
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_but_last, command, counted_keys, first_key, wrong_arity
 from zkv.gateway.redis.commands.sampling import sample, scan_page
@@ -183,7 +183,7 @@ def bzpopmax(c: Context, *words: bytes) -> Reply:
 def _blocking_pop(c: Context, words: Sequence[bytes], *, is_max: bool) -> Reply:
     keys, limit_s = words[:-1], n.timeout_s(words[-1])
     for key in keys:
-        value = c.read(key, SortedSet)
+        value = read_awaited(c, key, SortedSet)
         if value is not None:
             ((member, score),) = popped(value, 1, is_max=is_max)
             return [key, member, score]
@@ -211,7 +211,7 @@ def _mpop(c: Context, words: Sequence[bytes]) -> tuple[Sequence[bytes], Reply]:
         raise RedisError(SYNTAX_ERROR)
     count = popped_count(options)
     for key in keys:
-        value = c.read(key, SortedSet)
+        value = read_awaited(c, key, SortedSet)
         if value is not None:
             return keys, [key, [list(pair) for pair in popped(value, count, is_max=where == "MAX")]]
     return keys, None

@@ -1,12 +1,13 @@
 """SORT and SORT_RO."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
+from zkv.gateway.redis.commands.work import check_passes
 from zkv.gateway.redis.data.collections import HashValue, ListValue, SetValue, SortedSet, new
 from zkv.gateway.redis.replies import SYNTAX_ERROR, WRONG_TYPE, RedisError, Reply
 
@@ -55,7 +56,9 @@ def _sort(c: Context, key: bytes, words: Sequence[bytes], *, may_store: bool) ->
     elif "DESC" in flags:
         elements.reverse()
     elements = elements[offset : offset + count if count >= 0 else None]
-    found = [_look_up(c, pattern, element) for element in elements for pattern in gets or (b"#",)]
+    check_passes(len(elements) * len(gets), len(elements))
+    look_ups = [_look_up(c, pattern) for pattern in gets or (b"#",)]
+    found = [look_up(element) for element in elements for look_up in look_ups]
     if target is None:
         return list(found)
     if found:
@@ -81,23 +84,28 @@ def _elements(c: Context, key: bytes) -> list[bytes]:
 def _sorted(
     c: Context, elements: Sequence[bytes], by: bytes | None, *, is_alpha: bool, is_descending: bool
 ) -> list[bytes]:
-    weights = [element if by is None else _look_up(c, by, element) for element in elements]
+    weights = list(map(_look_up(c, by or b"#"), elements))
     order: list[tuple[Any, bytes]] = []
+    scores = {} if is_alpha else {one: n.number(one or b"0", _NOT_SCORE) for one in dict.fromkeys(weights)}
     for weight, element in zip(weights, elements, strict=True):
-        text = weight or b""
-        order.append(((weight is not None, text) if is_alpha else n.number(text or b"0", _NOT_SCORE), element))
+        order.append(((weight is not None, weight or b"") if is_alpha else scores[weight], element))
     return [element for _, element in sorted(order, reverse=is_descending)]
 
 
-def _look_up(c: Context, pattern: bytes, element: bytes) -> bytes | None:
-    """The value that a pattern names: `#` is the element, `user:*` a string, `user:*->name` a field of a hash."""
-    if pattern == b"#":
-        return element
+def _look_up(c: Context, pattern: bytes) -> Callable[[bytes], bytes | None]:
+    """Finds the value that a pattern names for an element.
+
+    `#` is the element, `user:*` a string, `user:*->name` a field of a hash.
+    """
     before, star, after = pattern.partition(b"*")
-    if not star:
-        return None
     end, _, field = after.partition(b"->")
-    value = c.find(before + element + (end if field else after))
-    if field:
-        return value.get(field) if isinstance(value, HashValue) else None
-    return value if isinstance(value, bytes) else None
+
+    def look_up(element: bytes) -> bytes | None:
+        if not star:
+            return element if pattern == b"#" else None
+        value = c.find(before + element + (end if field else after))
+        if field:
+            return value.get(field) if isinstance(value, HashValue) else None
+        return value if isinstance(value, bytes) else None
+
+    return look_up

@@ -1,8 +1,10 @@
 """Consumer groups of streams."""
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import has_waited, wait
@@ -26,7 +28,7 @@ from zkv.gateway.redis.commands.streams import (
     streams_reply,
 )
 from zkv.gateway.redis.data.collections import StreamValue
-from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply
+from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
 # A group is [last delivered id, number of entries read, {consumer: [time of the last request, of the last delivery]}].
 Group = list[Any]
@@ -40,10 +42,6 @@ _NO_KEY = (
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option "
     "to create an empty stream automatically."
 )
-
-
-def _group_keys(words: Sequence[bytes]) -> Sequence[bytes]:
-    return words[:1]
 
 
 def _group(c: Context, key: bytes, name: bytes, where: str = "") -> tuple[StreamValue, Group]:
@@ -90,10 +88,12 @@ def _changed(stream: StreamValue) -> None:
     stream.has_new_extra = True
 
 
-@command("xgroup|create", -5, _group_keys, "Create a consumer group", right=WRITE)
+@command("xgroup|create", -5, first_key, "Create a consumer group", right=WRITE)
 def xgroup_create(c: Context, key: bytes, name: bytes, start: bytes, *words: bytes) -> Reply:
     """XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD count]"""
     creates, read = _group_options("CREATE", words)
+    if len(name) > limits.GROUP_NAME_BYTES_MAX:
+        raise above_limit("the name of the group", limits.GROUP_NAME_BYTES_MAX)
     stream = c.read(key, StreamValue)
     if stream is None and not creates:
         raise RedisError(_NO_KEY)
@@ -107,7 +107,7 @@ def xgroup_create(c: Context, key: bytes, name: bytes, start: bytes, *words: byt
     return OK
 
 
-@command("xgroup|setid", -5, _group_keys, "Set where a group continues to read", right=WRITE)
+@command("xgroup|setid", -5, first_key, "Set where a group continues to read", right=WRITE)
 def xgroup_setid(c: Context, key: bytes, name: bytes, start: bytes, *words: bytes) -> Reply:
     """XGROUP SETID key group id | $ [ENTRIESREAD count]"""
     _, read = _group_options("SETID", words)
@@ -118,7 +118,7 @@ def xgroup_setid(c: Context, key: bytes, name: bytes, start: bytes, *words: byte
     return OK
 
 
-@command("xgroup|destroy", 4, _group_keys, "Delete a consumer group", right=WRITE)
+@command("xgroup|destroy", 4, first_key, "Delete a consumer group", right=WRITE)
 def xgroup_destroy(c: Context, key: bytes, name: bytes) -> Reply:
     """XGROUP DESTROY key group"""
     stream = c.read(key, StreamValue)
@@ -132,7 +132,7 @@ def xgroup_destroy(c: Context, key: bytes, name: bytes) -> Reply:
     return 1
 
 
-@command("xgroup|createconsumer", 5, _group_keys, "Add a consumer to a group", right=WRITE)
+@command("xgroup|createconsumer", 5, first_key, "Add a consumer to a group", right=WRITE)
 def xgroup_createconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP CREATECONSUMER key group consumer"""
     stream, group = _managed_group(c, key, name)
@@ -142,7 +142,7 @@ def xgroup_createconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) 
     return 1
 
 
-@command("xgroup|delconsumer", 5, _group_keys, "Remove a consumer from a group", right=WRITE)
+@command("xgroup|delconsumer", 5, first_key, "Remove a consumer from a group", right=WRITE)
 def xgroup_delconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP DELCONSUMER key group consumer"""
     stream, group = _managed_group(c, key, name)
@@ -171,7 +171,7 @@ def _pending(stream: StreamValue, group: bytes, start: EntryId | None = None) ->
 @command("xreadgroup", -7, stream_keys, "Read entries as a consumer of a group", right=WRITE, flags=BLOCKS)
 def xreadgroup(c: Context, *words: bytes) -> Reply:
     """XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]"""
-    wanted = parse_read("xreadgroup", Options(words))
+    wanted = parse_read(c, "xreadgroup", Options(words))
     if wanted.member is None:
         raise RedisError("ERR Missing GROUP option for XREADGROUP")
     name, consumer = wanted.member
@@ -380,7 +380,7 @@ def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes
     return [following, claimed, deleted]
 
 
-@command("xinfo|stream", -3, _group_keys, "Describe a stream", right=READ)
+@command("xinfo|stream", -3, first_key, "Describe a stream", right=READ)
 def xinfo_stream(c: Context, key: bytes, *words: bytes) -> Reply:
     """XINFO STREAM key [FULL [COUNT count]]"""
     stream = c.read(key, StreamValue)
@@ -411,9 +411,12 @@ def _full(stream: StreamValue, words: Sequence[bytes]) -> dict[Reply, Reply]:
     groups: list[Reply] = []
     for row, (name, group) in zip(_group_rows(stream), sorted(state_of(stream)["groups"].items()), strict=True):
         pending = _pending(stream, name)
+        by_consumer: dict[bytes, list[Pending]] = {}
+        for one in pending:
+            by_consumer.setdefault(one[3], []).append(one)
         consumers: list[Reply] = []
         for consumer, (seen_ms, active_ms) in sorted(group[2].items()):
-            own = [one for one in pending if one[3] == consumer]
+            own = by_consumer.get(consumer, [])
             pel = [[b"%d-%d" % one[1:3], one[4], one[5]] for one in own[:most]]
             times: dict[Reply, Reply] = {b"name": consumer, b"seen-time": seen_ms, b"active-time": active_ms}
             consumers.append(times | {b"pel-count": len(own), b"pending": pel})
@@ -423,7 +426,7 @@ def _full(stream: StreamValue, words: Sequence[bytes]) -> dict[Reply, Reply]:
     return {b"entries": [shown(entry) for entry in stream.lists[0].slice(0, most)], b"groups": groups}
 
 
-@command("xinfo|groups", 3, _group_keys, "Describe the groups of a stream", right=READ)
+@command("xinfo|groups", 3, first_key, "Describe the groups of a stream", right=READ)
 def xinfo_groups(c: Context, key: bytes) -> Reply:
     """XINFO GROUPS key"""
     stream = c.read(key, StreamValue)
@@ -446,15 +449,15 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
     ]
 
 
-@command("xinfo|consumers", 4, _group_keys, "Describe the consumers of a group", right=READ)
+@command("xinfo|consumers", 4, first_key, "Describe the consumers of a group", right=READ)
 def xinfo_consumers(c: Context, key: bytes, name: bytes) -> Reply:
     """XINFO CONSUMERS key group"""
     stream, group = _managed_group(c, key, name, "ERR no such key")
-    owners = [one[3] for one in _pending(stream, name)]
+    owners = Counter([one[3] for one in _pending(stream, name)])
     return [
         {
             b"name": consumer,
-            b"pending": owners.count(consumer),
+            b"pending": owners[consumer],
             b"idle": max(c.now_ms - seen_ms, 0),
             b"inactive": max(c.now_ms - active_ms, 0) if active_ms >= 0 else -1,
         }

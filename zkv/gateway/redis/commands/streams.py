@@ -5,10 +5,11 @@ from typing import Any, Final, NamedTuple, cast
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import BLOCKS
-from zkv.gateway.redis.commands.lists import wait
+from zkv.gateway.redis.commands.lists import read_awaited, wait
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, wrong_arity
+from zkv.gateway.redis.commands.work import check_repeated_keys
 from zkv.gateway.redis.data.collections import StreamValue
 from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply
 
@@ -39,12 +40,7 @@ Entry = tuple[int, int, Sequence[bytes]]  # id, then fields and values in turn
 def parse_id(text: bytes, number: int = 0, error: str = INVALID_ID) -> EntryId:
     """Parse `MS-NUMBER` or `MS`, which gets this number."""
     first, dash, second = text.partition(b"-")
-    if not first.isdigit() or (dash and not second.isdigit()):
-        raise RedisError(error)
-    found = EntryId(int(first), int(second) if dash else number)
-    if max(found) > PART_MAX:
-        raise RedisError(error)
-    return found
+    return EntryId(n.unsigned(first, error), n.unsigned(second, error) if dash else number)
 
 
 def state_of(stream: StreamValue) -> dict[str, Any]:
@@ -72,16 +68,19 @@ def deleted_id(stream: StreamValue) -> EntryId:
 
 def shown(entry: Entry) -> Reply:
     """The reply for one entry."""
-    return [b"%d-%d" % entry[:2], list(entry[2])]
+    return [b"%d-%d" % entry[:2], entry[2]]
 
 
-def entries(stream: StreamValue | None, start: EntryId, end: EntryId, count: int = -1) -> list[Entry]:
-    """The entries from `start` to `end`, both included."""
+def entries(
+    stream: StreamValue | None, start: EntryId, end: EntryId, count: int, *, from_end: bool = False
+) -> list[Entry]:
+    """The first or last `count` entries from `start` to `end`, both included; negative: all."""
     if stream is None or start > end:
         return []
     first = stream.lists[0].find(start)[0]
     after = stream.lists[0].find((end.ms, end.number + 1))[0]
-    return stream.lists[0].slice(first, after if count < 0 else min(after, first + count))
+    count = after - first if count < 0 else min(count, after - first)
+    return stream.lists[0].slice(after - count, after) if from_end else stream.lists[0].slice(first, first + count)
 
 
 @command("xadd", -5, first_key, "Append an entry to a stream", right=WRITE)
@@ -256,8 +255,7 @@ def xrevrange(c: Context, key: bytes, last: bytes, first: bytes, *words: bytes) 
     stream = c.read(key, StreamValue)
     if stream is not None and not count:
         return NULL_ARRAY
-    found = entries(stream, start, end)[::-1]
-    return [shown(entry) for entry in (found if count < 0 else found[:count])]
+    return [shown(entry) for entry in reversed(entries(stream, start, end, count, from_end=True))]
 
 
 def stream_keys(words: Sequence[bytes]) -> Sequence[bytes]:
@@ -280,7 +278,7 @@ class ReadOptions(NamedTuple):
     member: tuple[bytes, bytes] | None  # the group and the consumer
 
 
-def parse_read(name: str, options: Options) -> ReadOptions:
+def parse_read(c: Context, name: str, options: Options) -> ReadOptions:
     """Parse all words."""
     count, block_s, acknowledges, member = -1, None, True, None
     while (word := options.word()) != "STREAMS":
@@ -303,7 +301,14 @@ def parse_read(name: str, options: Options) -> ReadOptions:
         ids = "an ID, '+', or '$'" if name == "xread" else "an ID or '>'"
         raise RedisError(f"ERR Unbalanced '{name}' list of streams: for each stream key {ids} must be specified.")
     half = len(rest) // 2
+    check_repeated_keys(rest[:half], lambda key: _items(c, key))
     return ReadOptions(rest[:half], rest[half:], count, block_s, acknowledges, member)
+
+
+def _items(c: Context, key: bytes) -> int:
+    """The number of entries and of pending entries."""
+    stream = c.find(key)
+    return sum(map(len, stream.lists)) if isinstance(stream, StreamValue) else 0
 
 
 def _read_after(c: Context, key: bytes, stream: StreamValue | None, text: bytes) -> EntryId:
@@ -327,10 +332,10 @@ def streams_reply(c: Context, found: Sequence[tuple[bytes, Reply]]) -> Reply:
 @command("xread", -4, stream_keys, "Read the entries after an ID, or wait for one", right=READ, flags=BLOCKS)
 def xread(c: Context, *words: bytes) -> Reply:
     """XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]"""
-    wanted = parse_read("xread", Options(words))
+    wanted = parse_read(c, "xread", Options(words))
     found: list[tuple[bytes, Reply]] = []
     for key, text in zip(wanted.keys, wanted.ids, strict=True):
-        stream = c.read(key, StreamValue)
+        stream = read_awaited(c, key, StreamValue)
         start = _read_after(c, key, stream, text)
         if new := entries(stream, start.following, LAST_ID, wanted.limit):
             found.append((key, [shown(entry) for entry in new]))

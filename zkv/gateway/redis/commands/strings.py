@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import BLIND
 from zkv.gateway.redis.commands.needs import READ, WRITE
@@ -15,9 +16,10 @@ from zkv.gateway.redis.commands.registry import (
     two_keys,
     wrong_arity,
 )
-from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
+from zkv.gateway.redis.commands.work import check_string
+from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
-_STRING_BYTES_MAX: Final = 512 * 1024 * 1024
+_REDIS_STRING_BYTES: Final = 512 * 1024 * 1024  # above it, Redis refuses too
 _EXPIRY: Final = ("EX", "PX", "EXAT", "PXAT")
 
 
@@ -189,7 +191,9 @@ def incrbyfloat(c: Context, key: bytes, by: bytes) -> Reply:
 @command("append", 3, first_key, "Append to a string", right=WRITE)
 def append(c: Context, key: bytes, value: bytes) -> Reply:
     """APPEND key value"""
-    whole = (c.string(key) or b"") + value
+    stored = c.string(key) or b""
+    check_string(len(stored) + len(value))
+    whole = stored + value
     c.update(key, whole)
     return len(whole)
 
@@ -222,8 +226,9 @@ def setrange(c: Context, key: bytes, offset: bytes, part: bytes) -> Reply:
     value = c.string(key) or b""
     if not part:
         return len(value)
-    if start + len(part) > _STRING_BYTES_MAX:
+    if start + len(part) > _REDIS_STRING_BYTES:
         raise RedisError("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
+    check_string(start + len(part))
     value = value[:start].ljust(start, b"\0") + part + value[start + len(part) :]
     c.update(key, value)
     return len(value)
@@ -248,8 +253,8 @@ def lcs(c: Context, first: bytes, second: bytes, *words: bytes) -> Reply:
     one, other = c.find(first) or b"", c.find(second) or b""
     if not (isinstance(one, bytes) and isinstance(other, bytes)):
         raise RedisError("ERR The specified keys must contain string values")
-    if len(one) * len(other) > 25_000_000:
-        raise RedisError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
+    if len(one) * len(other) > limits.LCS_CELLS_MAX:
+        raise above_limit("the product of the lengths", limits.LCS_CELLS_MAX, "cells")
     common, matches = _longest_common(one, other)
     if "LEN" in flags:
         return len(common)
@@ -265,12 +270,7 @@ def lcs(c: Context, first: bytes, second: bytes, *words: bytes) -> Reply:
 
 def _longest_common(one: bytes, other: bytes) -> tuple[bytes, list[tuple[int, int, int]]]:
     """(longest common subsequence, its runs from the last one on: start in each string, length)."""
-    table = [[0] * (len(other) + 1)]
-    for a in one:
-        row, above = [0], table[-1]
-        for place, b in enumerate(other):
-            row.append(above[place] + 1 if a == b else max(above[place + 1], row[place]))
-        table.append(row)
+    rows = _common_lengths(one, other) if other else []
     i, j = len(one), len(other)
     common = bytearray()
     matches: list[tuple[int, int, int]] = []
@@ -282,8 +282,24 @@ def _longest_common(one: bytes, other: bytes) -> tuple[bytes, list[tuple[int, in
                 matches[-1] = (i, j, matches[-1][2] + 1)
             else:
                 matches.append((i, j, 1))
-        elif table[i - 1][j] > table[i][j - 1]:
+        elif not rows[i - 1][(j - 1) // 8] >> (j - 1) % 8 & 1:
             i -= 1
         else:
             j -= 1
     return bytes(reversed(common)), matches
+
+
+def _common_lengths(one: bytes, other: bytes) -> list[bytes]:
+    """The table of the usual algorithm, with a row for each byte of `one`. Bit j is clear if the length grows at j.
+
+    A whole row is one integer, as in Crochemore et al., "A fast and practical bit-vector algorithm for the longest
+    common subsequence problem" (2001).
+    """
+    backwards, full = other[::-1], (1 << len(other)) - 1
+    places = {byte: int(backwards.translate(b"0" * byte + b"1" + b"0" * (255 - byte)), 2) for byte in {*one}}
+    row, rows = full, []
+    for byte in one:
+        matching = row & places[byte]
+        row = ((row + matching) | (row - matching)) & full
+        rows.append(row.to_bytes(len(other) // 8 + 1, "little"))
+    return rows

@@ -32,6 +32,11 @@ class Collection:
         """Whether the key does not exist any more. Only an empty stream exists."""
         return not self.lists[0].pages
 
+    @property
+    def size(self) -> int:
+        """About the bytes of all pages."""
+        return sum([page.size for one in self.lists for page in one.pages])
+
     def __len__(self) -> int:
         return len(self.lists[0])
 
@@ -80,7 +85,7 @@ class SetValue(Collection):
     keys = (lambda item: item,)
 
     def __contains__(self, member: bytes) -> bool:
-        return self.lists[0].find(member)[1]
+        return self.lists[0].get(member) is not None
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self.lists[0])

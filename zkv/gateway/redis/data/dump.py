@@ -2,8 +2,10 @@
 
 import struct
 from collections.abc import Iterator
+from math import isnan
 from typing import Any, Final
 
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import (
     Collection,
     HashValue,
@@ -13,13 +15,15 @@ from zkv.gateway.redis.data.collections import (
     Value,
     new,
 )
-from zkv.gateway.redis.replies import RedisError
+from zkv.gateway.redis.replies import RedisError, above_limit
+from zkv.limits import BATCH_BYTES_MAX
 
 _VERSION: Final = 6
 _VERSION_MAX: Final = 11  # of Redis 7.2
 _BAD: Final = "ERR Bad data format"
 _POLYNOMIAL: Final = 0x95AC9329AC4BC9B5  # CRC-64 Jones, reflected
 _FUNCTION: Final = 245
+_BATCHES: Final = 1.25  # a payload can be so much larger than the rows of its value
 
 
 def _table() -> list[int]:
@@ -71,6 +75,8 @@ def load_value(payload: bytes) -> Value:
     if kind not in kinds:
         raise RedisError(_BAD)
     count = reader.length()
+    if not count:
+        raise RedisError(_BAD)
     items: Iterator[Any]
     if kind in (1, 2):
         items = (reader.string() for _ in range(count))
@@ -102,9 +108,11 @@ def dump_functions(sources: list[bytes]) -> bytes:
 
 
 def _open(payload: bytes) -> tuple[int, "_Reader"]:
+    if len(payload) > _BATCHES * BATCH_BYTES_MAX:
+        raise above_limit("the value", BATCH_BYTES_MAX)
     body, footer = payload[:-10], payload[-10:]
     version, crc = int.from_bytes(footer[:2], "little"), int.from_bytes(footer[2:], "little")
-    if not body or version > _VERSION_MAX or crc not in (0, checksum(payload[:-8])):
+    if not body or version > _VERSION_MAX or (crc and crc != checksum(payload[:-8])):
         raise RedisError("ERR DUMP payload version or checksum are wrong")
     return body[0], _Reader(body, 1)
 
@@ -126,6 +134,7 @@ class _Reader:
 
     def __init__(self, data: bytes, at: int) -> None:
         self._data, self._at = data, at
+        self._expanded = 0  # the bytes of all compressed strings
 
     def is_at_end(self) -> bool:
         return self._at == len(self._data)
@@ -142,6 +151,8 @@ class _Reader:
 
     def double(self) -> float:
         number: float = struct.unpack("<d", self.take(8))[0]
+        if isnan(number):
+            raise RedisError(_BAD)
         return number
 
     def length(self) -> int:
@@ -159,6 +170,11 @@ class _Reader:
         if length != 3:
             raise RedisError(_BAD)
         packed, size = self.length(), self.length()
+        self._expanded += size
+        if size > limits.VALUE_BYTES_MAX or self._expanded > BATCH_BYTES_MAX:
+            raise above_limit(
+                "the value", BATCH_BYTES_MAX if size <= limits.VALUE_BYTES_MAX else limits.VALUE_BYTES_MAX
+            )
         return _decompress(self.take(packed), size)
 
     def _length(self) -> tuple[int, bool]:
@@ -180,7 +196,7 @@ def _decompress(data: bytes, size: int) -> bytes:
     result = bytearray()
     at = 0
     try:
-        while at < len(data):
+        while at < len(data) and len(result) <= size:
             control = data[at]
             at += 1
             if control < 32:
@@ -193,10 +209,12 @@ def _decompress(data: bytes, size: int) -> bytes:
                 at += 1
             start = len(result) - ((control & 31) << 8 | data[at]) - 1
             at += 1
-            for place in range(start, start + length + 2):
-                result.append(result[place])
+            if start < 0:
+                raise RedisError(_BAD)
+            part = result[start : start + length + 2]  # a shorter one repeats
+            result += (part * (length // len(part) + 2))[: length + 2]
     except IndexError:
         raise RedisError(_BAD) from None
-    if len(result) != size:
+    if len(result) != size or at != len(data):
         raise RedisError(_BAD)
     return bytes(result)

@@ -6,11 +6,14 @@ raise to ask for the row. A list with a single small page is stored in the head 
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Generic, TypeVar
+from operator import attrgetter
+from typing import Any, Final, Generic, TypeVar
 
 from zkv.gateway.redis import limits
 
 T = TypeVar("T")
+_COUNT: Final = attrgetter("count")
+_FIRST: Final = attrgetter("first")
 
 
 class Page(Generic[T]):
@@ -40,9 +43,18 @@ class PagedList(Generic[T]):
         self.is_changed = False
         self.fetch = fetch
         self._key = key
+        self._length = sum([page.count for page in pages])
+        self._place = 0, 0  # the position of the page that was used last, and the index of its first item
+
+    def begin_with(self, items: list[T]) -> None:
+        """Give an empty list the items of its head row."""
+        page = self.new_page(items)
+        page.is_changed = False
+        self.pages.append(page)
+        self._length = page.count
 
     def __len__(self) -> int:
-        return sum([page.count for page in self.pages])
+        return self._length
 
     def __iter__(self) -> Iterator[T]:
         for page in self.pages:
@@ -61,12 +73,10 @@ class PagedList(Generic[T]):
     def slice(self, start: int, stop: int) -> list[T]:
         """The items [start, stop)."""
         found: list[T] = []
-        for page in self.pages:
-            if stop <= 0:
-                break
-            if start < page.count:
-                found += self.items(page)[max(start, 0) : stop]
-            start, stop = start - page.count, stop - page.count
+        start, stop = max(start, 0), min(stop, self._length)
+        while start + len(found) < stop:
+            at, offset = self._locate(start + len(found))
+            found += self.items(self.pages[at])[offset : offset + stop - start - len(found)]
         return found
 
     def insert(self, index: int, item: T) -> None:
@@ -107,12 +117,13 @@ class PagedList(Generic[T]):
         ):
             before = self.pages[at - 1]
             self.items(before).extend(self.items(page))
-            self._changed(before, page.count, page.size)
             self._drop(at)
+            self._changed(before, page.count, page.size)
         return item
 
     def clear(self) -> None:
         """Remove all items."""
+        self._place = 0, 0
         while self.pages:
             self._drop(len(self.pages) - 1)
         self.is_changed = True
@@ -123,17 +134,26 @@ class PagedList(Generic[T]):
         """The index of the first item whose key is not below `key`, and whether it has exactly this key."""
         if not self.pages:
             return 0, False
-        firsts: list[Any] = [page.first for page in self.pages]
-        at = max(bisect_right(firsts, key) - 1, 0)
+        at, offset, is_found = self._search(key)
+        used, start = self._place
+        between = sum(map(_COUNT, self.pages[min(at, used) : max(at, used)]))
+        self._place = at, start + (between if at > used else -between)
+        return self._place[1] + offset, is_found
+
+    def _search(self, key: Any) -> tuple[int, int, bool]:
+        """As `find`, with the position of the page and the offset in it. There must be a page."""
+        at = max(bisect_right(self.pages, key, key=_FIRST) - 1, 0)
         items = self.items(self.pages[at])
         offset = bisect_left(items, key, key=self._key_of)
         is_found = offset < len(items) and self._key_of(items[offset]) == key
-        return sum([page.count for page in self.pages[:at]]) + offset, is_found
+        return at, offset, is_found
 
     def get(self, key: object) -> T | None:
         """The item with this key, or None."""
-        index, is_found = self.find(key)
-        return self[index] if is_found else None
+        if not self.pages:
+            return None
+        at, offset, is_found = self._search(key)
+        return self.items(self.pages[at])[offset] if is_found else None
 
     def put(self, item: T) -> T | None:
         """Insert an item, or replace the one of the same key. Returns the old one."""
@@ -157,14 +177,29 @@ class PagedList(Generic[T]):
         return self._key(item) if self._key is not None else None
 
     def _locate(self, index: int, *, is_insert: bool = False) -> tuple[int, int]:
-        """(position of the page, offset in it). An insertion between two pages goes to the end of the first."""
-        for at, page in enumerate(self.pages):
-            if index < page.count or (is_insert and index == page.count):
-                return at, index
-            index -= page.count
-        raise IndexError(index)
+        """(position of the page, offset in it). An insertion between two pages goes to the end of the first.
+
+        The search begins at the page that was used last, or at an end. So many steps in one region are linear.
+        """
+        wanted, pages = max(index - is_insert, 0), self.pages
+        if not 0 <= index < self._length + is_insert:
+            raise IndexError(index)
+        at, start = self._place
+        if wanted < abs(wanted - start):
+            at, start = 0, 0
+        elif self._length - wanted < abs(wanted - start):
+            at, start = len(pages) - 1, self._length - pages[-1].count
+        while wanted < start:
+            at -= 1
+            start -= pages[at].count
+        while wanted >= start + pages[at].count and at < len(pages) - 1:
+            start += pages[at].count
+            at += 1
+        self._place = at, start
+        return at, index - start
 
     def _changed(self, page: Page[T], count: int, size: int) -> None:
+        self._length += count
         page.count += count
         page.size += size
         page.is_changed = self.is_changed = True
@@ -195,7 +230,10 @@ class PagedList(Generic[T]):
         self.pages.insert(at + 1, rest)
 
     def _drop(self, at: int) -> None:
+        """Remove the page that was used last, or any when `_place` is the first page."""
         page = self.pages.pop(at)
+        self._length -= page.count
+        self._place = (at - 1, self._place[1] - self.pages[at - 1].count) if self._place[0] else (0, 0)
         self.is_changed = True
         if page.is_stored:
             self.removed.append(page.number)

@@ -182,8 +182,5 @@ def _decode_list(stored: list[Any], part: int, fetch: Fetch, key: Any) -> PagedL
         return PagedList(pages, next_number, lambda number: fetch(part, number), key)
     result: PagedList[Any] = PagedList([], next_number, lambda number: fetch(part, number), key)
     if inline:
-        items = [tuple(item) if isinstance(item, list) else item for item in inline]
-        page = result.new_page(items)
-        page.is_changed = False
-        result.pages.append(page)
+        result.begin_with([tuple(item) if isinstance(item, list) else item for item in inline])
     return result

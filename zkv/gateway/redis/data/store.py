@@ -44,7 +44,7 @@ class Rows(Protocol):
     """The tables with the rows of all databases. The methods raise ZkvError."""
 
     async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
-        """Read rows."""
+        """Read rows. Raises RedisError if they are larger than what one execution may read."""
 
     async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
         """Read head rows and all their pages at one moment, whatever is written meanwhile. None: try again."""

@@ -16,10 +16,12 @@ from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.collections import Collection, Value
 from zkv.gateway.redis.data.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
 from zkv.gateway.redis.data.used_rows import UsedRows
-from zkv.gateway.redis.replies import RedisError
-from zkv.limits import BATCH_OPERATIONS_MAX, TTL_MS_MAX
+from zkv.gateway.redis.replies import ELEMENT_BYTES, RedisError, Reply, above_limit, reply_bytes
+from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, TTL_MS_MAX
 
-VALUE_BYTES_MAX: Final = 1_000_000
+_ENTRY_BYTES: Final = 512  # the memory of a key in a view, besides its value
+_BATCHES: Final = 9  # the size of a page is an estimate, and up to so many times its bytes
+_ITEM_BYTES: Final = 48  # and that of an item of a page
 
 
 class Missing(Exception):
@@ -59,7 +61,7 @@ class DatabaseRights(Protocol):
 class Entry:
     """A key in a view."""
 
-    __slots__ = ("address", "expires_ms", "generation", "is_written", "stored", "value")
+    __slots__ = ("address", "expires_ms", "generation", "is_written", "made_bytes", "stored", "value")
 
     def __init__(self, address: RowAddress) -> None:
         self.address = address
@@ -68,6 +70,7 @@ class Entry:
         self.generation = b""
         self.stored: Collection | None = None  # the collection that was read, also after the key has another value
         self.is_written = False
+        self.made_bytes = 0  # of a value that the execution has made
 
 
 class View:
@@ -84,6 +87,9 @@ class View:
         self.flushed: list[int] = []  # databases whose stored keys the commit deletes before the writes
         self.left_pages: dict[PagesOfKey, int] = {}  # see Rows.sweep_at
         self.assigned: list[Entry] = []  # the keys of all calls of `set`; scripts count their memory by it
+        self.reply_bytes = ELEMENT_BYTES  # of the replies so far, as one array
+        self._bytes = 0  # of the values that were read and made
+        self._refusal: RedisError | None = None
         self._used = used
         self._generation = generation
         self._entries: dict[tuple[int, bytes], Entry] = {}
@@ -105,6 +111,21 @@ class View:
         """The number of keys that were used."""
         return len(self._entries)
 
+    def count_reply(self, reply: Reply) -> None:
+        """A command has this reply. Raises RedisError if the execution has exceeded a limit."""
+        self.reply_bytes += reply_bytes(reply, limits.REPLY_BYTES_MAX - self.reply_bytes)
+        if self.reply_bytes > limits.REPLY_BYTES_MAX:
+            raise above_limit("the reply", limits.REPLY_BYTES_MAX)
+        if self._refusal is not None:
+            raise self._refusal
+
+    def _count(self, size: int) -> None:
+        """Raises RedisError above the limit. That leaves a command half done, so `writes` raises it again."""
+        self._bytes += size
+        if self._bytes > limits.EXECUTION_BYTES_MAX:
+            self._refusal = too_much_data()
+            raise self._refusal
+
     def entry(self, database: int, key: bytes) -> Entry:
         """The key with its stored value."""
         entry = self._entries.get((database, key))
@@ -120,11 +141,16 @@ class View:
         """The key, to be given a new value whatever the stored one is."""
         entry = self._entries.get((database, key))
         if entry is None:
+            self._count(_ENTRY_BYTES + 2 * len(key))
             entry = self._entries[database, key] = Entry(RowAddress(database, r.head_key(key)))
         return entry
 
     def set(self, entry: Entry, value: Value, expires_ms: int = 0) -> None:
         """Give the key a value and a time of expiry; 0: none."""
+        if value is not entry.value:
+            size = len(value) if isinstance(value, bytes) else value.size
+            self._count(size - entry.made_bytes)
+            entry.made_bytes = size
         entry.value, entry.expires_ms, entry.is_written = value, expires_ms, True
         self.assigned.append(entry)
         if expires_ms and expires_ms <= self.now_ms:
@@ -166,6 +192,8 @@ class View:
         Raises RedisError if a client that has opened a changed database may not write it. The commands of different
         clients are then executed apart.
         """
+        if self._refusal is not None:
+            raise self._refusal
         for database in self.flushed:
             self._require_write(database, b"")
         writes: list[Placed] = []
@@ -218,6 +246,7 @@ class View:
         row = self._head(entry.address)
         if row is None or r.is_marker(row.value):
             return
+        self._count(len(row.value))
         head = r.decode_head(row.value, lambda part, number: self._page(key, entry, part, number))
         entry.generation = head.generation
         entry.stored = head.value if isinstance(head.value, Collection) else None
@@ -233,7 +262,9 @@ class View:
             self.required[address] = version_of(row)
         if row is None:
             raise MissingPage(key)
-        return r.decode_page(row.value)
+        items = r.decode_page(row.value)
+        self._count(len(row.value) + _ITEM_BYTES * len(items))
+        return items
 
     def _pages_after(self, key: bytes, entry: Entry, part: int, number: int) -> list[RowAddress]:
         """A command that reads one page often reads more. Their number doubles, so that it needs few executions."""
@@ -249,6 +280,10 @@ class View:
             return [Delete(entry.address.key)]
         if isinstance(value, bytes):
             return [self._put(entry, r.encode_string(value, entry.expires_ms))]
+        changed = sum([page.size for one in value.lists for page in one.pages if page.is_changed])
+        if changed > _BATCHES * BATCH_BYTES_MAX:  # before the pages are encoded: they can repeat one large value
+            raise above_limit("the change", BATCH_BYTES_MAX)
+        self._count(changed)
         generation = entry.generation
         if value is not entry.stored or not generation:
             generation = blake2b(entry.address.key, key=self._generation, digest_size=8).digest()
@@ -268,12 +303,17 @@ class View:
         return [*operations, self._put(entry, r.encode_collection(value, entry.expires_ms, generation))]
 
     def _put(self, entry: Entry, row: bytes) -> AtomicOperation:
-        if len(row) > VALUE_BYTES_MAX + r.HEADER_BYTES:
-            raise RedisError(f"ERR the value is larger than {VALUE_BYTES_MAX} bytes, the maximum of zkv")
+        if len(row) > limits.VALUE_BYTES_MAX + r.HEADER_BYTES:
+            raise above_limit("the value", limits.VALUE_BYTES_MAX)
         if entry.expires_ms:
             ttl_ms = min(max(entry.expires_ms - self.now_ms, 1), TTL_MS_MAX)
             return PutWithTtl(entry.address.key, row, ttl_ms)
         return Put(entry.address.key, row)
+
+
+def too_much_data() -> RedisError:
+    """The error for an execution above EXECUTION_BYTES_MAX."""
+    return above_limit("the data of the command or transaction", limits.EXECUTION_BYTES_MAX)
 
 
 def _stored_pages(key: bytes, generation: bytes, value: Collection) -> list[bytes]:

@@ -2,9 +2,8 @@
 
 from typing import Final
 
+from zkv.gateway.redis import limits, server_info
 from zkv.gateway.redis import numbers as n
-from zkv.gateway.redis import server_info
-from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import SECRET
 from zkv.gateway.redis.commands.needs import ANY_USER, WRITE_ALL
 from zkv.gateway.redis.commands.options import Options
@@ -14,17 +13,15 @@ from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.sessions.registry import Words, outside_transactions, session_command
 from zkv.gateway.redis.sessions.session import Session
 from zkv.gateway.redis.tables import DATABASES
+from zkv.gateway.redis.turns import in_turns
 from zkv.net import machine
 
 _SCAN_KEYS: Final = 10
-_ALL_KEYS: Final = 2**62  # a scan of all keys that takes no snapshot
 
 
 @outside_transactions("scan")
 async def _scan(session: Session, words: Words) -> Reply:
-    start = int(words[0]) if words[0].isdigit() else -1
-    if start < 0:
-        raise RedisError("ERR invalid cursor")
+    start = n.unsigned(words[0], "ERR invalid cursor")
     options, wanted, kind, count = Options(words[1:]), compile_glob(b"*"), "", _SCAN_KEYS
     while options:
         word = options.word()
@@ -38,9 +35,22 @@ async def _scan(session: Session, words: Words) -> Reply:
                 raise RedisError(SYNTAX_ERROR)
         else:
             raise RedisError(SYNTAX_ERROR)
-    found, following = await session.databases.names(session.database, start % SLOTS, count)
-    names = [key for key, one in found if wanted.fullmatch(key) and kind in ("", one)]
+    found, following = await session.databases.names(session.database, start % SLOTS, min(count, limits.SCAN_KEYS))
+    names = [key async for key, one in in_turns(found) if wanted.fullmatch(key) and kind in ("", one)]
     return [b"%d" % following, names]
+
+
+@outside_transactions("keys")
+async def _keys(session: Session, words: Words) -> Reply:
+    wanted = compile_glob(words[0])
+    found, _ = await session.databases.names(session.database, 0, 0)
+    return [key async for key, _ in in_turns(found) if wanted.fullmatch(key)]
+
+
+@outside_transactions("randomkey")
+async def _randomkey(session: Session, words: Words) -> Reply:
+    found, _ = await session.databases.names(session.database, 0, 0)
+    return found[int(machine.random() * len(found))][0] if found else None
 
 
 @outside_transactions("flushdb")
@@ -69,16 +79,29 @@ async def _dbsize(session: Session, words: Words) -> Reply:
 
 @session_command("info", -1, "Describe the gateway", right=ANY_USER)
 async def _info(session: Session, words: Words) -> Reply:
-    names = [word.decode("latin-1").lower() for word in words]
+    names = {word.decode("latin-1").lower() for word in words}
     keys = 0
-    if (not names or {"keyspace", "all", "everything"} & {*names}) and session.rights.may_read(0):
-        keys = len((await session.databases.names(0, 0, _ALL_KEYS))[0])
+    if (not names or {"keyspace", "all", "everything"} & names) and session.rights.may_read(0):
+        keys = await _count_keys(session)
     return session.info.text(names, keys)
+
+
+async def _count_keys(session: Session) -> int:
+    """The keys of database 0, page by page and without a snapshot."""
+    count, start = 0, 0
+    while True:
+        found, start = await session.databases.names(0, start, limits.SCAN_KEYS)
+        count += len(found)
+        if not start:
+            return count
 
 
 @session_command("config|get", -3, "Read settings", right=ANY_USER)
 async def _config_get(session: Session, words: Words) -> Reply:
-    return server_info.settings(words)
+    found: set[bytes] = set()
+    async for pattern in in_turns(words):
+        found.update(filter(compile_glob(pattern.lower()).fullmatch, server_info.SETTINGS))
+    return {name: value for name, value in server_info.SETTINGS.items() if name in found}
 
 
 @session_command("config|set", -4, "Change settings", right=ANY_USER, flags=SECRET)
@@ -95,39 +118,6 @@ async def _config_set(session: Session, words: Words) -> Reply:
 @session_command("config|resetstat", 2, "Do nothing: there are no statistics to reset", right=ANY_USER)
 async def _config_resetstat(session: Session, words: Words) -> Reply:
     return OK
-
-
-@session_command("command", 1, "Describe all commands", right=ANY_USER)
-async def _command(session: Session, words: Words) -> Reply:
-    return [server_info.describe(command) for command in COMMANDS.values()]
-
-
-@session_command("command|count", 2, "Count the commands", right=ANY_USER)
-async def _command_count(session: Session, words: Words) -> Reply:
-    return len({name.partition("|")[0] for name in COMMANDS})
-
-
-@session_command("command|info", -2, "Describe some commands", right=ANY_USER)
-async def _command_info(session: Session, words: Words) -> Reply:
-    found = [server_info.find_command(name) for name in words]
-    return [None if command is None else server_info.describe(command) for command in found]
-
-
-@session_command("command|docs", -2, "Summarize commands", right=ANY_USER)
-async def _command_docs(session: Session, words: Words) -> Reply:
-    return {}
-
-
-@session_command("command|getkeys", -3, "Find the keys among the words of a command", right=ANY_USER)
-async def _command_getkeys(session: Session, words: Words) -> Reply:
-    command = server_info.find_command(words[0])
-    if command is None:
-        raise RedisError("ERR Invalid command specified")
-    command.check_arity(words[1:])
-    keys = command.keys(words[1:])
-    if not keys:
-        raise RedisError("ERR The command has no key arguments")
-    return list(keys)
 
 
 @session_command("module|list", 2, "Return an empty list: there are no modules", right=ANY_USER)

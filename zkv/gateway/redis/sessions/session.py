@@ -14,7 +14,7 @@ from zkv.gateway.redis.data.store import RowAddress, Versions
 from zkv.gateway.redis.execution import Executor
 from zkv.gateway.redis.groups import Call, Group
 from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
-from zkv.gateway.redis.replies import Push, RedisError, Reply, encode
+from zkv.gateway.redis.replies import Push, RedisError, Reply, above_limit, encode, limited
 from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions.databases import Databases
@@ -106,6 +106,7 @@ class Session:
         self.input_ended = asyncio.Event()  # the client has closed its side of the connection
         self.queue: list[Call] | None = None  # the commands of a transaction
         self.has_queue_error = False
+        self._queued_keys = 0
         self.watched: dict[RowAddress, int] = {}
         self.subscriptions: dict[str, dict[bytes, None]] = {kind: {} for kind in KINDS}
 
@@ -141,7 +142,7 @@ class Session:
 
     def end_transaction(self) -> None:
         """Forget the queued commands and the watched keys."""
-        self.queue, self.has_queue_error = None, False
+        self.queue, self.has_queue_error, self._queued_keys = None, False, 0
         self.release("queue")
         self.unwatch()
 
@@ -191,7 +192,7 @@ class Session:
     def receive(self, message: Push) -> None:
         """Send a message of a subscription."""
         if self.wire.is_open():
-            self.wire.write(encode(message, self.version))
+            self.wire.write(message.encoded(self.version))
 
     async def handle(self, words: Words) -> bytes:
         """Execute a command and return the bytes of its reply."""
@@ -225,7 +226,7 @@ class Session:
         return calls
 
     async def handle_together(self, calls: Sequence[Call]) -> list[bytes]:
-        """Execute commands with one commit and return the bytes of their replies."""
+        """Execute commands with one commit and return the bytes of their replies. After large ones, it stops early."""
         self.command = calls[-1].command.name
         replies = await self.executor.execute(Group(calls, version=self.version, rights=self.rights))
         return [encode(reply, self.version) for reply in replies]
@@ -242,7 +243,7 @@ class Session:
             self.has_queue_error = self.queue is not None
             raise
         if command.run_in_session is not None:
-            return await command.run_in_session(self, arguments)
+            return limited(await command.run_in_session(self, arguments))
         return await self._execute_until_ready(Call(command, arguments, self.database))
 
     def _admit(self, words: Words) -> tuple[Command, Words]:
@@ -252,6 +253,8 @@ class Session:
             raise RedisError(_unknown(words))
         command.check_arity(arguments)
         self.rights.require(command, self.database)
+        if len(arguments) > limits.KEYS_MAX and len(command.keys(arguments)) > limits.KEYS_MAX:
+            raise above_limit("the command", limits.KEYS_MAX, "keys")
         if self.version == 2 and any(self.subscriptions.values()) and not command.flags & WHILE_SUBSCRIBED:
             raise RedisError(
                 f"ERR Can't execute '{command.name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
@@ -264,6 +267,9 @@ class Session:
             raise RedisError(f"ERR Command '{call.command.name}' not allowed inside a transaction")
         if len(queue) >= limits.TRANSACTION_COMMANDS_MAX:
             raise RedisError(f"ERR a transaction has at most {limits.TRANSACTION_COMMANDS_MAX} commands")
+        self._queued_keys += len(call.command.keys(call.arguments))
+        if self._queued_keys > limits.KEYS_MAX:
+            raise above_limit("the transaction", limits.KEYS_MAX, "keys")
         self.hold("queue", ITEM_BYTES + sum(map(len, call.arguments)) + _WORD_BYTES * len(call.arguments))
         queue.append(call)
         return "QUEUED"

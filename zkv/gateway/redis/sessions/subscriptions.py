@@ -4,14 +4,17 @@ from collections.abc import Sequence
 
 from zkv.core.access.rules import Right
 from zkv.errors import ZkvError
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.flags import WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.needs import ANY_USER, LISTEN
-from zkv.gateway.redis.commands.registry import wrong_arity
+from zkv.gateway.redis.commands.registry import check_channel, wrong_arity
 from zkv.gateway.redis.execution import error_reply
+from zkv.gateway.redis.patterns import Glob, compile_glob
 from zkv.gateway.redis.pubsub import KINDS, Channels
-from zkv.gateway.redis.replies import Push, RedisError, Reply
+from zkv.gateway.redis.replies import Push, RedisError, Reply, above_limit, encode
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Handler, Words, session_command
 from zkv.gateway.redis.sessions.session import ITEM_BYTES, Session
+from zkv.gateway.redis.turns import in_turns
 
 
 def _channels(session: Session) -> Channels:
@@ -30,17 +33,42 @@ def _subscribe(kind: str) -> Handler:
             await session.relay.catch_up()
         except ZkvError as error:
             raise error_reply(error) from error
-        _channels(session)
         new = [name for name in dict.fromkeys(words) if name not in session.subscriptions[kind]]
-        session.hold("subscriptions", sum(map(_size, new)))
+        patterns = await _compiled(session, new) if kind == "psubscribe" else {}
+        if kind != "psubscribe":
+            check_channel(max(words, key=len))
+        channels, size = _channels(session), sum(map(_size, new))
+        session.hold("subscriptions", size)
+        try:
+            channels.add_patterns(patterns)
+        except RedisError:
+            session.hold("subscriptions", -size)
+            raise
+        confirmations: list[Reply] = []
         for name in words:
-            if name not in session.subscriptions[kind]:
-                session.subscriptions[kind][name] = None
-                session.channels.subscribe(kind, name, session.receive)
-            session.receive(Push([kind.encode(), name, _subscribed(session, kind)]))
+            session.subscriptions[kind][name] = None
+            channels.subscribe(kind, name, session.receive)
+            confirmations.append(Push([kind.encode(), name, _subscribed(session, kind)]))
+        _confirm(session, confirmations)
         return NO_REPLY
 
     return run
+
+
+async def _compiled(session: Session, patterns: Sequence[bytes]) -> dict[bytes, Glob]:
+    """Raises RedisError if the connection may not have these further patterns."""
+    compiled, cost = {}, sum(map(session.channels.cost_of, session.subscriptions["psubscribe"]))
+    async for pattern in in_turns(patterns):
+        compiled[pattern] = compile_glob(pattern)
+        cost += compiled[pattern].cost
+        if cost > limits.CONNECTION_PATTERNS_MAX:
+            raise above_limit("the set of subscriptions of the connection", limits.CONNECTION_PATTERNS_MAX, "patterns")
+    return compiled
+
+
+def _confirm(session: Session, confirmations: Sequence[Reply]) -> None:
+    if session.wire.is_open():
+        session.wire.write(b"".join([encode(one, session.version) for one in confirmations]))
 
 
 def _unsubscribe(kind: str) -> Handler:
@@ -52,13 +80,15 @@ def _unsubscribe(kind: str) -> Handler:
             session.is_closing = True
             return NO_REPLY
         names: Sequence[bytes | None] = words or list(session.subscriptions[kind]) or [None]
+        confirmations: list[Reply] = []
         for name in names:
             if name is not None and name in session.subscriptions[kind]:
                 del session.subscriptions[kind][name]
                 session.hold("subscriptions", -_size(name))
                 session.channels.unsubscribe(kind, name, session.receive)
             word = kind.replace("subscribe", "unsubscribe").encode()
-            session.receive(Push([word, name, _subscribed(session, kind)]))
+            confirmations.append(Push([word, name, _subscribed(session, kind)]))
+        _confirm(session, confirmations)
         return NO_REPLY
 
     return run
@@ -78,20 +108,21 @@ for _kind, _what in zip(KINDS, ("channels", "the channels that match patterns", 
     _end(_unsubscribe(_kind))
 
 
-def _names(session: Session, kind: str, words: Words) -> Reply:
+async def _names(session: Session, kind: str, words: Words) -> Reply:
     if len(words) > 1:
         raise RedisError(wrong_arity("pubsub|channels" if kind == "subscribe" else "pubsub|shardchannels"))
-    return list(_channels(session).names(kind, words[0] if words else b"*"))
+    wanted = compile_glob(words[0] if words else b"*")
+    return [name async for name in in_turns(_channels(session).names(kind)) if wanted.fullmatch(name)]
 
 
 @session_command("pubsub|channels", -2, "List the channels with subscribers", right=LISTEN)
 async def _pubsub_channels(session: Session, words: Words) -> Reply:
-    return _names(session, "subscribe", words)
+    return await _names(session, "subscribe", words)
 
 
 @session_command("pubsub|shardchannels", -2, "List the shard channels with subscribers", right=LISTEN)
 async def _pubsub_shardchannels(session: Session, words: Words) -> Reply:
-    return _names(session, "ssubscribe", words)
+    return await _names(session, "ssubscribe", words)
 
 
 @session_command("pubsub|numsub", -2, "Count the subscribers of channels", right=LISTEN)

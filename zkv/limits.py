@@ -17,6 +17,7 @@ SPLIT_POINTS_BYTES_MAX = 1024 * 1024  # of a new table
 DEADLINE_MS_MAX = 600_000
 USER_NAME_CHARACTERS_MAX = 64  # also of a role
 ACCESS_POLICY_BYTES_MAX = 1024 * 1024  # of all users and roles, about 5,000 users; each node gets them in one frame
+AUDIT_TEXT_BYTES_MAX = 256  # of a name or another text in the audit log; a longer one is cut
 TTL_MS_MAX = 100 * 365 * 86_400_000  # of a row
 ENDS_PER_SHARD_MAX = 100_000  # rows with an end; their ends are in memory
 KEEP_CHANGES_MS_MAX = 30 * 86_400_000  # how long a shard keeps changes for changefeeds

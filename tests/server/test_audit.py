@@ -1,6 +1,7 @@
 """The audit log: one JSON object a line, in a file that can be rotated and not be filled."""
 
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -43,3 +44,18 @@ def test_a_repeated_event_is_written_once_a_second_also_after_a_rotation(tmp_pat
 def test_an_unwritable_file_ends_the_start(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="cannot write the audit log"):
         AuditLog(tmp_path / "missing" / "audit", "n1")
+
+
+@pytest.mark.parametrize("letter", ["x", "\N{GRINNING FACE}"])
+def test_long_names_are_cut_and_a_rotated_log_stays_private(tmp_path: Path, letter: str) -> None:
+    before = os.umask(0o022)
+    try:
+        audit = AuditLog(path := tmp_path / "audit.log", "n1")
+        path.rename(tmp_path / "audit.log.1")
+        audit.write("refused", letter * 60_000, "10.0.0.1", table=letter * 60_000)
+        audit.close()
+    finally:
+        os.umask(before)
+    assert json.loads(path.read_text())["user"].endswith(f"{letter}...")
+    assert path.stat().st_size < 1_000
+    assert [one.stat().st_mode & 0o777 for one in tmp_path.iterdir()] == [0o600, 0o600]

@@ -46,6 +46,7 @@ def create_table(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> 
         shards=table.shards or None,
         splits=table.splits,
         delimiter=table.delimiter or None,
+        is_restored=True,
     )
     client.ask(request, timeout_s=timeout_s).result()
 

@@ -57,9 +57,9 @@ def _differing(present: AccessPolicy, access: ArchivedAccess) -> Iterator[str]:
 def _changes(present: AccessPolicy, access: ArchivedAccess) -> Iterator[AdminRequest[None]]:
     for role in access.roles:
         grants = grants_of(present, role.name)
-        yield from (requests.grant(role.name, one.right, one.tables) for one in role.grants if one not in grants)
+        yield from (requests.restore_grant(role.name, one) for one in role.grants if one not in grants)
         yield from (requests.revoke(role.name, one.right, one.tables) for one in grants if one not in role.grants)
     for user in access.users:
         known = find_user(present, user.name)
         if known != user:
-            yield (requests.add_user if known is None else requests.change_user)(user.name, user.verifier, user.roles)
+            yield requests.restore_user(user, is_new=known is None)

@@ -38,12 +38,15 @@ def create_table(
     shards: int | None = None,
     splits: Iterable[Bytes] = (),
     delimiter: Bytes | None = None,
+    is_restored: bool = False,
 ) -> AdminRequest[None]:
     """Create a table. It ends when this client's map shows the table.
 
     `nonce`: 62 random bits, the same on each retry. `replicas` None: as many as there are nodes, up to
-    DEFAULT_REPLICAS.
+    DEFAULT_REPLICAS. `is_restored`: the name is that of a backup.
     """
+    if not is_restored:
+        require_one_line(name)
     if not isinstance(partitioner, str) or partitioner not in _PARTITIONERS:
         raise InvalidRequest(f'partitioner must be "hash" or "range", not {partitioner!r}')
     byte = _delimiter(delimiter, partitioner) if delimiter is not None else b""
@@ -232,6 +235,16 @@ def _node_id(node: str) -> NodeId:
     return NodeId(node)
 
 
+def require_one_line(*names: object) -> None:
+    """Raise InvalidRequest if a new name has a line end.
+
+    Messages permit one after a name, so that what releases up to 0.2.0 have stored can be used, restored and deleted.
+    """
+    for name in names:
+        if isinstance(name, str) and "\n" in name:
+            raise InvalidRequest(f"a name cannot have a line end: {name!r}")
+
+
 def _table_name(name: str) -> str:
     try:
         return _name_decoder.decode(msgspec.msgpack.encode(name))
@@ -242,6 +255,7 @@ def _table_name(name: str) -> str:
 
 def add_coordinator(name: str, address: str, publish: str) -> AdminRequest[None]:
     """Add a coordinator with these addresses for requests and broadcasts. It ends when the change is committed."""
+    require_one_line(name)
     return AdminRequest(ChangeCoordinators(0, "add", CoordinatorInfo(NodeId(name), address, publish)))
 
 

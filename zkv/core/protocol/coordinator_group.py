@@ -11,7 +11,8 @@ from zkv.ids import NodeId, ReplicaId, ShardId
 
 GROUP = ShardId(0)
 GROUP_MAX = 7  # members, including those being added or removed
-CoordinatorName = Annotated[NodeId, Bound(min_length=1, max_length=64, pattern=r"^[A-Za-z0-9_.\-]+$")]
+# Stored names can end with a line end; see `require_one_line`.
+CoordinatorName = Annotated[NodeId, Bound(min_length=1, max_length=64, pattern=r"\A[A-Za-z0-9_.\-]+\n?\Z")]
 
 
 class CoordinatorInfo(Message, frozen=True, gc=False):
@@ -76,7 +77,7 @@ class ChangeCoordinators(Message, tag=84, frozen=True, gc=False):
     """
 
     id: int
-    action: Annotated[str, Bound(pattern="^(add|remove)$")]
+    action: Annotated[str, Bound(pattern=r"\A(add|remove)\Z")]
     info: CoordinatorInfo
 
 

@@ -139,7 +139,7 @@ class ChangeNode(Message, tag=51, frozen=True, gc=False):
 
     id: int
     node: NodeId
-    action: Annotated[str, Meta(pattern="^(drain|undrain|remove|replace|set)$")]
+    action: Annotated[str, Meta(pattern=r"\A(drain|undrain|remove|replace|set)\Z")]
     replacement: NodeId = NodeId("")
     weight: float = 0.0
     zone: str | None = None
@@ -380,7 +380,7 @@ class ChangeMember(Message, tag=67, frozen=True, gc=False):
 
     shard: ShardId
     expected: int
-    action: Annotated[str, Meta(pattern="^(learn|promote|remove|renew)$")]
+    action: Annotated[str, Meta(pattern=r"\A(learn|promote|remove|renew)\Z")]
     member: Member
     voters_min: int = 0
 

@@ -10,7 +10,8 @@ from zkv.core.message import Message
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.ids import NodeId, ShardId, TableId
 
-Name = Annotated[str, Meta(min_length=1, max_length=limits.TABLE_NAME_CHARACTERS_MAX, pattern=r"^[A-Za-z0-9_.\-]+$")]
+_NAME = r"\A[A-Za-z0-9_.\-]+\n?\Z"  # stored names can end with a line end; see `require_one_line`
+Name = Annotated[str, Meta(min_length=1, max_length=limits.TABLE_NAME_CHARACTERS_MAX, pattern=_NAME)]
 Address = Annotated[str, Meta(min_length=3, max_length=256)]  # HOST:PORT
 
 

@@ -6,8 +6,9 @@ from typing import TypeVar
 import msgspec
 
 from zkv import limits
-from zkv.core.access.rules import Right
+from zkv.core.access.rules import Grant, Right, User
 from zkv.core.access.scram import Verifier
+from zkv.core.client.admin import require_one_line
 from zkv.core.client.request import AdminRequest
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import ChangeGrant, PutUser, RemoveUser
@@ -18,6 +19,7 @@ M = TypeVar("M", bound=Message)
 
 def add_user(name: str, verifier: Verifier, roles: Iterable[str] = ()) -> AdminRequest[None]:
     """Add a user. The verifier is that of its password (`make_verifier`), which never leaves the client."""
+    require_one_line(name)
     return AdminRequest(_valid(PutUser(0, name, verifier, tuple(roles), True)))
 
 
@@ -33,12 +35,23 @@ def remove_user(name: str) -> AdminRequest[None]:
 
 def grant(role: str, right: Right, tables: str) -> AdminRequest[None]:
     """Give a role a right on all tables that match a pattern. The role is created if it is missing."""
+    require_one_line(role, tables)
     return AdminRequest(_valid(ChangeGrant(0, role, right, tables, True)))
 
 
 def revoke(role: str, right: Right, tables: str) -> AdminRequest[None]:
     """Remove a grant from a role."""
     return AdminRequest(_valid(ChangeGrant(0, role, right, tables, False)))
+
+
+def restore_user(user: User, *, is_new: bool) -> AdminRequest[None]:
+    """Add or replace a user of a backup."""
+    return AdminRequest(PutUser(0, user.name, user.verifier, user.roles, is_new))
+
+
+def restore_grant(role: str, stored: Grant) -> AdminRequest[None]:
+    """Add a grant of a backup."""
+    return AdminRequest(ChangeGrant(0, role, stored.right, stored.tables, True))
 
 
 def _valid(message: M) -> M:

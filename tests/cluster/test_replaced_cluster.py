@@ -27,7 +27,7 @@ def get(cluster: Cluster, path: str) -> tuple[int, bytes]:
         connection.close()
 
 
-def test_gateway_of_a_rebuilt_cluster_fails_its_probe_and_keeps_its_logins() -> None:
+def test_gateway_of_a_rebuilt_cluster_fails_its_probe_and_serves_no_client() -> None:
     with Cluster(coordinators=3, secure=True) as cluster, cluster.client(timeout_s=3) as client:
         add = [sys.executable, "-m", "zkv", "user", "add", "ann", "--address", cluster.address]
         subprocess.run([*add, "--keys", str(cluster.keys)], input=b"a long password\n", check=True, timeout=60)
@@ -43,7 +43,7 @@ def test_gateway_of_a_rebuilt_cluster_fails_its_probe_and_keeps_its_logins() -> 
         wait_until(lambda: "restart the program or gateway" in cluster.log("gateway1"), "the gateway logs it")
         status, body = get(cluster, "/healthz")
         assert (status, json.loads(body)["error"]) == (503, "ClusterReplaced")
-        assert get(cluster, "/v1/tables/default/keys/key")[0] == 401
+        assert get(cluster, "/v1/tables/default/keys/key")[0] == 503
         cluster.terminate("gateway1")
         cluster.start("gateway1")
         assert get(cluster, "/healthz")[0] == 200

@@ -34,3 +34,7 @@ HANDSHAKES_PER_ADDRESS_MAX = 1_000
 
 TURN_S = 0.001  # how long the commands of one connection run before the other connections have their turns
 LOG_PAUSE_S = 60.0  # between two log lines of one kind that clients cause
+
+# Logins
+LOGIN_BYTES_MAX = 16 * 1024  # of a user's name and password together; a longer login is refused as a wrong one
+LOGINS_WAITING_MAX = 1_000  # passwords that wait for their check; further logins are told to try again

@@ -15,8 +15,7 @@ from typing import Any, Final, TypeVar
 
 import zkv
 from zkv.client.aio import AsyncClient
-from zkv.core.access.rules import AccessRules
-from zkv.errors import AccessDeniedError, ClusterReplaced, StartError, Timeout, Unavailable, ZkvError
+from zkv.errors import AccessDeniedError, StartError, Timeout, Unavailable, ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.access.tls_connections import Accept, NewProtocol, accept_plain
@@ -119,29 +118,10 @@ async def _connect(
 ) -> tuple[AsyncClient, Access]:
     """Connect and read the users as soon as the cluster answers. `stack` ends both."""
     client = await stack.enter_async_context(await _answered(partial(zkv.connect_async, cluster, timeout_s=timeout_s)))
-    access = Access(_rules_reader(client), access_options)
+    access = Access(client.access_rules, access_options)
     stack.callback(access.stop)
     await _answered(access.start)
     return client, access
-
-
-def _rules_reader(client: AsyncClient) -> Callable[[], Awaitable[AccessRules]]:
-    """The gateway reads the rules all the time, so that is where it notices first that its cluster was replaced."""
-    is_logged = False
-
-    async def read() -> AccessRules:
-        nonlocal is_logged
-        try:
-            rules = await client.access_rules()
-        except ClusterReplaced as error:
-            if not is_logged:
-                log.error("%s; %s", error.what, error.advice)
-            is_logged = True
-            raise
-        is_logged = False
-        return rules
-
-    return read
 
 
 async def _answered(ask: Callable[[], Awaitable[T]]) -> T:

@@ -1,19 +1,23 @@
 import asyncio
 import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from tests.gateway.access.policies import rules_of
+from tests.gateway.access.policies import login_of, rules_of
 from zkv.core.access.failed_logins import ADDRESS_SHARE, FAILURES_MAX, FORGIVEN_S, KEPT_MAX, FailedLogins
 from zkv.core.access.rules import CLUSTER, AccessPolicy, AccessRules, Right
 from zkv.core.access.scram import ClientLogin, LoginRefused
-from zkv.errors import AccessDeniedError, Unavailable
+from zkv.errors import AccessDeniedError, ClusterReplaced, Unavailable, ZkvError
+from zkv.gateway import limits
 from zkv.gateway.access import access as module
 from zkv.gateway.access import logins
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.access.caller import Caller
-from zkv.gateway.access.logins import Login, Logins, TooManyFailures
+from zkv.gateway.access.logins import Login, LoginPostponed, Logins, TooManyFailures
 from zkv.server.audit import AuditLog
 
 WRITER = (Right.WRITE, "shop")
@@ -43,15 +47,15 @@ def test_rules_are_followed_and_an_outage_changes_nothing(caplog: pytest.LogCapt
             return outcome
 
         access = Access(read)
-        access.on_change.append(lambda: seen.append((access.rules.version, access.has_users)))
         await access.start()
+        access.on_change.append(lambda: seen.append((access.rules.version, access.has_users)))
         assert Caller(access).may(Right.ADMIN, CLUSTER)
         await is_over.wait()
         while len(seen) < 2:
             await asyncio.sleep(0)
         access.stop()
         assert not Caller(access).is_admitted
-        return seen
+        return [*seen]
 
     assert asyncio.run(run()) == [(1, True), (2, True)]
     assert caplog.messages == ["cannot read the users of the cluster, the last known ones apply: silent"]
@@ -94,9 +98,7 @@ def test_known_password_is_not_checked_again(monkeypatch: pytest.MonkeyPatch) ->
     async def run() -> None:
         await checked.check("ada", "adaada", rules, "10.0.0.1")
         monkeypatch.delattr(logins, "is_password")
-        await checked.check("ada", "adaada", rules, "10.0.0.1")
-        assert checked.known("ada", "adaad", rules) is checked.known("adaa", "daada", rules) is None
-        assert checked.known("ada", "adaada", rules_of(bob=WRITER)) is None
+        assert (await checked.check("ada", "adaada", rules, "10.0.0.1")).is_valid(rules)
 
     asyncio.run(run())
 
@@ -178,3 +180,80 @@ def test_audit_log_has_logins_refusals_and_administration(tmp_path: Path) -> Non
         ("command", "drop", "admin", "shop"),
         ("refused", "drop", "admin", "the cluster"),
     ]
+
+
+@pytest.mark.parametrize(
+    ("outcome", "reason"),
+    [
+        (ClusterReplaced("h:1 belongs to another cluster"), "h:1 belongs to another cluster"),
+        (AccessDeniedError("unknown key"), "unknown key"),
+        (AccessRules(), "have lost the users"),
+        (AccessRules(replace(rules_of(9, ada=WRITER).policy, secret=b"other")), "of another cluster"),
+        (AccessRules(replace(rules_of(9, ada=WRITER).policy, secret=b"")), "not check their passwords"),
+        (rules_of(4, ada=WRITER), "version 4 of the users, after version 5"),
+        (KeyError("a bug"), "has stopped reading the users"),
+    ],
+)
+def test_gateway_without_the_rules_of_its_cluster_serves_no_client(
+    outcome: AccessRules | Exception, reason: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    rules = rules_of(5, ada=WRITER)
+    outcomes: list[AccessRules | Exception] = [rules]
+
+    async def read() -> AccessRules:
+        if isinstance(outcomes[-1], Exception):
+            raise outcomes[-1]
+        return outcomes[-1]
+
+    async def run() -> None:
+        access, changed = Access(read, AccessOptions(serves_anonymous=True)), asyncio.Event()
+        callers = [Caller(access), Caller(access, login_of("ada", rules))]
+
+        async def served_after(following: AccessRules | Exception) -> list[bool]:
+            changed.clear()
+            outcomes.append(following)
+            await asyncio.wait_for(changed.wait(), 30)
+            return [caller.is_admitted or caller.may(Right.READ, "shop") for caller in callers]
+
+        assert not any(caller.is_admitted for caller in callers)
+        await access.start()
+        access.on_change.append(changed.set)
+        assert await served_after(outcome) == [False, False]
+        with pytest.raises(ZkvError, match=f"serves no client: .*{reason}"):
+            callers[1].require(Right.READ, "shop")
+        with pytest.raises(LoginPostponed, match=reason):
+            await access.logins.check("ada", "adaada", access.rules, "10.0.0.1")
+        if not isinstance(outcome, KeyError):
+            assert await served_after(rules) == [True, True]
+
+    asyncio.run(run())
+    assert [reason in line for line in caplog.messages] == [True]
+
+
+def test_attempts_count_before_their_check_and_before_the_cache() -> None:
+    rules, checked = rules_of(ada=WRITER), Logins()
+
+    async def outcomes(*passwords: str) -> list[type]:
+        attempts = [checked.check("ada", password, rules, "10.0.0.1") for password in passwords]
+        return [type(one) for one in await asyncio.gather(*attempts, return_exceptions=True)]
+
+    assert asyncio.run(outcomes(*["adaada"] * 100)) == [Login] * 100
+    guesses = map(str, range(FAILURES_MAX))
+    assert asyncio.run(outcomes(*guesses, "adaada")) == [LoginRefused] * FAILURES_MAX + [TooManyFailures]
+
+
+def test_logins_have_their_own_threads_and_a_bounded_queue(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "LOGINS_WAITING_MAX", 2)
+    rules, checked, is_over = rules_of(ada=WRITER, bob=WRITER, cy=WRITER), Logins(), threading.Event()
+
+    async def run() -> list[type]:
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        loop.run_in_executor(None, is_over.wait)
+        attempts = [checked.check(user, user * 2, rules, "10.0.0.1") for user in ("ada", "bob", "cy")]
+        try:
+            return [type(one) for one in await asyncio.wait_for(asyncio.gather(*attempts, return_exceptions=True), 30)]
+        finally:
+            is_over.set()
+
+    assert asyncio.run(run()) == [Login, Login, LoginPostponed]

@@ -8,7 +8,6 @@ from tests.core.coordinator.builders import node, shard, snapshot, table
 from zkv.client.aio import AsyncClient
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.gateway.course.members import Members
-from zkv.gateway.http.messages import Request
 
 
 class RecordingClient:
@@ -39,8 +38,7 @@ def transfer(port: int) -> tuple[object, list[tuple[object, ...]]]:
     """Let the node at this port have the shard. Return the answer and the requests."""
     client = RecordingClient()
     body = json.dumps({"shard_id": 7, "node": f"node:{port}"}).encode()
-    request = Request("POST", b"/transfer_shard", {}, body)
-    answer = asyncio.run(Members(cast(AsyncClient, client), 5001).transfer(request))
+    answer = asyncio.run(Members(cast(AsyncClient, client), 5001).transfer(body))
     return json.loads(answer.body), client.moves
 
 

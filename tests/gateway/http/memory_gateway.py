@@ -43,6 +43,7 @@ class MemoryCluster(AsyncClient):
         self.used: list[tuple[str, str]] = []
         self.waits: list[tuple[Any, asyncio.Future[Any]]] = []
         self.statuses: object = {"node0": None}
+        self.looks = 0  # at the statuses
         self._version = 0
 
     def store(self, key: bytes, value: bytes, table: str = "default") -> int:
@@ -79,6 +80,7 @@ class MemoryCluster(AsyncClient):
             return NoSuchTable("no table has the empty name")
         if isinstance(request, kinds.AdminRequest):
             if request.command is None:
+                self.looks += request.all_nodes
                 return self.statuses if request.all_nodes else MAP
             self.used.append(("admin", getattr(request.command, "name", "")))
             return None

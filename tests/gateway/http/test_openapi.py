@@ -3,17 +3,16 @@
 import asyncio
 import json
 import re
-from importlib.resources import files
 
 import pytest
 
-from zkv.errors import InvalidRequest
-from zkv.gateway.http.messages import Request, Response
-from zkv.gateway.http.router import Router
+from tests.gateway.http.memory_gateway import MemoryCluster, MemoryGateway
+from zkv.gateway.http.routes import Route
 from zkv.gateway.http.service import routes
 
-API = json.loads(files("zkv.gateway.http").joinpath("openapi.json").read_text())
-ROUTES = [(path, method) for path, handlers in routes(None).items() for method in handlers]  # type: ignore[arg-type]
+API = asyncio.run(MemoryGateway().send("GET /openapi.json")).json
+DECLARED = routes(MemoryCluster())
+ROUTES = [(route.path, route.method) for route in DECLARED]
 
 
 def resolved(part):
@@ -49,17 +48,10 @@ def test_every_reference_resolves() -> None:
     assert references == defined
 
 
-@pytest.mark.parametrize(("path", "method"), ROUTES)
-def test_parameters_are_those_that_the_route_takes(path: str, method: str) -> None:
-    """A route names its parameters when it refuses an unknown one."""
-    request = Request(method, re.sub("[{}]", "", path).encode() + b"?nonsense=1", {})
-
-    async def ask() -> Response:
-        answer = Router(routes(None)).answer(request)  # type: ignore[arg-type]  # no client: the request is refused
-        return answer if isinstance(answer, Response) else await answer
-
-    with pytest.raises(InvalidRequest, match="nonsense") as refused:
-        asyncio.run(ask())
-    known = refused.value.what.rpartition(": ")[2]
-    assert described(path, method, "query") == (set() if known == "none" else set(known.split(", ")))
+@pytest.mark.parametrize("route", DECLARED, ids=lambda route: route.name)
+def test_parameters_are_those_that_the_route_takes(route: Route) -> None:
+    path, method = route.path, route.method
+    assert described(path, method, "query") == set(route.query)
     assert described(path, method, "path") == set(re.findall(r"{(\w+)}", path))
+    assert ({"If-Match", "If-None-Match"} <= described(path, method, "header")) == route.has_versions
+    assert API["paths"][path][method.lower()]["summary"] == route.help

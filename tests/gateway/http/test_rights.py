@@ -1,69 +1,33 @@
-"""What the users of a cluster may do as HTTP clients."""
+"""What the users of a cluster may do as HTTP clients, and what belongs to each of them."""
 
 import asyncio
 import json
-import re
-from base64 import b64encode
+from collections.abc import Callable
+from random import Random
 
+import msgspec
 import pytest
 
 from tests.gateway.access.policies import access_of, rules_of
-from tests.gateway.http.test_service import FakeClient, ask
-from zkv.core.access.rules import Right
+from tests.gateway.http.connections import settle
+from tests.gateway.http.memory_gateway import LISTENER, Connection, MemoryCluster, MemoryGateway, Reply, basic
+from tests.gateway.http.test_recorded_rights import RECORDED, USERS, filled
+from zkv.core.access.failed_logins import FAILURES_MAX
+from zkv.core.access.rules import AccessRules, Right
 from zkv.errors import AccessDeniedError
 from zkv.gateway.access import logins
 from zkv.gateway.access.access import Access
-from zkv.gateway.course.rights import RULES as COURSE_RULES
+from zkv.gateway.http.call import Call
+from zkv.gateway.http.guard import Guard
 from zkv.gateway.http.messages import Request, Response
-from zkv.gateway.http.problems import LoginRequired
-from zkv.gateway.http.rights import RULES, Guard, Rules
+from zkv.gateway.http.problems import problem
 from zkv.gateway.http.router import Router
-from zkv.gateway.http.service import routes
+from zkv.gateway.http.routes import Route
 
-USERS = {
-    "reader": (Right.READ, "default"),
-    "other": (Right.WRITE, "another"),
-    "writer": (Right.WRITE, "default"),
-    "owner": (Right.ADMIN, "default"),
-    "guest": (Right.READ, "*"),
-    "admin": (Right.ADMIN, "*"),
-}
 POLICY = rules_of(**USERS)
-NO_LOGIN, EACH_USER = {"", *USERS}, {*USERS}
-READ, WRITE, OWN = {"reader", "writer", "owner", "guest", "admin"}, {"writer", "owner", "admin"}, {"owner", "admin"}
-LOOK, MANAGE = {"guest", "admin"}, {"admin"}
-ALLOWED = {
-    "GET /": LOOK,
-    "GET /healthz": NO_LOGIN,
-    "GET /metrics": LOOK,
-    "GET /openapi.json": NO_LOGIN,
-    "GET /v1/cluster/events": LOOK,
-    "GET /v1/cluster/key": READ,
-    "GET /v1/tables": EACH_USER,
-    "GET /v1/tables/{table}": READ,
-    "PUT /v1/tables/{table}": OWN,
-    "DELETE /v1/tables/{table}": OWN,
-    "GET /v1/tables/{table}/keys": READ,
-    "GET /v1/tables/{table}/watch": READ,
-    "GET /v1/tables/{table}/keys/{key}": READ,
-    "PUT /v1/tables/{table}/keys/{key}": WRITE,
-    "DELETE /v1/tables/{table}/keys/{key}": WRITE,
-    "POST /v1/tables/{table}/keys/{key}/increment": WRITE,
-    "PUT /v1/locks/{name}": WRITE,
-    "DELETE /v1/locks/{name}": WRITE,
-    "POST /v1/batch": EACH_USER,  # see test_each_operation_of_a_body_needs_its_right
-    "POST /v1/transactions": EACH_USER,
-    "POST /put": WRITE,
-    "GET /get/{key}": READ,
-    "GET /status": READ,
-    **dict.fromkeys(("POST /join", "POST /leave", "POST /register_node", "POST /remove_node", "POST /balance"), MANAGE),
-    **dict.fromkeys(("POST /assign_shard", "POST /transfer_shard"), MANAGE),
-}
-
-
-def basic(user: str, password: str = "") -> bytes:
-    """The value of the header `Authorization`."""
-    return b"Basic " + b64encode(f"{user}:{password or user * 2}".encode())
+KEY = "/v1/tables/default/keys/a"
+GET = f"GET {KEY}"
+ORDER = {"then": [{"op": "increment", "key": "a"}]}
 
 
 @pytest.fixture(autouse=True)
@@ -71,112 +35,253 @@ def _quick_failures(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(logins, "FAILED_S", 0.0)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def access() -> Access:
     return access_of(POLICY)
 
 
-def test_each_route_has_a_rule() -> None:
-    methods = {path: set(handlers) for path, handlers in routes(None).items()}  # type: ignore[arg-type]  # no client
-    assert {path: set(rules) for path, rules in RULES.items()} == methods
-
-
-@pytest.mark.parametrize(
-    ("rules", "path", "method"),
-    [(rules, path, method) for rules in (RULES, COURSE_RULES) for path, methods in rules.items() for method in methods],
-)
-def test_each_route_needs_a_right(access: Access, rules: Rules, path: str, method: str) -> None:
-    def handler(request: Request, *variables: bytes) -> Response:
-        return Response(200)
-
-    async def is_allowed(router: Router, user: str) -> bool:
-        target = re.sub("{.*?}", "default", path).encode()
-        request = Request(method, target, {b"authorization": basic(user)} if user else {})
-        try:
-            answer = router.answer(request)
-            response = answer if isinstance(answer, Response) else await answer  # type: ignore[misc]  # never Pending
-        except (LoginRequired, AccessDeniedError) as error:
-            return not isinstance(error, AccessDeniedError if user else LoginRequired)
-        return response.status == 200
-
-    async def run() -> set[str]:
-        router = Router(Guard(access).protected({path: {method: handler}}, rules))
-        return {user for user in ("", *USERS) if await is_allowed(router, user)}
-
-    assert asyncio.run(run()) == ALLOWED[f"{method} {path}"]
-
-
-def send(access: Access, authorization: bytes, body: str = "") -> tuple[int, dict[str, str], dict[str, object]]:
-    """Read a key, or send a batch. Returns status, headers and the problem."""
-    method, target = ("POST", "/v1/batch") if body else ("GET", "/v1/tables/default/keys/a")
-    client = FakeClient(None)
-    header = f"Authorization: {authorization.decode()}" if authorization else "X: y"
-    status, headers, content = ask(client, method, target, body, header, access=access)
-    return status, dict(headers), json.loads(content)
+def send(access: Access, authorization: str) -> Reply:
+    """Read a key that does not exist."""
+    return asyncio.run(MemoryGateway(access).send(GET, **{"Authorization": authorization} if authorization else {}))
 
 
 def test_login_is_asked_for_as_browsers_expect(access: Access) -> None:
-    for authorization in (b"", b"Digest x", b"Basic x", basic("reader", "wrong"), basic("unknown"), b"Bearer 00"):
-        status, headers, problem = send(access, authorization)
-        assert (status, headers["WWW-Authenticate"]) == (401, 'Basic realm="zkv", charset="UTF-8"'), authorization
-        assert (problem["error"], problem["effect"]) == ("LoginRequired", "none")
-    assert send(access, basic("reader"))[0] == 404  # there is no such key
-    status, _, problem = send(access, basic("other"))
-    assert (status, problem["detail"]) == (403, "user 'other' has no read right on table 'default'")
+    for authorization in ("", "Digest x", "Basic x", basic("reader", "wrong"), basic("unknown"), "Bearer 00"):
+        reply = send(access, authorization)
+        assert (reply.status, reply.headers["WWW-Authenticate"]) == (401, 'Basic realm="zkv", charset="UTF-8"')
+        assert (reply.json["error"], reply.json["effect"]) == ("LoginRequired", "none")
+    assert send(access, basic("reader")).status == 404
+    reply = send(access, basic("other"))
+    assert (reply.status, reply.json["detail"]) == (403, "user 'other' has no read right on table 'default'")
 
 
 def test_gateway_can_serve_clients_without_a_login_too() -> None:
     access = access_of(POLICY, serves_anonymous=True)
-    assert send(access, b"")[0] == send(access, basic("reader"))[0] == 404
-    assert send(access, basic("reader", "wrong"))[0] == 401
-    assert send(access, basic("other"))[0] == 403
+    assert send(access, "").status == send(access, basic("reader")).status == 404
+    assert send(access, basic("reader", "wrong")).status == 401
+    assert send(access, basic("other")).status == 403
 
 
 def test_token_replaces_the_password_until_it_changes(access: Access) -> None:
-    token = b"Bearer " + POLICY.token("reader").hex().encode()
-    assert send(access, token)[0] == 404
-    without_user = {name: grant for name, grant in USERS.items() if name != "reader"}
-    assert send(access_of(rules_of(2, **without_user)), token)[0] == 401
+    token = f"Bearer {POLICY.token('reader').hex()}"
+    assert send(access, token).status == 404
+    access.use(rules_of(2, admin=USERS["admin"]))
+    assert send(access, token).status == 401
+
+
+def test_no_operation_of_a_batch_runs_if_one_lacks_its_right(access: Access) -> None:
+    gateway = MemoryGateway(access)
+    operations = [{"op": "put", "key": "a", "value": "1"}, {"op": "get", "key": "a", "table": "another"}]
+    reply = asyncio.run(gateway.send("POST /v1/batch", {"operations": operations}, user="writer"))
+    assert (reply.status, gateway.cluster.used) == (403, [])
+
+
+def test_right_password_is_limited_like_a_wrong_one(access: Access) -> None:
+    """Except on a connection that has proved it, until that connection sends another one."""
+
+    async def run() -> None:
+        gateway = MemoryGateway(access)
+        honest = gateway.connect()
+        assert (await honest.send(GET, user="reader")).status == 404
+        guesses = [gateway.send(GET, Authorization=basic("reader", str(number))) for number in range(FAILURES_MAX + 5)]
+        *wrong, right = await asyncio.gather(*guesses, gateway.send(GET, user="reader"))
+        assert {reply.status for reply in wrong} == {401, 429}
+        assert (right.status, int(right.headers["Retry-After"]) > 0) == (429, True)
+        assert (await gateway.send(GET, user="writer")).status == 404
+        assert (await honest.send(GET, user="reader")).status == 404
+        assert (await honest.send(GET, Authorization=basic("reader", "of a proxy's other client"))).status == 429
+        assert (await honest.send(GET, user="reader")).status == 429
+
+    asyncio.run(run())
+
+
+def _remove_user(access: Access) -> None:
+    access.use(rules_of(2, admin=USERS["admin"]))
+
+
+def _revoke(access: Access) -> None:
+    access.use(rules_of(2, **USERS | {"writer": USERS["other"]}))
+    access.rules.wall_s = lambda: 99.0
+
+
+def _expire_token(access: Access) -> None:
+    access.rules.wall_s = lambda: 100.0
+
+
+async def _waiting(gateway: MemoryGateway, access: Access, line: str, **headers: str) -> Connection:
+    """Send a request of `writer` with a token that expires. Returns when it waits in the cluster."""
+    access.rules.wall_s = lambda: 99.0
+    connection = gateway.connect()
+    connection.begin(line, Authorization=f"Bearer {access.rules.token_until('writer', 100).hex()}", **headers)
+    async with asyncio.timeout(30):
+        while not gateway.cluster.waits:
+            await settle()
+    return connection
+
+
+@pytest.mark.parametrize(("end", "status"), [(_remove_user, 401), (_revoke, 403), (_expire_token, 401)])
+def test_rights_are_asked_again_after_a_wait_and_in_a_stream(end: Callable[[Access], None], status: int) -> None:
+    async def run(line: str, **headers: str) -> bytes:
+        access = access_of(rules_of(**USERS))
+        gateway = MemoryGateway(access)
+        gateway.cluster.store(b"lock", b"held")
+        connection = await _waiting(gateway, access, line, **headers)
+        end(access)
+        del gateway.cluster.rows["default", b"lock"]
+        gateway.cluster.store(b"a", b"secret")
+        await connection.until(b'"status":%d' % status)
+        assert list(gateway.cluster.rows) == [("default", b"a")]
+        return connection.transport.written
+
+    assert b"secret" not in asyncio.run(run(GET, Prefer="wait=30"))
+    assert b"secret" not in asyncio.run(run("GET /v1/tables/default/watch"))
+    assert b'{"token"' not in asyncio.run(run("PUT /v1/locks/lock?wait=30s"))
+
+
+def test_wait_without_a_login_ends_with_the_first_user() -> None:
+    async def run() -> int:
+        access = access_of(AccessRules())
+        gateway = MemoryGateway(access)
+        connection = gateway.connect()
+        connection.begin(GET, Prefer="wait=30")
+        await settle()
+        access.use(POLICY)
+        gateway.cluster.store(b"a", b"secret")
+        return (await connection.reply()).status
+
+    assert asyncio.run(run()) == 401
+
+
+def test_each_user_has_its_own_idempotency_keys(access: Access) -> None:
+    gateway = MemoryGateway(access)
+
+    def order(user: str, body: object = ORDER) -> object:
+        reply = asyncio.run(gateway.send("POST /v1/transactions", body, user=user, Idempotency_Key="k"))
+        return reply.json["results"][0]["value"] if reply.status == 200 else reply.status
+
+    assert [order(user) for user in ("writer", "owner", "writer", "owner")] == [1, 2, 1, 2]
+    other = {"then": [{"op": "increment", "key": "a", "by": 10}]}
+    assert [order(user, other) for user in ("writer", "owner", "admin")] == [422, 422, 12]
+    del gateway.cluster.rows["http-requests", b"k"]  # the first response expires
+    assert order("owner") == 2
+
+
+def test_response_that_an_earlier_release_stored_is_repeated(access: Access) -> None:
+    gateway = MemoryGateway(access)
+
+    def order() -> Reply:
+        return asyncio.run(gateway.send("POST /v1/transactions", ORDER, user="writer", Idempotency_Key="k"))
+
+    first = order()
+    stored = msgspec.msgpack.decode(gateway.cluster.rows["http-requests", b"k"][1])
+    earlier = msgspec.msgpack.encode({name: stored[name] for name in ("fingerprint", "result")})
+    gateway.cluster.store(b"k", earlier, "http-requests")
+    assert order().body == first.body
+
+
+def test_lock_belongs_to_its_user(access: Access) -> None:
+    async def run() -> None:
+        gateway = MemoryGateway(access)
+        token = (await gateway.send("PUT /v1/locks/job", user="writer", Idempotency_Key="k")).json["token"]
+        assert (await gateway.send("PUT /v1/locks/job", user="owner", Idempotency_Key="k")).status == 409
+        assert (await gateway.send("PUT /v1/locks/job", user="writer", Idempotency_Key="k")).json["token"] == token
+        for user, statuses in (("owner", [403, 403]), ("writer", [200, 204])):
+            lines = [f"{method} /v1/locks/job?token={token}" for method in ("PUT", "DELETE")]
+            assert [(await gateway.send(line, user=user)).status for line in lines] == statuses
+
+    asyncio.run(run())
+
+
+_TABLES = ("default", "another", "http-requests", "", "*", "default\n", "x" * 300)
+_VALUES = (*_TABLES, "a", "1", "0", "-1", "true", "1s", "9" * 5_000, "²", "get", "put", "delete", "\r\nX: y")
+_FIELDS = ("table", "key", "key_base64", "op", "value", "by", "then", "else", "if", "operations", "node", "user")
+_ARGUMENTS = ("table", "key", "token", "ttl", "w", "r", "prefix", "start", "limit", "cursor", "after", "reverse", "x")
+_HEADERS = (
+    *("Idempotency-Key: k", 'If-Match: "1"', "If-Match: *", 'If-None-Match: "1", "2"', "If-None-Match: *"),
+    *("Accept: application/x-ndjson", "Accept: application/json", "Last-Event-ID: AAAA", "Range: bytes=0-1"),
+    *("X-HTTP-Method-Override: PUT", "X-Forwarded-User: admin", "Content-Encoding: gzip"),
+)
+
+
+def _with_more_fields(body: str, rng: Random) -> str:
+    """Add a field at the start or the end of an object. It can repeat one."""
+    places = [place for place, character in enumerate(body) if character in "{}"]
+    if not places:
+        return body
+    place = rng.choice(places)
+    value = rng.choice([*_VALUES, 1, 10**30, None, [{"op": "put", "key": "a", "value": "2"}]])
+    field = f'"{rng.choice(_FIELDS)}": {json.dumps(value)}'
+    if body[place] == "{":
+        return f"{body[: place + 1]}{field}, {body[place + 1 :]}"
+    return f"{body[:place]}, {field}{body[place:]}"
+
+
+def _random_request(rng: Random) -> tuple[str, bytes, list[str]]:
+    def escaped(text: str) -> str:
+        return "".join(one if one.isascii() and one.isalnum() else f"%{ord(one):02x}" for one in text)
+
+    route, body, _ = rng.choice(RECORDED)
+    line = filled(route.replace("{table}", escaped(rng.choice(_TABLES))) if rng.random() < 0.3 else route)
+    while rng.random() < 0.3:
+        line += f"{'&' if '?' in line else '?'}{rng.choice(_ARGUMENTS)}={escaped(rng.choice(_VALUES))}"
+    while rng.random() < 0.4:
+        body = _with_more_fields(body, rng)
+    return line, body.encode(), rng.choices(_HEADERS, k=rng.choice((0, 1, 1, 2)))
 
 
 @pytest.mark.parametrize(
-    ("operation", "status"), [({"op": "get"}, 200), ({"op": "put", "value": "x"}, 403), ({"op": "delete"}, 403)]
+    ("grant", "possible"),
+    [
+        ((Right.ADMIN, "unused"), set()),
+        ((Right.READ, "default"), {("read", "default")}),
+        ((Right.READ, "*"), {("read", table) for table in (*_TABLES, *_VALUES)}),
+        ((Right.WRITE, "default"), {(use, table) for use in ("read", "write") for table in _TABLES[:3:2]}),
+    ],
 )
-def test_each_operation_of_a_body_needs_its_right(access: Access, operation: dict[str, str], status: int) -> None:
-    operations = [{"op": "get", "key": "a"}, operation | {"key": "b"}]
-    assert send(access, basic("reader"), json.dumps({"operations": operations}))[0] == status
-    operations[0]["table"] = "another"
-    assert send(access, basic("reader"), json.dumps({"operations": operations}))[0] == 403
+def test_no_request_reaches_rows_beyond_the_grant(grant: tuple[Right, str], possible: set[tuple[str, str]]) -> None:
+    """For a writer, the gateway uses the table of stored responses."""
+    rules, rng = rules_of(ada=grant), Random(49)
+    gateway, token = MemoryGateway(access_of(rules)), f"Bearer {rules.token('ada').hex()}"
+
+    async def run() -> set[int]:
+        statuses = set()
+        for _ in range(600):
+            line, body, headers = _random_request(rng)
+            gateway.cluster.rows = {(table, b"a"): (1, b"7") for table in _TABLES}
+            statuses.add((await gateway.send(line, body, *headers, Authorization=token)).status)
+            assert set(gateway.cluster.used) <= possible, (line, body, headers)
+        return statuses
+
+    statuses = asyncio.run(run())
+    assert {200, 400, 403} <= statuses
+    assert 500 not in statuses
+    assert bool(gateway.cluster.used) == bool(possible)
 
 
-def test_passwords_cannot_be_guessed_quickly() -> None:
-    access = access_of(POLICY)
-    statuses = [send(access, basic("reader", f"guess {number}"))[0] for number in range(30)]
-    assert set(statuses) == {401, 429}
-    status, headers, _ = send(access, basic("reader"))
-    assert (status, int(headers["Retry-After"]) > 0) == (429, True)
+def test_handler_can_use_only_what_it_has_opened() -> None:
+    """Also in a cluster without users, so that each test of a route shows such a mistake."""
+
+    async def handler(call: Call) -> Response:
+        client = call.open("shop")
+        assert await client.get("a", table="shop") is None
+        for beyond in (client.put("a", "1", table="shop"), client.get("a"), client.access_rules()):
+            with pytest.raises(AccessDeniedError, match="has not opened"):
+                await beyond
+        return Response(204)
+
+    async def run() -> None:
+        router = Router([Route("GET", "/", handler, Right.READ, "")], "")
+        await Guard(cluster, Access(), problem).handler(router, LISTENER)(Request("GET", b"/", {}))
+
+    cluster = MemoryCluster()
+    asyncio.run(run())
+    assert cluster.used == [("read", "shop")]
 
 
-def test_streams_end_when_the_right_ends() -> None:
-    access = access_of(POLICY)
-
-    async def parts():
-        for number in range(10):
-            yield b"%d" % number
-
-    async def watch(request: Request, table: bytes) -> Response:
-        return Response(200, stream=parts())
-
-    async def run() -> list[bytes]:
-        path = "/v1/tables/{table}/watch"
-        router = Router(Guard(access).protected({path: {"GET": watch}}, RULES))
-        request = Request("GET", b"/v1/tables/default/watch", {b"authorization": basic("reader")})
-        response = await router.answer(request)  # type: ignore[misc]  # never Pending
-        received = []
-        async for part in response.stream:
-            received.append(part)
-            if len(received) == 3:
-                access.use(rules_of(2, **USERS | {"reader": (Right.READ, "another")}))
-        return received
-
-    assert asyncio.run(run()) == [b"0", b"1", b"2"]
+def test_gateway_without_rules_answers_no_route() -> None:
+    access = access_of(rules_of(2, **USERS), serves_anonymous=True)
+    access.use(POLICY)
+    gateway = MemoryGateway(access)
+    for route, body, _ in RECORDED:
+        reply = asyncio.run(gateway.send(filled(route), body.encode()))
+        assert (reply.status, b"version 1 of the users, after version 2" in reply.body) == (503, True), route

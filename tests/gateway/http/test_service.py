@@ -8,6 +8,7 @@ from io import BytesIO
 import pytest
 
 from tests.gateway.http.connections import FakeTransport, settle
+from tests.gateway.http.memory_gateway import MemoryCluster
 from zkv import errors
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import KeyRequest
@@ -21,10 +22,11 @@ LISTENER = Listener("127.0.0.1", 7480)
 KEY = "/v1/tables/t/keys/a%2Fb"
 
 
-class FakeClient:
+class FakeClient(MemoryCluster):
     """Keeps each request, and returns one outcome."""
 
     def __init__(self, outcome: object = 17) -> None:
+        super().__init__()
         self.outcome = outcome
         self.requests: list[KeyRequest[object]] = []
 
@@ -44,11 +46,18 @@ def ask(
     """Send one request. Returns status, headers and body."""
 
     async def send() -> bytes:
-        service = HttpService(client, [LISTENER], access=access)  # type: ignore[arg-type]  # a fake
+        service = HttpService(client, [LISTENER], access=access)
         transport = FakeTransport()
         connection = service.connection(LISTENER)
         connection.connection_made(transport)
-        lines = [f"{method} {target} HTTP/1.1", "Host: h:7480", f"Content-Length: {len(body)}", *headers, "", body]
+        lines = [
+            f"{method} {target} HTTP/1.1",
+            "Host: localhost:7480",
+            f"Content-Length: {len(body)}",
+            *headers,
+            "",
+            body,
+        ]
         connection.data_received("\r\n".join(lines).encode())
         while not transport.written:  # a password is checked in a thread
             await settle()
@@ -127,7 +136,7 @@ def test_wrong_requests_are_refused_before_anything_is_sent(method: str, target:
 
 
 def test_pages_of_the_gateway_itself_may_use_it() -> None:
-    assert ask(FakeClient(), "PUT", KEY, "v", "Origin: http://h:7480")[0] == 200
+    assert ask(FakeClient(), "PUT", KEY, "v", "Origin: http://localhost:7480")[0] == 200
 
 
 def test_list_of_tables_in_an_outage_names_the_missing_map() -> None:

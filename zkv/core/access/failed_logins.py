@@ -33,6 +33,12 @@ class FailedLogins:
         self._by_user.add(hash((network, user)))  # a name can be long
         self._by_address.add(network)
 
+    def withdraw(self, host: str, user: str) -> None:
+        """A login that was counted before its check has succeeded."""
+        network = network_of(host)
+        self._by_user.withdraw(hash((network, user)))
+        self._by_address.withdraw(network)
+
 
 class _Failures:
     """Counts failures by some key, and forgets one after each `forgiven_s`."""
@@ -51,6 +57,10 @@ class _Failures:
         if len(self._forgotten_s) >= KEPT_MAX:
             del self._forgotten_s[next(iter(self._forgotten_s))]
         self._forgotten_s[key] = max(before_s, self._clock()) + self._forgiven_s
+
+    def withdraw(self, key: Hashable) -> None:
+        if key in self._forgotten_s:
+            self._forgotten_s[key] -= self._forgiven_s
 
 
 def network_of(host: str) -> str:

@@ -18,14 +18,16 @@ from zkv.core.message import Message
 CLUSTER: Final = ""  # in place of a table: the nodes, users and settings of the cluster. Only the pattern * covers it.
 ALL_TABLES: Final = "*"
 
-_NAME: Final = Meta(min_length=1, max_length=limits.USER_NAME_CHARACTERS_MAX, pattern=r"^[A-Za-z0-9_.@\-]+$")
+# Stored names and patterns can end with a line end; see `require_one_line`.
+_NAME: Final = Meta(min_length=1, max_length=limits.USER_NAME_CHARACTERS_MAX, pattern=r"\A[A-Za-z0-9_.@\-]+\n?\Z")
 _END_BYTES: Final = 8
 _PROOF_BYTES: Final = 32
 _CACHED_MAX: Final = 10_000  # decisions of `permits`
+_CACHED_CHARACTERS_MAX: Final = 256  # of their tables: a client can send a name of any length
 
 UserName = Annotated[str, _NAME]
 RoleName = Annotated[str, _NAME]
-TablePattern = Annotated[str, Meta(min_length=1, max_length=256, pattern=r"^[A-Za-z0-9_.*\-]+$")]
+TablePattern = Annotated[str, Meta(min_length=1, max_length=256, pattern=r"\A[A-Za-z0-9_.*\-]+\n?\Z")]
 
 
 class Right(StrEnum):
@@ -109,7 +111,9 @@ class AccessRules:
         if decision is None:
             if len(self._decisions) >= _CACHED_MAX:
                 self._decisions.clear()
-            decision = self._decisions[asked] = self._decide(user, right, table)
+            decision = self._decide(user, right, table)
+            if len(table) <= _CACHED_CHARACTERS_MAX:
+                self._decisions[asked] = decision
         return decision
 
     def verifier(self, user: str) -> Verifier | None:
@@ -131,12 +135,20 @@ class AccessRules:
         """The user whose token this is; "": it is invalid."""
         return self._tokens.get(token, "") or self._user_until(token)
 
+    def expiry_of(self, token: bytes) -> int:
+        """When a valid token expires, in seconds since 1970; 0: it does not."""
+        return 0 if token in self._tokens else int.from_bytes(token[:_END_BYTES], "big")
+
+    def is_before(self, end_s: int) -> bool:
+        """Whether a token that expires at this time is still valid."""
+        return self.wall_s is not None and self.wall_s() < end_s
+
     def _user_until(self, token: bytes) -> str:
         signed, user = token[:-_PROOF_BYTES], token[_END_BYTES:-_PROOF_BYTES].decode(errors="replace")
-        if self.wall_s is None or not self.policy.secret or user not in self._users:
+        if not self.policy.secret or user not in self._users:
             return ""
         end_s = int.from_bytes(signed[:_END_BYTES], "big")
-        is_valid = hmac.compare_digest(token, self.token_until(user, end_s)) and self.wall_s() < end_s
+        is_valid = hmac.compare_digest(token, self.token_until(user, end_s)) and self.is_before(end_s)
         return user if is_valid else ""
 
     def _decide(self, user: str, right: Right, table: str) -> bool:

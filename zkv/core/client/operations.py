@@ -308,7 +308,7 @@ def copies_of(w: Level) -> int:
         return MAJORITY
     if w == "all":
         return ALL
-    count = int(w) if isinstance(w, str) and w.isascii() and w.isdigit() else w
+    count = int(w) if isinstance(w, str) and w.isascii() and w.isdigit() and len(w) < 10 else w
     if type(count) is int and 1 <= count <= limits.REPLICAS_MAX:
         return count
     raise InvalidRequest(f'w must be "majority", "all" or 1 to {limits.REPLICAS_MAX}, not {w!r}')

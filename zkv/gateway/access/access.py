@@ -1,6 +1,7 @@
 """Which clients a gateway serves: how they connect, the users that log in, and what each of them may do.
 
 A gateway has all rights in the cluster. So it decides for its clients, by the rules that the coordinators replicate.
+Without the rules of its cluster, it serves no client.
 """
 
 import asyncio
@@ -8,8 +9,8 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
-from zkv.core.access.rules import AccessRules, Right
-from zkv.errors import AccessDeniedError, ZkvError
+from zkv.core.access.rules import AccessPolicy, AccessRules, Right
+from zkv.errors import AccessDeniedError, Overloaded, Timeout, Unavailable, ZkvError
 from zkv.gateway.access.certificate import Certificate
 from zkv.gateway.access.logins import Login, Logins
 from zkv.gateway.access.tls_connections import Accept, TlsConnections, accept_plain
@@ -19,22 +20,28 @@ from zkv.server.audit import AuditLog
 log = logging.getLogger("zkv")
 
 READ_S: Final = 0.4  # between two looks at the rules, so that a change has an effect within a second
+_RESTART: Final = "if that is intended, restart the gateway"
+_NO_SECRETS: Final = "the gateway may read the users, but not check their passwords"
 
 
 class AccessOptions(NamedTuple):
     """How a gateway was started. `certificate`: all connections use TLS.
 
     `audit` gets logins, refusals and administrative commands. `serves_anonymous`: also with users, a client without a
-    login may do everything.
+    login may do everything. `allowed_hosts`: further names that HTTP clients may use for a loopback address.
     """
 
     certificate: Certificate | None = None
     audit: AuditLog | None = None
     serves_anonymous: bool = False
+    allowed_hosts: tuple[str, ...] = ()
 
 
 class Access:
-    """The rules of the cluster, as this gateway knows them. `read` reads them; None: there are no users."""
+    """The rules of the cluster, as this gateway knows them. `read` reads them; None: there are no users.
+
+    `failure`: why no client is served. Meanwhile `rules` demand a login and have no user, so each decision is no.
+    """
 
     def __init__(
         self, read: Callable[[], Awaitable[AccessRules]] | None = None, options: AccessOptions | None = None
@@ -50,6 +57,15 @@ class Access:
         if options.certificate is not None:
             self.accept = TlsConnections(options.certificate, self.connections).accept
         self._following: asyncio.Task[None] | None = None
+        self._accepted = self.rules  # the newest rules that were used
+        self.failure: ZkvError | None = None
+        if read is not None:
+            self._close(Unavailable("the users of the cluster are not read yet", advice="try again"))
+
+    def require_rules(self) -> None:
+        """Raise an error that says why the gateway serves no client, if that is so."""
+        if self.failure is not None:
+            raise type(self.failure)(self.logins.refusal, advice=self.failure.advice)
 
     def permits(self, login: Login | None, right: Right, table: str) -> bool:
         """Whether a client may do something with a table, or with the cluster (CLUSTER)."""
@@ -59,7 +75,9 @@ class Access:
 
     def is_admitted(self, login: Login | None) -> bool:
         """Whether the client has logged in, or does not need to."""
-        return not self.has_users or (self.options.serves_anonymous if login is None else login.is_valid(self.rules))
+        if not self.has_users:
+            return True
+        return self.options.serves_anonymous and self.failure is None if login is None else login.is_valid(self.rules)
 
     def decide(self, login: Login | None, right: Right, tables: Sequence[str], host: str, command: str) -> bool:
         """Whether a client may run a command that needs the right on one of these tables. The audit log gets it."""
@@ -80,9 +98,10 @@ class Access:
             return
         rules = await self._read()
         if rules.has_users and not rules.policy.secret:
-            raise AccessDeniedError("the gateway may read the users, but not check their passwords")
+            raise AccessDeniedError(_NO_SECRETS)
         self.use(rules)
         self._following = asyncio.create_task(self._follow(self._read))
+        self._following.add_done_callback(self._followed)
 
     def stop(self) -> None:
         """Follow the rules no more."""
@@ -90,22 +109,62 @@ class Access:
             self._following.cancel()
 
     def use(self, rules: AccessRules) -> None:
-        """Decide by these rules from now on, also for connections that are open."""
-        if (rules.version, rules.policy.secret) == (self.rules.version, self.rules.policy.secret):
+        """Decide by these rules from now on, also for connections that are open, if they can follow the last ones."""
+        if objection := _objection(self._accepted.policy, rules.policy):
+            self._fail(Unavailable(objection, advice=_RESTART))
             return
+        is_known = (rules.version, rules.policy.secret) == (self.rules.version, self.rules.policy.secret)
+        if is_known and self.failure is None:
+            return
+        if self.failure is not None and self._following is not None:
+            log.info("the gateway has the users of its cluster and serves clients again")
+        self._accepted, self.failure, self.logins.refusal = rules, None, ""
+        self._decide_by(rules)
+
+    def _decide_by(self, rules: AccessRules) -> None:
         self.rules, self.has_users = rules, rules.has_users
         for notify in self.on_change:
             notify()
 
+    def _close(self, failure: ZkvError) -> None:
+        self.failure, self.logins.refusal = failure, f"the gateway serves no client: {failure.what}"
+        self._decide_by(AccessRules(AccessPolicy(had_users=True)))
+
+    def _fail(self, failure: ZkvError) -> None:
+        """Serve no client. The same cause is logged once."""
+        if self.failure is None or self.failure.what != failure.what:
+            log.error("the gateway serves no client: %s; %s", failure.what, failure.advice)
+            self._close(failure)
+
     async def _follow(self, read: Callable[[], Awaitable[AccessRules]]) -> None:
-        """An outage changes nothing, and is logged once."""
+        """An outage changes nothing, and is logged once. Each other error means that the cluster refuses or is gone."""
         is_failing = False
         while True:
             await asyncio.sleep(READ_S)
             try:
                 self.use(await read())
                 is_failing = False
-            except ZkvError as error:
-                if not is_failing:
+            except (Unavailable, Timeout, Overloaded) as error:
+                if not is_failing and self.failure is None:
                     log.warning("cannot read the users of the cluster, the last known ones apply: %s", error.what)
                 is_failing = True
+            except ZkvError as error:
+                self._fail(error)
+
+    def _followed(self, task: "asyncio.Task[None]") -> None:
+        """The task has ended: at a stop, or because of a bug."""
+        failure = Unavailable("it has stopped reading the users of the cluster", advice="restart the gateway")
+        if not task.cancelled():
+            log.error("the gateway serves no client: %s; %s", failure.what, failure.advice, exc_info=task.exception())
+        self._close(failure)
+
+
+def _objection(last: AccessPolicy, policy: AccessPolicy) -> str:
+    """Why the policy cannot be a later one of the same cluster, or "". A cluster never changes its secret."""
+    if policy.had_users and not policy.secret:
+        return _NO_SECRETS
+    if (last.had_users and not policy.had_users) or (last.secret and policy.secret not in (last.secret, b"")):
+        return "the coordinators have the users of another cluster, or have lost the users"
+    if policy.version < last.version:
+        return f"the coordinators have version {policy.version} of the users, after version {last.version}"
+    return ""

@@ -27,7 +27,11 @@ class Caller:
         return any(self.access.permits(self.login, right, table) for table in tables)
 
     def require(self, right: Right, *tables: str) -> None:
-        """Raise AccessDeniedError if the client does not have the right on one of these tables."""
+        """Raise AccessDeniedError if the client does not have the right on one of these tables.
+
+        Raises the error of `Access.require_rules`.
+        """
+        self.access.require_rules()
         if not self.access.decide(self.login, right, tables, self._host, self._command):
             user = self.login.user if self.login is not None else ""
             wanted = " or ".join([f"table {table!r}" if table != CLUSTER else "all tables (*)" for table in tables])

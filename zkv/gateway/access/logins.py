@@ -1,78 +1,99 @@
 """Checks passwords, within limits for each address."""
 
 import asyncio
-import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from hashlib import blake2b
+from hmac import compare_digest
 from secrets import token_bytes, token_urlsafe
 from typing import Final, NamedTuple
 
 from zkv.core.access.failed_logins import FailedLogins
 from zkv.core.access.rules import AccessRules
 from zkv.core.access.scram import LoginRefused, ServerLogin, decoy_verifier, is_password
+from zkv.gateway import limits
+from zkv.net import machine
 from zkv.server.audit import AuditLog
 
 FAILED_S: Final = 0.3  # the reply to a failed login waits
-_CHECKS_MAX: Final = 2  # at the same time, in threads
+_THREADS: Final = 2
+_RETRY_S: Final = 1.0
 _PROVED_MAX: Final = 10_000
 
 
 class Login(NamedTuple):
-    """A user that has logged in. The login ends when the password changes or the user is removed."""
+    """A user that has logged in. The login ends when the password changes or the user is removed.
+
+    `expires_s`: it is that of a token, which expires at this time. 0: it does not expire.
+    """
 
     user: str
     proof: bytes
+    expires_s: int = 0
 
     def __repr__(self) -> str:
         return f"Login({self.user!r})"  # the proof must not get into logs
 
     def is_valid(self, rules: AccessRules) -> bool:
-        """Whether the user still exists with the same password."""
+        """Whether the user still exists with the same password, and the token has not expired."""
         verifier = rules.verifier(self.user)
-        return verifier is not None and verifier.stored_key == self.proof
+        if verifier is None or verifier.stored_key != self.proof:
+            return False
+        return not self.expires_s or rules.is_before(self.expires_s)
 
 
-class TooManyFailures(LoginRefused):
-    """The user has failed too often at this address. `wait_s`: when it may log in again."""
+class LoginPostponed(LoginRefused):
+    """The password was not checked. The text is for the client. `wait_s`: when it may log in again."""
 
-    def __init__(self, wait_s: float) -> None:
-        super().__init__(f"too many failed logins from this address: try again in {wait_s:.0f} s")
+    def __init__(self, what: str, wait_s: float) -> None:
+        super().__init__(what)
         self.wait_s = wait_s
 
 
+class TooManyFailures(LoginPostponed):
+    """The user has failed too often at this address."""
+
+    def __init__(self, wait_s: float) -> None:
+        super().__init__(f"too many failed logins from this address: try again in {wait_s:.0f} s", wait_s)
+
+
 class Logins:
-    """The logins of all connections of a gateway. `host` is the address of the client."""
+    """The logins of all connections of a gateway. `host` is the address of the client.
+
+    A password that was right before is recognized without the work of a check, so each other one is revealed as wrong
+    at once. Therefore the limit is asked first, and an attempt counts as failed until its check has succeeded.
+
+    `refusal`: why no login is possible now; "": logins are possible.
+    """
 
     def __init__(self, audit: AuditLog | None = None) -> None:
+        self.refusal = ""
         self._audit = audit
-        self._failures = FailedLogins(time.monotonic)
-        self._checks = asyncio.Semaphore(_CHECKS_MAX)
+        self._failures = FailedLogins(_now_s)
+        self._pool = ThreadPoolExecutor(_THREADS, "logins")  # no other work can delay a login
         self._secret = token_bytes(32)
-        self._proved: dict[bytes, Login] = {}  # by a digest of user and password
-
-    def known(self, user: str, password: str, rules: AccessRules) -> Login | None:
-        """The login if this password was right before, without the work of a check."""
-        login = self._proved.get(self._digest(user, password))
-        return login if login is not None and login.is_valid(rules) else None
+        self._proved: dict[str, tuple[bytes, Login]] = {}  # by user, with the digest of the password
+        self._checks: dict[tuple[bytes, bytes], asyncio.Future[bool]] = {}  # in progress, by digest and verifier
 
     async def check(self, user: str, password: str, rules: AccessRules, host: str) -> Login:
         """Check a password. Raises LoginRefused, after a while."""
-        if login := self.known(user, password, rules):
+        self._require_turn(host, user)
+        if len(f"{user}{password}".encode(errors="replace")) > limits.LOGIN_BYTES_MAX:
+            self.count_failure(user, host)
+        elif login := await self._login(user, password, rules, host):
             self._record("login", user, host)
             return login
-        async with self._checks:
-            self._require_few_failures(host, user)
-            found = rules.verifier(user)
-            verifier = found or decoy_verifier(user, self._secret)
-            is_right = await asyncio.to_thread(is_password, password, verifier)
-            if is_right and found is not None:
-                if len(self._proved) >= _PROVED_MAX:
-                    self._proved.clear()
-                self._record("login", user, host)
-                login = self._proved[self._digest(user, password)] = Login(user, found.stored_key)
-                return login
-            self._failed(host, user)
+        self._record("login refused", user, host)
         await asyncio.sleep(FAILED_S)
         raise LoginRefused("the user is unknown or the password is wrong")
+
+    def count_failure(self, user: str, host: str) -> None:
+        """A client has learned that a password is wrong."""
+        self._failures.add(host, user)
+
+    def is_limited(self, user: str, host: str) -> bool:
+        """Whether logins of the user from this address are refused now."""
+        return self._failures.wait_s(host, user) > 0
 
     def begin_scram(self, rules: AccessRules) -> ServerLogin:
         """Begin a conversation. `finish_scram` ends it."""
@@ -80,25 +101,57 @@ class Logins:
 
     async def finish_scram(self, conversation: ServerLogin, proof: bytes, host: str) -> tuple[Login, bytes]:
         """Check the client's proof. Returns the login and the reply. Raises LoginRefused, after a while."""
-        self._require_few_failures(host, conversation.user)
+        self._require_turn(host, conversation.user)
         try:
             reply = conversation.verify(proof)
         except LoginRefused:
-            self._failed(host, conversation.user)
+            self.count_failure(conversation.user, host)
+            self._record("login refused", conversation.user, host)
             await asyncio.sleep(FAILED_S)
             raise
         self._record("login", conversation.user, host)
         return Login(conversation.user, conversation.verifier.stored_key), reply
 
-    def _failed(self, host: str, user: str) -> None:
-        self._failures.add(host, user)
-        self._record("login refused", user, host)
+    async def _login(self, user: str, password: str, rules: AccessRules, host: str) -> Login | None:
+        """None: the password is wrong, and the failure is counted. Attempts with one password share a check."""
+        digest, proved = self._digest(user, password), self._proved.get(user)
+        if proved is not None and compare_digest(proved[0], digest) and proved[1].is_valid(rules):
+            return proved[1]
+        found = rules.verifier(user)
+        verifier = found or decoy_verifier(user, self._secret)
+        key = (digest, verifier.stored_key)
+        check = shared = self._checks.get(key)
+        if check is None:
+            if len(self._checks) >= limits.LOGINS_WAITING_MAX:
+                if proved is not None:
+                    self.count_failure(user, host)
+                raise LoginPostponed("too many logins at the same time: try again in a second", _RETRY_S)
+            self.count_failure(user, host)
+            check = asyncio.get_running_loop().run_in_executor(self._pool, is_password, password, verifier)
+            check.add_done_callback(partial(self._checked, key, user, host))
+            self._checks[key] = check
+        if await asyncio.shield(check) and found is not None:
+            return Login(user, found.stored_key)
+        if shared is not None:
+            self.count_failure(user, host)
+        return None
+
+    def _checked(self, key: tuple[bytes, bytes], user: str, host: str, check: "asyncio.Future[bool]") -> None:
+        """A check has ended. Its client may have disconnected."""
+        del self._checks[key]
+        if not check.cancelled() and check.exception() is None and check.result():
+            self._failures.withdraw(host, user)
+            if len(self._proved) >= _PROVED_MAX:
+                self._proved.clear()
+            self._proved[user] = (key[0], Login(user, key[1]))
 
     def _record(self, event: str, user: str, host: str) -> None:
         if self._audit is not None:
             self._audit.write(event, user, host)
 
-    def _require_few_failures(self, host: str, user: str) -> None:
+    def _require_turn(self, host: str, user: str) -> None:
+        if self.refusal:
+            raise LoginPostponed(self.refusal, _RETRY_S)
         if wait_s := self._failures.wait_s(host, user):
             self._record("login refused", user, host)
             raise TooManyFailures(wait_s)
@@ -106,3 +159,7 @@ class Logins:
     def _digest(self, user: str, password: str) -> bytes:
         text = f"{len(user)} {user}{password}".encode(errors="surrogatepass")
         return blake2b(text, key=self._secret, digest_size=16).digest()
+
+
+def _now_s() -> float:
+    return machine.monotonic_s()

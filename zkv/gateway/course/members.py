@@ -10,15 +10,19 @@ from zkv.errors import InvalidRequest, NotPossible
 from zkv.gateway.course.ring import Ring, port_in
 from zkv.gateway.course.values import to_json
 from zkv.gateway.http import arguments as a
-from zkv.gateway.http.messages import Request, Response
+from zkv.gateway.http.messages import Response
 from zkv.gateway.http.tables import current_map
 
 
-class NodeBody(msgspec.Struct):
+class EmptyBody(msgspec.Struct, forbid_unknown_fields=True):
+    """The body of a request without arguments."""
+
+
+class NodeBody(EmptyBody):
     """The body of requests about a node, by its port."""
 
-    node: Any = None
-    node_port: Any = None
+    node: int | str | None = None
+    node_port: int | str | None = None
 
     def port(self) -> int:
         """The port. Raises InvalidRequest."""
@@ -31,12 +35,13 @@ class ShardBody(NodeBody):
     shard_id: int = 0
 
 
+_empty_body = a.decoder(EmptyBody)
 _node_body = a.decoder(NodeBody)
 _shard_body = a.decoder(ShardBody)
 
 
 class Members:
-    """Changes of the nodes of the cluster."""
+    """Changes of the nodes of the cluster, for one call. `first`: the port of the first node."""
 
     def __init__(self, client: AsyncClient, first: int) -> None:
         self._client = client
@@ -46,34 +51,34 @@ class Members:
         """The nodes now."""
         return Ring(self._first, await current_map(self._client))
 
-    async def join(self, request: Request) -> Response:
+    async def join(self, body: bytes) -> Response:
         """A node gets its share of the data. It must run, as in the course."""
-        port = a.from_json(request.body, _node_body).port()
+        port = a.from_json(body, _node_body).port()
         await self._admit(port)
         moved = sum(max(replica["rows"], 0) for replica in (await self.replicas(port)).values())
         return _success({"node_added": f"node:{port}", "keys_moved": moved})
 
-    async def leave(self, request: Request) -> Response:
+    async def leave(self, body: bytes) -> Response:
         """A node gives all of its data to the others."""
-        port = a.from_json(request.body, _node_body).port()
+        port = a.from_json(body, _node_body).port()
         await self._drain(port)
         return _success({"node_removed": f"node:{port}"})
 
-    async def register(self, request: Request) -> Response:
+    async def register(self, body: bytes) -> Response:
         """The coordinator's route with the effect of `join`. Returns the shards of the node."""
-        port = a.from_json(request.body, _node_body).port()
+        port = a.from_json(body, _node_body).port()
         await self._admit(port)
         return _success({"node_port": port, "shards": (await self.ring()).shards_of(port)})
 
-    async def remove(self, request: Request) -> Response:
+    async def remove(self, body: bytes) -> Response:
         """The coordinator's route with the effect of `leave`. Returns the shards that other nodes get."""
-        port = a.from_json(request.body, _node_body).port()
+        port = a.from_json(body, _node_body).port()
         shards = await self._drain(port)
         return _success({"node_port": port, "reassigned": shards})
 
-    async def balance(self, request: Request) -> Response:
+    async def balance(self, body: bytes) -> Response:
         """Balance the shards over the nodes. Returns the moves under way."""
-        del request
+        a.from_json(body or b"{}", _empty_body)
         await self._client.ask(admin.change_settings(balance=True))
         statuses: Any = await self._client.status()
         operators = [one for status in statuses.values() if status for one in status.get("operators", ())]
@@ -84,14 +89,14 @@ class Members:
         ]
         return _success({"moves": moves})
 
-    async def assign(self, request: Request, own: int) -> Response:
+    async def assign(self, body: bytes, own: int) -> Response:
         """This node gets a shard."""
-        return await self._transfer(a.from_json(request.body, _shard_body).shard_id, own)
+        return await self._transfer(a.from_json(body, _shard_body).shard_id, own)
 
-    async def transfer(self, request: Request) -> Response:
+    async def transfer(self, body: bytes) -> Response:
         """Another node gets a shard."""
-        body = a.from_json(request.body, _shard_body)
-        return await self._transfer(body.shard_id, body.port())
+        asked = a.from_json(body, _shard_body)
+        return await self._transfer(asked.shard_id, asked.port())
 
     async def replicas(self, port: int) -> dict[str, Any]:
         """The replicas on a node by shard, from its status. Empty if it does not answer."""

@@ -6,24 +6,26 @@ port.
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
 from zkv.client.aio import AsyncClient
+from zkv.core.access.rules import Right
 from zkv.errors import AccessDeniedError, InvalidRequest, NotPossible, ZkvError
 from zkv.gateway.access.access import Access
 from zkv.gateway.course.members import Members
 from zkv.gateway.course.nodes import CourseNode
-from zkv.gateway.course.rights import RULES
 from zkv.gateway.course.ring import Ring
 from zkv.gateway.course.values import to_json
+from zkv.gateway.http.call import Call
 from zkv.gateway.http.connection import Answer, HttpConnection
-from zkv.gateway.http.messages import Request, Response
+from zkv.gateway.http.guard import Guard
+from zkv.gateway.http.messages import Response
 from zkv.gateway.http.problems import LoginRequired, headers_of, status_of
 from zkv.gateway.http.reader import Refused
-from zkv.gateway.http.rights import Guard
-from zkv.gateway.http.router import Router, is_foreign
+from zkv.gateway.http.router import Router
+from zkv.gateway.http.routes import Needs, Route
 from zkv.gateway.http.server import HttpServer
 from zkv.gateway.service import Listener
 
@@ -31,15 +33,37 @@ _MAP_S: Final = 0.5  # how often the nodes are looked at
 log = logging.getLogger("zkv")
 
 
+def routes(node: CourseNode, first: int, port: int) -> list[Route]:
+    """The routes of the node at `port`. `first`: the port of the first node."""
+
+    def managing(path: str, change: Callable[[Members, bytes], Answer], text: str) -> Route:
+        def handler(call: Call) -> Answer:
+            return change(Members(call.open_cluster(), first), call.request.body)
+
+        return Route("POST", path, handler, Needs.MANAGE_CLUSTER, text)
+
+    return [
+        Route("POST", "/put", node.put, Right.WRITE, "store a value"),
+        Route("GET", "/get/{key}", node.get, Right.READ, "read a value"),
+        Route("GET", "/status", node.status, Right.READ, "keys and shards"),
+        managing("/join", Members.join, "give a node its share"),
+        managing("/leave", Members.leave, "drain a node"),
+        managing("/register_node", Members.register, "as /join"),
+        managing("/remove_node", Members.remove, "as /leave"),
+        managing("/balance", Members.balance, "balance the shards"),
+        managing("/assign_shard", partial(Members.assign, own=port), "let this node lead a shard"),
+        managing("/transfer_shard", Members.transfer, "let another node lead a shard"),
+    ]
+
+
 class CourseService:
     """The course's routes on the ports of all nodes."""
 
     def __init__(self, client: AsyncClient, listeners: Sequence[Listener], *, access: Access | None = None) -> None:
         self._access = access or Access()
-        self._guard = Guard(self._access)
+        self._guard = Guard(client, self._access, _failure)
         self._client = client
         self._first = min(listeners, key=lambda listener: listener.port)
-        self._members = Members(client, self._first.port)
         self._nodes: dict[int, CourseNode] = {}
         self._routers = {listener.port: self._router(listener.port) for listener in listeners}
         self._server = HttpServer("course", self._access, failure=_failure, refusal=_refusal)
@@ -53,7 +77,7 @@ class CourseService:
 
     def connection(self, listener: Listener) -> HttpConnection:
         """A new connection to a node."""
-        return self._server.connection(partial(self._answer, self._routers[listener.port]))
+        return self._server.connection(self._guard.handler(self._routers[listener.port], listener))
 
     async def stop(self) -> None:
         """Finish the requests in progress."""
@@ -64,30 +88,9 @@ class CourseService:
         await self._server.stop()
 
     def _router(self, port: int) -> Router:
-        node, members = CourseNode(self._client, self._members, port), self._members
-        self._nodes[port] = node
-        return Router(
-            self._guard.protected(
-                {
-                    "/put": {"POST": node.put},
-                    "/get/{key}": {"GET": node.get},
-                    "/status": {"GET": node.status},
-                    "/join": {"POST": members.join},
-                    "/leave": {"POST": members.leave},
-                    "/register_node": {"POST": members.register},
-                    "/remove_node": {"POST": members.remove},
-                    "/balance": {"POST": members.balance},
-                    "/assign_shard": {"POST": partial(members.assign, own=port)},
-                    "/transfer_shard": {"POST": members.transfer},
-                },
-                RULES,
-            )
-        )
-
-    def _answer(self, router: Router, request: Request) -> Answer:
-        if is_foreign(request):
-            return Response(403, to_json({"error": "a page of another site cannot use this gateway"}))
-        return router.answer(request)
+        self._nodes[port] = CourseNode(self._first.port, port)
+        found = routes(self._nodes[port], self._first.port, port)
+        return Router(found, "there are " + ", ".join(f"{route.name} ({route.help})" for route in found))
 
     async def _follow(self) -> None:
         """Follow the shard map, and listen for nodes that join."""

@@ -1,6 +1,7 @@
 """Values of the course's routes, which can be any JSON, as bytes."""
 
 import json
+from math import isfinite
 from typing import Final, NoReturn
 
 _COMPACT: Final = (",", ":")
@@ -29,9 +30,14 @@ def _from_text(text: str) -> object:
     if text[:1] not in _BEGINS_JSON:
         return text
     try:
-        return json.loads(text, parse_constant=_refuse)
+        return json.loads(text, parse_constant=_refuse, parse_float=_finite)
     except (ValueError, RecursionError):
         return text
+
+
+def _finite(text: str) -> float:
+    number = float(text)
+    return number if isfinite(number) else _refuse(text)
 
 
 def _refuse(constant: str) -> NoReturn:

@@ -1,16 +1,17 @@
 """The routes of the dashboard: the page, the state of the cluster as events, and the place of a key."""
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
-from zkv.client.aio import AsyncClient
+from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.errors import InvalidRequest, NoSuchTable, Unavailable, ZkvError
 from zkv.gateway.dashboard.cluster_events import Picture, ShardRows, event, picture_of, shard_event
 from zkv.gateway.dashboard.page import page
 from zkv.gateway.http import arguments as a
-from zkv.gateway.http.messages import EVENTS, STREAM_HEADERS, Request, Response, to_json
+from zkv.gateway.http.call import Call
+from zkv.gateway.http.messages import EVENTS, STREAM_HEADERS, Response, to_json
 from zkv.gateway.http.overview import Statuses
 from zkv.gateway.http.problems import members, status_of
 from zkv.gateway.http.shared_result import SharedResult
@@ -23,27 +24,27 @@ _AGE_S: Final = 1.0  # pages within this time share one look at the cluster
 
 
 class Dashboard:
-    """The handlers."""
+    """The handlers. All callers share the statuses and the shard map, which each user may read."""
 
-    def __init__(self, client: AsyncClient, statuses: Statuses) -> None:
-        self._client = client
+    def __init__(self, statuses: Statuses, shard_map: Callable[[], Awaitable[MapSnapshot]]) -> None:
+        self._shard_map = shard_map
         self._statuses = statuses
         self._picture = SharedResult(self._look, _AGE_S)
 
-    def page(self, request: Request) -> Response:
+    def page(self, call: Call) -> Response:
         """The page."""
-        a.parameters(request)
+        del call
         return page()
 
-    async def events(self, request: Request) -> Response:
+    async def events(self, call: Call) -> Response:
         """The state of the cluster, every two seconds until the page is closed."""
-        a.parameters(request)
+        del call
         return Response(200, content_type=EVENTS, headers=STREAM_HEADERS, stream=self._events(), endless=True)
 
-    async def key(self, request: Request) -> Response:
+    async def key(self, call: Call) -> Response:
         """Where a key is, and why. It does not have to exist."""
-        query = a.parameters(request, "table", "key")
-        key, table = a.raw(query.get("key")), query.get("table", "default")
+        key, table = a.raw(call.query.get("key")), call.query.get("table", "default")
+        call.open(table)
         if not key:
             raise InvalidRequest("give the key as ?key=...")
         view = await self._view()
@@ -81,4 +82,4 @@ class Dashboard:
         return await asyncio.to_thread(picture_of, await self._view())
 
     async def _view(self) -> ClusterView:
-        return view_of(await self._statuses.get(), await self._client.shard_map())
+        return view_of(await self._statuses.get(), await self._shard_map())

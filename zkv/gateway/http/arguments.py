@@ -6,24 +6,13 @@ from typing import Final, TypeVar
 import msgspec
 
 from zkv.errors import InvalidRequest
+from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Request
 
 T = TypeVar("T")
 _UNITS_S: Final = {"": 1.0, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0}
 _DURATION: Final = re.compile(r"(\d{1,12}(?:\.\d{1,6})?)(|ms|s|m|h|d)")
-_TAG: Final = re.compile(r'(?:W/)?"(\d{1,18})"')
 _WAIT: Final = re.compile(r"\bwait\s*=\s*(\d{1,6})\b")
-_WAIT_S_MAX: Final = 300.0
-ANY: Final = "*"
-
-
-def parameters(request: Request, *known: str) -> dict[str, str]:
-    """The parameters in the URL. Bytes that are no UTF-8 are surrogates. Raises InvalidRequest for unknown ones."""
-    query = request.query()
-    unknown = sorted(query.keys() - {*known})
-    if unknown:
-        raise InvalidRequest(f"there is no parameter {unknown[0]!a} here; there are: {', '.join(known) or 'none'}")
-    return query
 
 
 def raw(text: str | None) -> bytes | None:
@@ -57,26 +46,10 @@ def is_set(text: str | None, what: str) -> bool:
     return text in ("", "true", "1")
 
 
-def versions(request: Request, header: bytes) -> set[int] | str | None:
-    """The versions that `If-Match` or `If-None-Match` names. ANY for `*`, None without the header.
-
-    An entity tag is the version in quotes. Proxies that compress a response mark it as weak (`W/`); that is ignored.
-    """
-    text = request.header(header).strip()
-    if not text:
-        return None
-    if text == ANY:
-        return ANY
-    tags = [_TAG.fullmatch(part.strip()) for part in text.split(",")]
-    if None in tags:
-        raise InvalidRequest(f'{header.decode()} must be a version in quotes, such as "17", or *, not {text!a}')
-    return {int(tag[1]) for tag in tags if tag is not None}
-
-
 def preferred_wait_s(request: Request) -> float:
     """The time of `Prefer: wait=30`; 0 without it."""
     found = _WAIT.search(request.header(b"prefer"))
-    return min(float(found[1]), _WAIT_S_MAX) if found is not None else 0.0
+    return min(float(found[1]), limits.PREFERRED_WAIT_S_MAX) if found is not None else 0.0
 
 
 def accepts(request: Request, content_type: str) -> bool:
@@ -93,5 +66,5 @@ def from_json(body: bytes, decoder: msgspec.json.Decoder[T]) -> T:
     """The body of the request. Raises InvalidRequest."""
     try:
         return decoder.decode(body)
-    except (msgspec.DecodeError, RecursionError) as error:
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:  # ValueError: not UTF-8
         raise InvalidRequest(f"the body is not the expected JSON: {error}") from error

@@ -5,17 +5,15 @@ from typing import Any, assert_never
 
 import msgspec
 
-from zkv import limits
-from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.client.request import Request as ClientRequest
-from zkv.errors import InvalidRequest, TooLarge, ZkvError
+from zkv.errors import InvalidRequest, ZkvError
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import rows
-from zkv.gateway.http.messages import Request, Response, to_json
+from zkv.gateway.http.call import Call
+from zkv.gateway.http.messages import Response, to_json
 from zkv.gateway.http.problems import members, status_of
-from zkv.gateway.http.rights import require_operations
-from zkv.gateway.http.transactions import TransactionBody, Transactions, once_of
+from zkv.gateway.http.transactions import TransactionBody, in_turns, once_of, open_tables, run
 
 
 class BatchBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -28,34 +26,25 @@ _batch_body = a.decoder(BatchBody)
 _transaction_body = a.decoder(TransactionBody)
 
 
-class Batches:
-    """The handlers of `/v1/batch` and `/v1/transactions`."""
+async def batch(call: Call) -> Response:
+    """Execute operations, each on its own. The results have the same order, and each can be a problem."""
+    if b"idempotency-key" in call.request.headers:
+        raise InvalidRequest("a batch takes no Idempotency-Key", advice="use /v1/transactions")
+    operations = a.from_json(call.request.body, _batch_body).operations
+    client = open_tables(call, "batch", operations)
+    requests = [_request(operation) for operation in operations]  # before the first is sent: one can be invalid
+    outcomes = await asyncio.gather(*map(client.ask, requests), return_exceptions=True)
+    results, budget = list[msgspec.Raw](), call.budget()
+    async for operation, outcome in in_turns(zip(operations, outcomes, strict=True)):
+        refusal = budget.excess() if isinstance(outcome, ops.VersionedValue) else None
+        results.append(rows.encoded(_result(operation, refusal or outcome), budget))
+    return Response(200, to_json({"results": results}))
 
-    def __init__(self, client: AsyncClient, transactions: Transactions) -> None:
-        self._client = client
-        self._transactions = transactions
 
-    async def batch(self, request: Request) -> Response:
-        """Execute operations, each on its own. The results have the same order, and each can be a problem."""
-        a.parameters(request)
-        if b"idempotency-key" in request.headers:
-            raise InvalidRequest("a batch takes no Idempotency-Key", advice="use /v1/transactions")
-        operations = a.from_json(request.body, _batch_body).operations
-        if len(operations) > limits.BATCH_OPERATIONS_MAX:
-            what = f"the batch has {len(operations)} operations; the maximum is {limits.BATCH_OPERATIONS_MAX}"
-            raise TooLarge(what)
-        require_operations(request, operations)
-        requests = [_request(operation) for operation in operations]  # before the first is sent: one can be invalid
-        outcomes = await asyncio.gather(*map(self._client.ask, requests), return_exceptions=True)
-        pairs = zip(operations, outcomes, strict=True)
-        return Response(200, to_json({"results": [_result(operation, outcome) for operation, outcome in pairs]}))
-
-    async def transaction(self, request: Request) -> Response:
-        """Execute operations that all take effect, or none."""
-        a.parameters(request)
-        body = a.from_json(request.body, _transaction_body)
-        require_operations(request, [*body.conditions, *body.then, *body.otherwise])
-        return Response(200, to_json(await self._transactions.run(body, once_of(request))))
+async def transaction(call: Call) -> Response:
+    """Execute operations that all take effect, or none."""
+    body = a.from_json(call.request.body, _transaction_body)
+    return Response(200, to_json(await run(call, body, once_of(call.request))))
 
 
 def _request(operation: rows.Operation) -> ClientRequest[Any]:

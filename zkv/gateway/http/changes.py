@@ -5,37 +5,30 @@ from typing import Final
 
 import msgspec
 
-from zkv.client.aio import AsyncClient
 from zkv.client.iterators.changes import AsyncChangeIterator
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.errors import ZkvError
 from zkv.gateway.http import arguments as a
-from zkv.gateway.http.messages import EVENTS, STREAM_HEADERS, Request, Response
+from zkv.gateway.http.call import Call
+from zkv.gateway.http.messages import EVENTS, NDJSON, STREAM_HEADERS, Response
 from zkv.gateway.http.problems import members, status_of
 from zkv.gateway.http.router import table_name
 from zkv.gateway.http.rows import row_of
-from zkv.gateway.http.tables import NDJSON
 
 _QUIET_S: Final = 5.0  # then the client gets a sign that the stream still works, and the cursor
 _encode = msgspec.json.Encoder().encode
 
 
-class Changes:
-    """The handler of `/v1/tables/{table}/watch`."""
-
-    def __init__(self, client: AsyncClient) -> None:
-        self._client = client
-
-    async def watch(self, request: Request, table: bytes) -> Response:
-        """Send each change once it is committed. A browser resumes behind the last one that it has received."""
-        query = a.parameters(request, "prefix", "after")
-        after = request.header(b"last-event-id") or query.get("after")
-        feed = self._client.watch(a.raw(query.get("prefix")), table=table_name(table), after=after, timeout_s=_QUIET_S)
-        await feed.begin()
-        as_lines = a.accepts(request, NDJSON)
-        content_type = NDJSON if as_lines else EVENTS
-        parts = _parts(feed, as_lines)
-        return Response(200, content_type=content_type, headers=STREAM_HEADERS, stream=parts, endless=True)
+async def watch(call: Call, table: bytes) -> Response:
+    """Send each change once it is committed. A browser resumes after the last one that it has received."""
+    request, query, name = call.request, call.query, table_name(table)
+    after = request.header(b"last-event-id") or query.get("after")
+    feed = call.open(name).watch(a.raw(query.get("prefix")), table=name, after=after, timeout_s=_QUIET_S)
+    await feed.begin()
+    as_lines = a.accepts(request, NDJSON)
+    content_type = NDJSON if as_lines else EVENTS
+    parts = _parts(feed, as_lines)
+    return Response(200, content_type=content_type, headers=STREAM_HEADERS, stream=parts, endless=True)
 
 
 async def _parts(feed: AsyncChangeIterator, as_lines: bool) -> AsyncGenerator[bytes, None]:

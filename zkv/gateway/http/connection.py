@@ -272,7 +272,7 @@ class HttpConnection(Connection):
         reply.stream = None if request.method == "HEAD" else response.stream
         reply.endless = response.endless and reply.stream is not None
         self._reply_bytes += len(reply.data)
-        self._has_login = self._has_login or request.caller is not None
+        self._has_login = self._has_login or request.has_login
         self._metrics.add(request.method, str(response.status), machine.monotonic_s() - reply.started_s)
         if len(self._replies) == 1:
             self._write()

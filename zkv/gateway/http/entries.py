@@ -2,25 +2,29 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.client.operations import VersionedValue
-from zkv.errors import ConditionFailed, InvalidRequest
+from zkv.core.client.request import KeyRequest
+from zkv.errors import ConditionFailed
 from zkv.gateway.http import arguments as a
-from zkv.gateway.http.connection import Answer, Pending
-from zkv.gateway.http.messages import JSON, Request, Response, to_json
+from zkv.gateway.http.call import Call
+from zkv.gateway.http.conditions import ANY, TAG_HEADERS, UNCONDITIONAL, Conditions, conditions_of, unmet
+from zkv.gateway.http.connection import Answer
+from zkv.gateway.http.messages import JSON, Response, to_json
 from zkv.gateway.http.problems import problem, simple_problem
 from zkv.gateway.http.router import table_name
-from zkv.gateway.http.rows import Increment, row_of
-from zkv.gateway.http.transactions import Once, TransactionBody, Transactions, once_of
+from zkv.gateway.http.rows import Condition, Increment, row_of
+from zkv.gateway.http.transactions import TransactionBody, once_of, run
 
+T = TypeVar("T")
 Show = Callable[[VersionedValue | None], Response]
 
-_CONDITIONAL: Final = (b"accept", b"if-none-match", b"prefer")
+_NOT_PLAIN: Final = TAG_HEADERS | {b"accept", b"prefer"}
 _TEXT: Final = "text/plain; charset=utf-8"
 _BINARY: Final = "application/octet-stream"
 
@@ -34,93 +38,114 @@ class IncrementBody(msgspec.Struct, forbid_unknown_fields=True):
 _increment_body = a.decoder(IncrementBody)
 
 
-class Entries:
-    """The handlers of `/v1/tables/{table}/keys/{key}`."""
+def get(call: Call, table: bytes, key: bytes) -> Answer:
+    """Read the value."""
+    request, name = call.request, table_name(table)
+    read = ops.get_entry(key, table=name, r=call.query.get("r", "linearizable"))
+    if _NOT_PLAIN.isdisjoint(request.headers):
+        return call.submit(read, _raw)
+    conditions, show = conditions_of(request), _as_json(key) if a.accepts(request, JSON) else _raw
+    if wait_s := a.preferred_wait_s(request):
+        return _get_later(call.open(name), name, key, conditions, wait_s, show)
+    return call.submit(read, lambda entry: _if_met(entry, conditions, show))
 
-    def __init__(self, client: AsyncClient, transactions: Transactions) -> None:
-        self._client = client
-        self._transactions = transactions
 
-    def get(self, request: Request, table: bytes, key: bytes) -> Answer:
-        """Read the value."""
-        r = a.parameters(request, "r").get("r", "linearizable") if b"?" in request.target else "linearizable"
-        name, headers = table_name(table), request.headers
-        if not any(header in headers for header in _CONDITIONAL):
-            return Pending(self._client.ask(ops.get_entry(key, table=name, r=r)), _raw)
-        show = _as_json(key) if a.accepts(request, JSON) else _raw
-        known = a.versions(request, b"if-none-match")
-        if wait_s := a.preferred_wait_s(request):
-            return self._get_later(name, key, known, wait_s, show)
-        read = self._client.ask(ops.get_entry(key, table=name, r=r))
-        return Pending(read, lambda entry: _unless_known(entry, known, show))
+async def _get_later(
+    client: AsyncClient, table: str, key: bytes, conditions: Conditions, wait_s: float, show: Show
+) -> Response:
+    """Wait for a change if the client knows the present entry, or if there is none."""
+    entry = await client.get_entry(key, table=table)
+    version = entry.version if entry is not None else 0
+    is_known = conditions.is_known(version) if conditions.none_match else entry is None
+    if is_known and await client.wait(key, version=version, table=table, timeout_s=wait_s):
+        entry = await client.get_entry(key, table=table)
+    return _if_met(entry, conditions, show)
 
-    async def _get_later(
-        self, table: str, key: bytes, known: set[int] | str | None, wait_s: float, show: Show
-    ) -> Response:
-        """Wait for a change if the client knows the present entry, or if there is none."""
-        entry = await self._client.get_entry(key, table=table)
-        version = entry.version if entry is not None else 0
-        if _is_known(version, known or {0}) and await self._client.wait(
-            key, version=version, table=table, timeout_s=wait_s
-        ):
-            entry = await self._client.get_entry(key, table=table)
-        return _unless_known(entry, known, show)
 
-    def put(self, request: Request, table: bytes, key: bytes) -> Answer:
-        """Store the body as the value."""
-        query = a.parameters(request, "ttl", "w") if b"?" in request.target else {}
-        ttl_s, w, name = a.duration_s(query.get("ttl"), "ttl"), query.get("w", "majority"), table_name(table)
-        match, none_match = a.versions(request, b"if-match"), a.versions(request, b"if-none-match")
-        if none_match not in (None, a.ANY) or (match is not None and none_match is not None):
-            raise InvalidRequest("PUT takes either If-Match, or If-None-Match: *")
-        if match is not None and (match == a.ANY or len(match) > 1):
-            return self._put_over(name, key, request.body, match, w, ttl_s)
-        if_version = next(iter(match)) if isinstance(match, set) else None
-        is_new = none_match is not None
-        put = ops.put(key, request.body, table=name, if_version=if_version, if_absent=is_new, w=w, ttl_s=ttl_s)
-        return Pending(self._client.ask(put), _created if is_new else _stored)
+def put(call: Call, table: bytes, key: bytes) -> Answer:
+    """Store the body as the value."""
+    request, query, name = call.request, call.query, table_name(table)
+    ttl_s, w, conditions = a.duration_s(query.get("ttl"), "ttl"), query.get("w", "majority"), conditions_of(request)
+    if conditions is UNCONDITIONAL:
+        return call.submit(ops.put(key, request.body, table=name, w=w, ttl_s=ttl_s), _stored)
 
-    async def _put_over(
-        self, table: str, key: bytes, value: bytes, match: set[int] | str, w: str, ttl_s: float | None
-    ) -> Response:
-        """Store the value over one of several versions."""
-        while True:
-            entry = await self._client.get_entry(key, table=table)
-            version = entry.version if entry is not None else 0
-            if not _is_known(version, match):
-                raise ConditionFailed("the entry has none of the expected versions", version=version or None)
-            try:
-                put = self._client.put(key, value, table=table, if_version=version, w=w, ttl_s=ttl_s)
-                return _stored(await put)
-            except ConditionFailed:
-                await asyncio.sleep(0)  # another client was faster: look again
+    def over(version: int) -> KeyRequest[int]:
+        return ops.put(key, request.body, table=name, if_version=version, w=w, ttl_s=ttl_s)
 
-    def delete(self, request: Request, table: bytes, key: bytes) -> Answer:
-        """Remove the entry."""
-        a.parameters(request)
-        match = a.versions(request, b"if-match")
-        if isinstance(match, set) and len(match) > 1:
-            raise InvalidRequest("DELETE takes one version in If-Match")
-        if_version = next(iter(match)) if isinstance(match, set) else None
-        return Pending(self._client.ask(ops.delete(key, table=table_name(table), if_version=if_version)), _deleted)
+    show = _created if conditions.none_match == ANY else _stored
+    if conditions.only_version is not None:
+        return call.submit(over(conditions.only_version), show)
+    return _write_if_met(call.open(name), name, key, conditions, over, show)
 
-    async def increment(self, request: Request, table: bytes, key: bytes) -> Response:
-        """Add to the decimal integer under the key."""
-        a.parameters(request)
-        by = a.from_json(request.body or b"{}", _increment_body).by
-        once, name = once_of(request), table_name(table)
+
+def delete(call: Call, table: bytes, key: bytes) -> Answer:
+    """Remove the entry."""
+    name, conditions = table_name(table), conditions_of(call.request)
+    if conditions in (UNCONDITIONAL, Conditions(ANY)) or conditions.only_version:
+        return call.submit(ops.delete(key, table=name, if_version=conditions.only_version), _deleted)
+
+    def over(version: int) -> KeyRequest[bool] | None:
+        return ops.delete(key, table=name, if_version=version) if version else None
+
+    return _write_if_met(call.open(name), name, key, conditions, over, _deleted)
+
+
+async def _write_if_met(
+    client: AsyncClient,
+    table: str,
+    key: bytes,
+    conditions: Conditions,
+    over: Callable[[int], KeyRequest[T] | None],
+    show: Callable[[T], Response],
+) -> Response:
+    """Read the version, and write over it if it meets the conditions. `over` returns None if it needs an entry."""
+    while True:
+        version = await _version(client, table, key)
+        write = over(version)
+        if write is None:
+            return missing()
+        if not conditions.hold(version):
+            raise unmet(version)
         try:
-            if once is not None:
-                return await self._increment_once(name, key, by, once)
-            receipt = await self._client.receipt(ops.increment(key, by, table=name))
-        except ConditionFailed as error:  # the value is no integer: no header has asked for a condition
-            return problem(error, 409)
-        return _versioned({"value": receipt.result, "version": receipt.version}, receipt.version)
+            return show(await client.ask(write))
+        except ConditionFailed:
+            await asyncio.sleep(0)  # another client was faster: look again
 
-    async def _increment_once(self, table: str, key: bytes, by: int, once: Once) -> Response:
-        operation = Increment(table=table, key_base64=key, by=by)
-        result = await self._transactions.run(TransactionBody(then=[operation]), once)
-        return Response(200, to_json(result.results[0]))
+
+async def increment(call: Call, table: bytes, key: bytes) -> Response:
+    """Add to the decimal integer under the key."""
+    request, name = call.request, table_name(table)
+    client = call.open(name)
+    by = a.from_json(request.body or b"{}", _increment_body).by
+    once, conditions = once_of(request), conditions_of(request)
+    try:
+        if once is None and conditions is UNCONDITIONAL:
+            receipt = await client.receipt(ops.increment(key, by, table=name))
+            return _versioned({"value": receipt.result, "version": receipt.version}, receipt.version)
+        checks: list[Condition] = []
+        if conditions is not UNCONDITIONAL:
+            checks.append(_OfHeaders(table=name, key_base64=key, headers=conditions))
+        result = await run(call, TransactionBody(checks, [Increment(table=name, key_base64=key, by=by)]), once)
+    except ConditionFailed as error:  # the value is no integer: no header has asked for that
+        return problem(error, 409)
+    if not result.succeeded:
+        raise unmet(await _version(client, name, key))
+    return Response(200, to_json(result.results[0]))
+
+
+class _OfHeaders(Condition, kw_only=True):
+    """The conditions of the headers as one of a transaction."""
+
+    headers: Conditions
+
+    def holds(self, version: int, value: bytes | None) -> bool:
+        del value
+        return self.headers.hold(version)
+
+
+async def _version(client: AsyncClient, table: str, key: bytes) -> int:
+    entry = await client.get_entry(key, table=table)
+    return entry.version if entry is not None else 0
 
 
 def missing() -> Response:
@@ -128,12 +153,10 @@ def missing() -> Response:
     return simple_problem(404, "there is no entry under this key")
 
 
-def _is_known(version: int, known: set[int] | str) -> bool:
-    return bool(version) if isinstance(known, str) else version in known
-
-
-def _unless_known(entry: VersionedValue | None, known: set[int] | str | None, show: Show) -> Response:
-    if entry is not None and known is not None and _is_known(entry.version, known):
+def _if_met(entry: VersionedValue | None, conditions: Conditions, show: Show) -> Response:
+    if entry is not None and not conditions.matches(entry.version):
+        return problem(unmet(entry.version))
+    if entry is not None and conditions.is_known(entry.version):
         return Response(304, headers={"ETag": f'"{entry.version}"'})
     return show(entry)
 

@@ -15,3 +15,19 @@ BODY_BYTES_MAX = 2 * BATCH_BYTES_MAX
 UNANSWERED_MAX = 64
 # The time between two requests. Then the connection is closed.
 IDLE_S_MAX = 75.0
+
+# Replies
+# The rows in the reply of a batch, a transaction or a page of a list. Above it, further reads of a batch get 413, a
+# transaction gets 413 and has no effect, and a page ends with a cursor.
+REPLY_BYTES_MAX = 32 * 1024 * 1024
+# The rows of all batches, transactions and pages in progress. Above it, large ones get 429, and a page ends early.
+REPLIES_IN_PROGRESS_BYTES_MAX = 256 * 1024 * 1024
+SMALL_REPLY_BYTES = 64 * 1024  # a reply up to this size is not refused because of the replies of other clients
+READS_IN_FLIGHT = 128  # of one batch or transaction; further reads wait for these
+
+# Headers
+PREFERRED_WAIT_S_MAX = 300.0  # of `Prefer: wait`; a longer wait ends after this time
+IDEMPOTENCY_KEY_BYTES_MAX = 255  # of an Idempotency-Key; a longer one gets 400
+
+# The course's routes
+COURSE_JSON_BYTES_MAX = 2 * 1024 * 1024  # of an array or object for `/put`, with its spaces; a larger one gets 413

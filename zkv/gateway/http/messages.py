@@ -8,9 +8,9 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from zkv.errors import InvalidRequest
-from zkv.gateway.access.caller import Caller
 
 JSON: Final = "application/json"
+NDJSON: Final = "application/x-ndjson"
 EVENTS: Final = "text/event-stream"
 STREAM_HEADERS: Final = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # proxies must not hold events back
 _encoder: Final = msgspec.json.Encoder()
@@ -22,7 +22,7 @@ _WITHOUT_BODY: Final = (204, 304)
 class Request:
     """A complete request. The names of headers are in lower case."""
 
-    __slots__ = ("body", "caller", "headers", "host", "is_http_10", "keep_alive", "method", "target")
+    __slots__ = ("body", "has_login", "headers", "host", "is_http_10", "keep_alive", "method", "target")
 
     def __init__(self, method: str, target: bytes, headers: dict[bytes, bytes], body: bytes = b"") -> None:
         self.method = method
@@ -32,7 +32,7 @@ class Request:
         self.keep_alive = True
         self.is_http_10 = False
         self.host = ""  # the address of the client, if it sends a password
-        self.caller: Caller | None = None  # None: without users, or without a login
+        self.has_login = False  # its password or token was right
 
     @property
     def path(self) -> bytes:
@@ -63,7 +63,6 @@ class Response(NamedTuple):
     """A response. `stream` has the parts of a body of unknown length, and then `body` is empty.
 
     `endless`: only the client ends the stream, so that a gateway that stops does not wait for it.
-    The values of `headers` must not have line ends.
     """
 
     status: int
@@ -84,7 +83,10 @@ def encode(response: Response, *, date: str, connection: str, chunked: bool = Fa
             lines.append(f"Content-Length: {len(body)}\r\n")
         elif chunked:
             lines.append("Transfer-Encoding: chunked\r\n")
-    lines += [f"{name}: {value}\r\n" for name, value in headers.items()]
+    for name, value in headers.items():
+        if "\n" in value or "\r" in value:
+            raise ValueError(f"the value of the header {name} has a line end")
+        lines.append(f"{name}: {value}\r\n")
     lines.append(f"Connection: {connection}\r\n\r\n" if connection else "\r\n")
     head = "".join(lines).encode("latin-1")
     return head if is_head else head + body

@@ -1,13 +1,17 @@
 """The state of the cluster for monitoring: `/healthz` and `/metrics`."""
 
+import json
+from collections.abc import Sequence
+from functools import cached_property
 from importlib.resources import files
 from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.core import prometheus
 from zkv.core.client.admin import Statistics, status
-from zkv.gateway.http import arguments as a
-from zkv.gateway.http.messages import Request, Response, to_json
+from zkv.gateway.http.call import Call
+from zkv.gateway.http.messages import Response, to_json
+from zkv.gateway.http.routes import Route
 from zkv.gateway.http.shared_result import SharedResult
 from zkv.gateway.request_metrics import METRICS
 
@@ -24,15 +28,16 @@ def shared_statuses(client: AsyncClient) -> Statuses:
 class Overview:
     """The handlers of paths that describe the cluster or the gateway."""
 
-    def __init__(self, statuses: Statuses) -> None:
+    def __init__(self, statuses: Statuses, routes: Sequence[Route]) -> None:
+        self._routes = routes
         self._statuses = statuses
 
-    async def health(self, request: Request) -> Response:
+    async def health(self, call: Call) -> Response:
         """200 if a node of the cluster answers, so that a load balancer can use this gateway.
 
         Raises Unavailable, Timeout or ClusterReplaced.
         """
-        a.parameters(request)
+        del call
         statuses = await self._statuses.get()
         leading = next((one for one in statuses.values() if one is not None and one.get("leading") is True), {})
         body = {
@@ -43,16 +48,24 @@ class Overview:
         answers = any(status is not None and status.get("role") == "node" for status in statuses.values())
         return Response(200 if answers else 503, to_json({"serves": answers, **body}))
 
-    async def metrics(self, request: Request) -> Response:
+    async def metrics(self, call: Call) -> Response:
         """The metrics of all processes and of this gateway."""
-        a.parameters(request)
+        del call
         metrics = prometheus.Metrics()
         prometheus.add_statuses(metrics, await self._statuses.get())
         for protocol, own in sorted(METRICS.items()):
             prometheus.add_requests(metrics, protocol, own.connections, own.counts, own.latencies)
         return Response(200, metrics.text().encode(), prometheus.CONTENT_TYPE)
 
-    def description(self, request: Request) -> Response:
+    def description(self, call: Call) -> Response:
         """The routes in the format of OpenAPI."""
-        a.parameters(request)
-        return Response(200, files(__package__).joinpath("openapi.json").read_bytes())
+        del call
+        return Response(200, self._description)
+
+    @cached_property
+    def _description(self) -> bytes:
+        """The schemas of the file, with the help of each route."""
+        api = json.loads(files(__package__).joinpath("openapi.json").read_bytes())
+        for route in self._routes:
+            api["paths"][route.path][route.method.lower()]["summary"] = route.help
+        return json.dumps(api, indent=2).encode() + b"\n"

@@ -17,6 +17,12 @@ class KeyReused(InvalidRequest):
     advice = "use a new key for each request"
 
 
+class UnsupportedCoding(InvalidRequest):
+    """The body is compressed or encoded."""
+
+    advice = "send the body as it is; to store compressed bytes, leave the header out"
+
+
 class LoginRequired(ZkvError):
     """The request has no user, or a wrong password or token."""
 
@@ -29,6 +35,7 @@ _STATUSES: Final[dict[type[ZkvError], HTTPStatus]] = {
     errors.InvalidRequest: HTTPStatus.BAD_REQUEST,
     LoginRequired: HTTPStatus.UNAUTHORIZED,
     KeyReused: HTTPStatus.UNPROCESSABLE_ENTITY,
+    UnsupportedCoding: HTTPStatus.UNSUPPORTED_MEDIA_TYPE,
     errors.AccessDeniedError: HTTPStatus.FORBIDDEN,
     errors.NoSuchTable: HTTPStatus.NOT_FOUND,
     errors.HistoryGone: HTTPStatus.GONE,
@@ -80,6 +87,8 @@ def headers_of(error: ZkvError, status: int) -> dict[str, str]:
     """The headers that say when or how to send the request again."""
     if isinstance(error, LoginRequired):
         return dict(LOGIN_HEADERS)
+    if isinstance(error, UnsupportedCoding):
+        return {"Accept-Encoding": "identity"}
     retry_ms = _retry_ms(error, status)
     return {} if retry_ms is None else {"Retry-After": str(ceil(retry_ms / 1_000))}
 

@@ -5,9 +5,11 @@ from typing import TypeVar
 import msgspec
 
 from zkv.errors import InvalidRequest
+from zkv.gateway.http.budget import Budget
 
 T = TypeVar("T")
 Row = dict[str, object]
+_encode = msgspec.json.Encoder().encode
 
 
 def row_of(key: bytes, value: bytes | None, version: int = 0) -> Row:
@@ -15,6 +17,13 @@ def row_of(key: bytes, value: bytes | None, version: int = 0) -> Row:
     row = named("key", key)
     row |= {"value": None} if value is None else named("value", value)
     return row | {"version": version} if version else row
+
+
+def encoded(row: Row, budget: Budget) -> msgspec.Raw:
+    """The row as a part of a reply. The budget gets its size, which can be six times that of the value."""
+    data = _encode(row)
+    budget.add(len(data))
+    return msgspec.Raw(data)
 
 
 def named(name: str, data: bytes) -> Row:

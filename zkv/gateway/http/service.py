@@ -3,47 +3,106 @@
 from collections.abc import Sequence
 
 from zkv.client.aio import AsyncClient
+from zkv.core.access.rules import Right
 from zkv.gateway.access.access import Access
 from zkv.gateway.dashboard.dashboard import Dashboard
-from zkv.gateway.http.batches import Batches
-from zkv.gateway.http.changes import Changes
-from zkv.gateway.http.connection import Answer, HttpConnection
-from zkv.gateway.http.entries import Entries
-from zkv.gateway.http.locks import Locks
-from zkv.gateway.http.messages import Request
+from zkv.gateway.http import batches, changes, entries, locks, tables
+from zkv.gateway.http.connection import HttpConnection
+from zkv.gateway.http.guard import Guard
 from zkv.gateway.http.overview import Overview, shared_statuses
-from zkv.gateway.http.problems import problem, refusal, simple_problem
-from zkv.gateway.http.rights import RULES, Guard
-from zkv.gateway.http.router import Router, Routes, is_foreign
+from zkv.gateway.http.problems import problem, refusal
+from zkv.gateway.http.router import Router
+from zkv.gateway.http.routes import Needs, Route
 from zkv.gateway.http.server import HttpServer
-from zkv.gateway.http.tables import Tables
-from zkv.gateway.http.transactions import Transactions
 from zkv.gateway.service import Listener
 
+_TABLE = "/v1/tables/{table}"
+_ENTRY = "/v1/tables/{table}/keys/{key}"
+_OF_TABLES = (
+    Route("GET", "/v1/tables", tables.show_all, Needs.LOGIN, "All tables."),
+    Route("GET", _TABLE, tables.show, Right.READ, "One table."),
+    Route("PUT", _TABLE, tables.create, Right.ADMIN, "Create a table."),
+    Route("DELETE", _TABLE, tables.drop, Right.ADMIN, "Drop a table with its rows."),
+    Route(
+        "GET",
+        f"{_TABLE}/keys",
+        tables.scan,
+        Right.READ,
+        "Rows, page by page; with Accept: application/x-ndjson all of them as a stream, whose last line says whether "
+        "it is complete.",
+        query=("prefix", "start", "end", "limit", "cursor", "reverse"),
+    ),
+    Route(
+        "GET",
+        f"{_TABLE}/watch",
+        changes.watch,
+        Right.READ,
+        "Each change once it is committed, as server-sent events, or with Accept: application/x-ndjson as lines.",
+        query=("prefix", "after"),
+    ),
+    Route("GET", _ENTRY, entries.get, Right.READ, "Read a value.", query=("r",), has_versions=True),
+    Route("PUT", _ENTRY, entries.put, Right.WRITE, "Store a value.", query=("ttl", "w"), has_versions=True),
+    Route("DELETE", _ENTRY, entries.delete, Right.WRITE, "Remove an entry.", has_versions=True),
+    Route(
+        "POST",
+        f"{_ENTRY}/increment",
+        entries.increment,
+        Right.WRITE,
+        "Add to a decimal integer. A missing entry counts as 0.",
+        has_versions=True,
+    ),
+    Route("POST", "/v1/batch", batches.batch, Right.WRITE, "Execute up to 1,000 operations, each on its own."),
+    Route(
+        "POST",
+        "/v1/transactions",
+        batches.transaction,
+        Right.WRITE,
+        "Execute operations that all take effect, or none of them.",
+    ),
+    Route(
+        "PUT",
+        "/v1/locks/{name}",
+        locks.acquire,
+        Right.WRITE,
+        "Take a lock, or renew it with its token.",
+        query=("ttl", "wait", "token", "table"),
+    ),
+    Route("DELETE", "/v1/locks/{name}", locks.release, Right.WRITE, "Free a lock.", query=("token", "table")),
+)
 
-def routes(client: AsyncClient) -> Routes:
-    """The handlers by path and method. `openapi.json` describes the same."""
-    transactions = Transactions(client)
-    entries, batches, tables = Entries(client, transactions), Batches(client, transactions), Tables(client)
-    statuses = shared_statuses(client)
-    locks, overview, dashboard = Locks(client), Overview(statuses), Dashboard(client, statuses)
-    return {
-        "/v1/tables": {"GET": tables.show_all},
-        "/v1/tables/{table}": {"GET": tables.show, "PUT": tables.create, "DELETE": tables.drop},
-        "/v1/tables/{table}/keys": {"GET": tables.scan},
-        "/v1/tables/{table}/watch": {"GET": Changes(client).watch},
-        "/v1/tables/{table}/keys/{key}": {"GET": entries.get, "PUT": entries.put, "DELETE": entries.delete},
-        "/v1/tables/{table}/keys/{key}/increment": {"POST": entries.increment},
-        "/v1/batch": {"POST": batches.batch},
-        "/v1/transactions": {"POST": batches.transaction},
-        "/v1/locks/{name}": {"PUT": locks.acquire, "DELETE": locks.release},
-        "/v1/cluster/events": {"GET": dashboard.events},
-        "/v1/cluster/key": {"GET": dashboard.key},
-        "/": {"GET": dashboard.page},
-        "/healthz": {"GET": overview.health},
-        "/metrics": {"GET": overview.metrics},
-        "/openapi.json": {"GET": overview.description},
-    }
+
+def routes(client: AsyncClient) -> list[Route]:
+    """All routes of the API. `openapi.json` adds their schemas."""
+    statuses, found = shared_statuses(client), list(_OF_TABLES)
+    overview, dashboard = Overview(statuses, found), Dashboard(statuses, client.shard_map)
+    found += [
+        Route(
+            "GET",
+            "/v1/cluster/events",
+            dashboard.events,
+            Needs.READ_CLUSTER,
+            "The state of the cluster every two seconds, as server-sent events.",
+        ),
+        Route(
+            "GET",
+            "/v1/cluster/key",
+            dashboard.key,
+            Right.READ,
+            "The shard, leader and replicas of a key, and why they are there. The key does not have to exist.",
+            query=("table", "key"),
+        ),
+        Route("GET", "/", dashboard.page, Needs.READ_CLUSTER, "A page for browsers that shows the cluster."),
+        Route("GET", "/healthz", overview.health, Needs.NO_LOGIN, "Whether the cluster answers, for load balancers."),
+        Route(
+            "GET",
+            "/metrics",
+            overview.metrics,
+            Needs.READ_CLUSTER,
+            "Metrics of all processes and of this gateway, for Prometheus.",
+        ),
+        Route("GET", "/openapi.json", overview.description, Needs.NO_LOGIN, "This description."),
+    ]
+    return found
 
 
 class HttpService:
@@ -52,7 +111,8 @@ class HttpService:
     def __init__(self, client: AsyncClient, listeners: Sequence[Listener], *, access: Access | None = None) -> None:
         del listeners  # all have the same routes
         access = access or Access()
-        self._router = Router(Guard(access).protected(routes(client), RULES))
+        self._guard = Guard(client, access, problem)
+        self._router = Router(routes(client), "see /openapi.json")
         self._server = HttpServer("http", access, failure=problem, refusal=refusal)
 
     async def start(self) -> None:
@@ -61,14 +121,8 @@ class HttpService:
 
     def connection(self, listener: Listener) -> HttpConnection:
         """A new connection."""
-        del listener
-        return self._server.connection(self._answer)
+        return self._server.connection(self._guard.handler(self._router, listener))
 
     async def stop(self) -> None:
         """Finish the requests in progress."""
         await self._server.stop()
-
-    def _answer(self, request: Request) -> Answer:
-        if is_foreign(request):
-            return simple_problem(403, "a page of another site cannot use this gateway")
-        return self._router.answer(request)

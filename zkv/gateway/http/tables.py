@@ -16,12 +16,12 @@ from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import InvalidRequest, NoSuchTable, Timeout, ZkvError
 from zkv.gateway.http import arguments as a
-from zkv.gateway.http.messages import Request, Response, to_json
+from zkv.gateway.http.call import Call
+from zkv.gateway.http.messages import NDJSON, Response, to_json
 from zkv.gateway.http.problems import members, status_of
 from zkv.gateway.http.router import table_name
-from zkv.gateway.http.rows import Row, row_of
+from zkv.gateway.http.rows import Row, encoded, row_of
 
-NDJSON: Final = "application/x-ndjson"
 _PAGE_ROWS: Final = 100
 _PART_BYTES: Final = 32 * 1024
 _encode = msgspec.json.Encoder().encode
@@ -40,75 +40,78 @@ class TableBody(msgspec.Struct, forbid_unknown_fields=True):
 _table_body = a.decoder(TableBody)
 
 
-class Tables:
-    """The handlers of `/v1/tables`, except those of single entries."""
+async def show_all(call: Call) -> Response:
+    """All tables."""
+    return Response(200, to_json({"tables": await _rows(call.open_cluster())}))
 
-    def __init__(self, client: AsyncClient) -> None:
-        self._client = client
 
-    async def show_all(self, request: Request) -> Response:
-        """All tables."""
-        a.parameters(request)
-        return Response(200, to_json({"tables": await self._rows()}))
+async def show(call: Call, table: bytes) -> Response:
+    """One table."""
+    name = table_name(table)
+    found = [row for row in await _rows(call.open(name)) if row["table"] == name]
+    if not found:
+        raise NoSuchTable(f"there is no table {name!r}")
+    return Response(200, to_json(found[0]))
 
-    async def show(self, request: Request, table: bytes) -> Response:
-        """One table."""
-        a.parameters(request)
-        name = table_name(table)
-        found = [row for row in await self._rows() if row["table"] == name]
-        if not found:
-            raise NoSuchTable(f"there is no table {name!r}")
-        return Response(200, to_json(found[0]))
 
-    async def create(self, request: Request, table: bytes) -> Response:
-        """Create a table. The same request again changes nothing."""
-        a.parameters(request)
-        settings = msgspec.structs.asdict(a.from_json(request.body or b"{}", _table_body))
-        await self._client.create_table(table_name(table), **settings)
-        return (await self.show(request, table))._replace(status=201)
+async def create(call: Call, table: bytes) -> Response:
+    """Create a table. The same request again changes nothing."""
+    name = table_name(table)
+    client = call.open(name)
+    settings = msgspec.structs.asdict(a.from_json(call.request.body or b"{}", _table_body))
+    await client.create_table(name, **settings)
+    return (await show(call, table))._replace(status=201)
 
-    async def drop(self, request: Request, table: bytes) -> Response:
-        """Drop a table with its rows."""
-        a.parameters(request)
-        await self._client.drop_table(table_name(table))
-        return Response(204)
 
-    async def scan(self, request: Request, table: bytes) -> Response:
-        """A page of rows, or with `Accept: application/x-ndjson` all of them as a stream."""
-        query = a.parameters(request, "prefix", "start", "end", "limit", "cursor", "reverse")
-        limit, is_stream = a.number(query.get("limit"), "limit"), a.accepts(request, NDJSON)
-        if not is_stream:
-            limit = _PAGE_ROWS if limit is None else limit
-            if not 0 < limit <= limits.SCAN_PAGE_ROWS_MAX:
-                raise InvalidRequest(f"limit must be 1 to {limits.SCAN_PAGE_ROWS_MAX}, or any with Accept: {NDJSON}")
-        found = self._client.scan(
-            a.raw(query.get("start")),
-            a.raw(query.get("end")),
-            a.raw(query.get("prefix")),
-            limit=limit,
-            reverse=a.is_set(query.get("reverse"), "reverse"),
-            table=table_name(table),
-            cursor=query.get("cursor"),
-        )
-        rows = found.with_versions()
-        if is_stream:
-            first = await anext(rows, None)  # so that an error of the request is no part of the stream
-            return Response(200, content_type=NDJSON, stream=_lines(found, rows, first))
-        page = [row_of(row.key, row.value, row.version) async for row in rows]
-        return Response(200, to_json({"rows": page, "cursor": found.cursor}))
+async def drop(call: Call, table: bytes) -> Response:
+    """Drop a table with its rows."""
+    name = table_name(table)
+    await call.open(name).drop_table(name)
+    return Response(204)
 
-    async def _rows(self) -> list[Row]:
-        shard_map = ShardMap(await current_map(self._client))
-        return [
-            {
-                "table": name,
-                "partitioner": info.partitioner.name.lower(),
-                "replicas": info.replicas,
-                "shards": len(shard_map.shards_of(info.table)),
-                "delimiter": delimiter_of(info.nonce).decode("latin-1") or None,
-            }
-            for name, info in sorted(shard_map.tables_by_name.items())
-        ]
+
+async def scan(call: Call, table: bytes) -> Response:
+    """A page of rows, or with `Accept: application/x-ndjson` all of them as a stream."""
+    query, name = call.query, table_name(table)
+    client = call.open(name)
+    limit, is_stream = a.number(query.get("limit"), "limit"), a.accepts(call.request, NDJSON)
+    if not is_stream:
+        limit = _PAGE_ROWS if limit is None else limit
+        if not 0 < limit <= limits.SCAN_PAGE_ROWS_MAX:
+            raise InvalidRequest(f"limit must be 1 to {limits.SCAN_PAGE_ROWS_MAX}, or any with Accept: {NDJSON}")
+    found = client.scan(
+        a.raw(query.get("start")),
+        a.raw(query.get("end")),
+        a.raw(query.get("prefix")),
+        limit=limit,
+        reverse=a.is_set(query.get("reverse"), "reverse"),
+        table=name,
+        cursor=query.get("cursor"),
+    )
+    rows = found.with_versions()
+    if is_stream:
+        first = await anext(rows, None)  # so that an error of the request is no part of the stream
+        return Response(200, content_type=NDJSON, stream=_lines(found, rows, first))
+    page, budget = list[msgspec.Raw](), call.budget()
+    async for row in rows:
+        page.append(encoded(row_of(row.key, row.value, row.version), budget))
+        if budget.excess() is not None:
+            break
+    return Response(200, to_json({"rows": page, "cursor": found.cursor}))
+
+
+async def _rows(client: AsyncClient) -> list[Row]:
+    shard_map = ShardMap(await current_map(client))
+    return [
+        {
+            "table": name,
+            "partitioner": info.partitioner.name.lower(),
+            "replicas": info.replicas,
+            "shards": len(shard_map.shards_of(info.table)),
+            "delimiter": delimiter_of(info.nonce).decode("latin-1") or None,
+        }
+        for name, info in sorted(shard_map.tables_by_name.items())
+    ]
 
 
 async def current_map(client: AsyncClient) -> MapSnapshot:

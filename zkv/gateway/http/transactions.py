@@ -5,22 +5,28 @@ All rows are read first and become conditions of the commit. So the whole respon
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from hashlib import blake2b
-from typing import Final, NamedTuple
+from itertools import chain
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
 from zkv.client.aio import AsyncClient
 from zkv.client.async_transaction import AsyncTransaction, transact
-from zkv.errors import InvalidRequest, NoSuchTable
-from zkv.gateway.http import rows
+from zkv.core.access.rules import Right
+from zkv.errors import InvalidRequest, NoSuchTable, TooLarge
+from zkv.gateway.http import limits, rows
+from zkv.gateway.http.call import Call
+from zkv.gateway.http.conditions import TAG_HEADERS
 from zkv.gateway.http.messages import Request
 from zkv.gateway.http.problems import KeyReused
+from zkv.limits import BATCH_OPERATIONS_MAX
 
+T = TypeVar("T")
 REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key
 KEPT_S: Final = 86_400.0
-_KEY_CHARACTERS_MAX: Final = 255
+_OPERATIONS_IN_A_TURN: Final = 16
 _TIMEOUT_S: Final = 5.0
 
 
@@ -40,10 +46,14 @@ class Result(msgspec.Struct):
 
 
 class Stored(msgspec.Struct):
-    """The response to an earlier request, and what identifies that request."""
+    """The response to an earlier request, and what identifies that request.
+
+    `user` "": it had no login. None: release 0.2.0 has stored it.
+    """
 
     fingerprint: bytes
     result: Result
+    user: str | None = None
 
 
 class Once(NamedTuple):
@@ -58,37 +68,67 @@ _stored = msgspec.msgpack.Decoder(Stored)
 
 def once_of(request: Request) -> Once | None:
     """What the header `Idempotency-Key` asks for. Raises InvalidRequest."""
-    key = request.headers.get(b"idempotency-key")
+    headers = request.headers
+    key = headers.get(b"idempotency-key")
     if key is None:
         return None
-    if not 0 < len(key) <= _KEY_CHARACTERS_MAX:
-        raise InvalidRequest(f"an Idempotency-Key has 1 to {_KEY_CHARACTERS_MAX} characters")
-    digest = blake2b(request.target + b"\n" + request.body, digest_size=16)
+    if not 0 < len(key) <= limits.IDEMPOTENCY_KEY_BYTES_MAX:
+        raise InvalidRequest(f"an Idempotency-Key has 1 to {limits.IDEMPOTENCY_KEY_BYTES_MAX} characters")
+    tags = [b"%b: %b" % (name, headers[name]) for name in sorted(TAG_HEADERS) if name in headers]
+    digest = blake2b(b" ".join([request.target, *tags]) + b"\n" + request.body, digest_size=16)
     return Once(key, digest.digest())
 
 
-class Transactions:
-    """Executes transactions for all connections."""
+def open_tables(call: Call, what: str, *lists: Sequence[rows.Operation | rows.Condition]) -> AsyncClient:
+    """A client for these operations. Raises TooLarge, and AccessDeniedError if one of them lacks its right."""
+    if (count := max(map(len, lists))) > BATCH_OPERATIONS_MAX:
+        raise TooLarge(f"the {what} has {count} operations; the maximum is {BATCH_OPERATIONS_MAX}")
+    reads = (rows.Get, rows.Condition)
+    return call.open_all([(Right.READ if isinstance(one, reads) else Right.WRITE, one.table) for one in chain(*lists)])
 
-    def __init__(self, client: AsyncClient) -> None:
+
+async def in_turns(items: Iterable[T]) -> AsyncIterator[T]:
+    """The items. Other clients are served between every few of them."""
+    for count, item in enumerate(items, 1):
+        yield item
+        if count % _OPERATIONS_IN_A_TURN == 0:
+            await asyncio.sleep(0)
+
+
+async def run(call: Call, body: TransactionBody, once: Once | None) -> Result:
+    """Execute the transaction; after a conflict with another write, again. Raises Conflict after the timeout."""
+    parts = (body.conditions, body.then, body.otherwise)
+    client = open_tables(call, "transaction", *parts)
+    if once is not None and not any(call.may(Right.WRITE, one.table) for one in chain(*parts)):
+        once = None  # the request changes nothing, and a reader must not fill the table of responses
+    if once is not None:
+        call.open_own(REQUESTS_TABLE)
+    attempts = _Attempts(call, client, body, once)
+    try:
+        return await transact(client, lambda txn: attempts.run(txn, KEPT_S), _TIMEOUT_S)
+    except InvalidRequest as error:
+        if once is None or isinstance(error, KeyReused) or error.effect != "none":
+            raise
+    # The shard of the response may have its maximum of rows with a TTL. Any other cause gives the same error again.
+    return await transact(client, lambda txn: attempts.run(txn, None), _TIMEOUT_S)
+
+
+class _Attempts:
+    """The attempts of one transaction."""
+
+    def __init__(self, call: Call, client: AsyncClient, body: TransactionBody, once: Once | None) -> None:
+        self._call = call
         self._client = client
+        self._body = body
+        self._once = once
+        self._budget = call.budget()
 
-    async def run(self, body: TransactionBody, once: Once | None = None) -> Result:
-        """Execute the transaction; after a conflict with another write, again. Raises Conflict after the timeout."""
-        try:
-            return await transact(self._client, lambda txn: self._attempt(txn, body, once, KEPT_S), _TIMEOUT_S)
-        except InvalidRequest as error:
-            if once is None or isinstance(error, KeyReused) or error.effect != "none":
-                raise
-        # The shard of the response may have its maximum of rows with a TTL. Any other cause gives the same error again.
-        return await transact(self._client, lambda txn: self._attempt(txn, body, once, None), _TIMEOUT_S)
-
-    async def _attempt(
-        self, txn: AsyncTransaction, body: TransactionBody, once: Once | None, kept_s: float | None
-    ) -> Result:
-        if once is not None and (earlier := await self._earlier(txn, once)) is not None:
+    async def run(self, txn: AsyncTransaction, kept_s: float | None) -> Result:
+        body, once = self._body, self._once
+        place = await self._earlier(txn, once) if once is not None else b""
+        if isinstance(place, Result):
             txn.cancel()
-            return earlier
+            return place
         values = await _read(txn, body.conditions)
         succeeded = all(
             one.holds(txn.version_read(one.name(), table=one.table), value)
@@ -96,25 +136,45 @@ class Transactions:
         )
         operations = body.then if succeeded else body.otherwise
         await _read(txn, [one for one in operations if not isinstance(one, rows.Put)])
-        result = Result(succeeded, [await _execute(txn, one) for one in operations])
+        result = Result(succeeded, [])
+        self._budget.release()
+        async for operation in in_turns(operations):
+            result.results.append(await _execute(txn, operation))
+            rows.encoded(result.results[-1], self._budget)
+            if error := self._budget.excess():
+                raise error
         if once is not None:
-            stored = msgspec.msgpack.encode(Stored(once.fingerprint, result))
-            txn.put(once.key, stored, table=REQUESTS_TABLE, ttl_s=kept_s)
+            stored = msgspec.msgpack.encode(Stored(once.fingerprint, result, self._call.user))
+            txn.put(place, stored, table=REQUESTS_TABLE, ttl_s=kept_s)
         return result
 
-    async def _earlier(self, txn: AsyncTransaction, once: Once) -> Result | None:
-        """The response to an earlier request with this key."""
+    async def _earlier(self, txn: AsyncTransaction, once: Once) -> Result | bytes:
+        """The response to an earlier request of the user with this key, or else the key of the row for the response.
+
+        The first user of a key gets the row of that name, where gateways of release 0.2.0 look. Each further user gets
+        a row of its own, with a line end in its key, which no header has.
+        """
+        user = self._call.user
+        keys = [once.key, b"%b\n%b" % (once.key, user.encode())][: 2 if self._call.has_users else 1]
         try:
-            value = await txn.get(once.key, table=REQUESTS_TABLE)
+            values = await txn.mget(keys, table=REQUESTS_TABLE)
         except NoSuchTable:
             await self._client.create_table(REQUESTS_TABLE, if_not_exists=True)
-            value = await txn.get(once.key, table=REQUESTS_TABLE)
-        if value is None:
-            return None
-        stored = _stored.decode(value)
-        if stored.fingerprint != once.fingerprint:
-            raise KeyReused("another request had the same Idempotency-Key")
-        return stored.result
+            values = await txn.mget(keys, table=REQUESTS_TABLE)
+        for stored in filter(None, map(_decoded, reversed(values.values()))):
+            if stored.fingerprint == once.fingerprint and stored.user in (user, None):
+                return stored.result
+            if (stored.user or "") == user:
+                raise KeyReused("another request had the same Idempotency-Key")
+        return keys[0] if values[once.key] is None else keys[-1]
+
+
+def _decoded(value: bytes | None) -> Stored | None:
+    """None: there is no row, or another program has written it."""
+    try:
+        return _stored.decode(value) if value is not None else None
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return None
 
 
 async def _read(txn: AsyncTransaction, named: Sequence[rows.Condition | rows.Operation]) -> list[bytes | None]:

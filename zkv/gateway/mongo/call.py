@@ -160,6 +160,7 @@ class Call:
         """Check the login and the right on the cluster. The store checks those on documents when it opens them."""
         caller, declared = self.caller, self.declared
         if declared.right is not Needs.NOTHING and not caller.is_admitted:
+            caller.access.require_rules()
             raise DocumentError(f"Command {self.name} requires authentication", Code.Unauthorized)
         if declared.on_cluster is not None:
             caller.require(declared.on_cluster, CLUSTER)

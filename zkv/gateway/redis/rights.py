@@ -5,7 +5,7 @@ from typing import Final
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import LoginRefused
 from zkv.gateway.access.access import Access
-from zkv.gateway.access.logins import Login, TooManyFailures
+from zkv.gateway.access.logins import Login, LoginPostponed
 from zkv.gateway.redis.commands.needs import INSPECT, LISTEN, MANAGE
 from zkv.gateway.redis.commands.registry import Command
 from zkv.gateway.redis.data.known_scripts import STORED
@@ -49,7 +49,8 @@ class Rights:
         access, name, text = self.access, user.decode(errors="replace"), password.decode(errors="surrogateescape")
         try:
             self.login = await access.logins.check(name, text, access.rules, self._host)
-        except TooManyFailures as error:
+        except LoginPostponed as error:
+            self._require_rules()
             raise RedisError(f"WRONGPASS {error}") from error
         except LoginRefused as error:
             raise RedisError(WRONG_PASSWORD) from error
@@ -60,6 +61,7 @@ class Rights:
         if not self.access.has_users or not need.needs_login:
             return
         if not self.is_admitted:
+            self._require_rules()
             raise RedisError("NOAUTH Authentication required.")
         self._require(need.right, (_TABLES[database],) if need.tables is None else need.tables, command.name)
 
@@ -103,10 +105,15 @@ class Rights:
         """Whether the client is an administrator."""
         return self.access.permits(self.login, MANAGE.right, CLUSTER)
 
+    def _require_rules(self) -> None:
+        if self.access.failure is not None:
+            raise RedisError(f"ERR {self.access.logins.refusal}; {self.access.failure.advice}")
+
     def _require(self, right: Right, tables: tuple[str, ...], name: str = "") -> None:
         """`name`: of the command that declares the right; empty: the data is opened now."""
         for table in tables:
             if not self.access.decide(self.login, right, (table,), self._host, name or "open"):
+                self._require_rules()
                 where = f"table {table}" if table != CLUSTER else "all tables (*)"
                 action = f"run the '{name}' command" if name else "access the data"
                 what = f"User {self.user} has no permissions to {action}"

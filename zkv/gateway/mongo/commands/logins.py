@@ -8,7 +8,7 @@ from bson import Binary
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import LoginRefused
 from zkv.documents.errors import Code, DocumentError
-from zkv.gateway.access.logins import TooManyFailures
+from zkv.gateway.access.logins import LoginPostponed
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, INTEGER, TEXT
@@ -77,7 +77,7 @@ async def proceed(call: Call) -> Reply:
     proof = _payload(call.command.get("payload"))
     try:
         peer.login, reply = await call.gateway.access.logins.finish_scram(conversation, proof, peer.host)
-    except TooManyFailures as error:
+    except LoginPostponed as error:
         raise DocumentError(f"Authentication failed: {error}", Code.AuthenticationFailed) from error
     except LoginRefused as error:
         raise DocumentError("Authentication failed.", Code.AuthenticationFailed) from error

@@ -1,0 +1,160 @@
+"""One request as its handler sees it. The handler reaches the cluster only through the tables that it opens here."""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from zkv.client.aio import AsyncClient
+from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.client.request import READ, KeyRequest
+from zkv.errors import AccessDeniedError, ZkvError
+from zkv.gateway.access.access import Access
+from zkv.gateway.access.caller import Caller
+from zkv.gateway.access.logins import Login
+from zkv.gateway.http.budget import Budget, SharedBudget
+from zkv.gateway.http.caller_client import CallerClient, Use
+from zkv.gateway.http.connection import Pending
+from zkv.gateway.http.messages import Request, Response
+from zkv.gateway.http.problems import LoginRequired
+from zkv.gateway.http.routes import Needs, Route
+
+T = TypeVar("T")
+Failure = Callable[[ZkvError], Response]
+
+_INCLUDED: Final[dict[Right | Needs | None, tuple[Right, ...]]] = {
+    Right.READ: (Right.READ,),
+    Right.WRITE: (Right.READ, Right.WRITE),
+    Right.ADMIN: (Right.READ, Right.WRITE, Right.ADMIN),
+}
+_ON_CLUSTER: Final[dict[Right | Needs, Right]] = {Needs.READ_CLUSTER: Right.READ, Needs.MANAGE_CLUSTER: Right.ADMIN}
+
+
+class Shared(NamedTuple):
+    """What all calls of a service share. `failure` makes the response for an error."""
+
+    client: AsyncClient
+    access: Access
+    failure: Failure
+    budget: SharedBudget
+
+
+class Call:
+    """`login` None: the client has none. `query`: the parameters of the URL, which the route has declared."""
+
+    __slots__ = ("_budgets", "_client", "_opened", "_own", "_rules", "_shared", "login", "query", "request", "route")
+
+    def __init__(
+        self, shared: Shared, route: Route, request: Request, login: Login | None, query: Mapping[str, str]
+    ) -> None:
+        self._shared = shared
+        self.route = route
+        self.request = request
+        self.login = login
+        self.query = query
+        self._rules = shared.access.rules  # by which the opened tables were checked last
+        self._opened: dict[str, Right] = {}
+        self._own = ""
+        self._client: CallerClient | None = None
+        self._budgets: tuple[Budget, ...] = ()
+        if type(route.right) is Needs and route.right in _ON_CLUSTER:
+            self._open(_ON_CLUSTER[route.right], CLUSTER)
+
+    @property
+    def user(self) -> str:
+        """The owner of what the request leaves behind. "": it has no login."""
+        return self.login.user if self.login is not None else ""
+
+    @property
+    def has_users(self) -> bool:
+        """Whether other requests can be of other users."""
+        return self._shared.access.has_users
+
+    def may(self, right: Right, table: str) -> bool:
+        """Whether the caller has the right."""
+        return self._shared.access.permits(self.login, right, table)
+
+    def open(self, table: str) -> AsyncClient:
+        """A client for one table, with the right of the route. Raises AccessDeniedError."""
+        assert isinstance(self.route.right, Right), "the route has no right on tables"
+        return self.open_all([(self.route.right, table)])
+
+    def open_all(self, uses: Sequence[Use]) -> AsyncClient:
+        """A client for several tables, each with a right up to that of the route. Raises AccessDeniedError."""
+        for right, table in uses:
+            assert right in _INCLUDED[self.route.right], "the route has declared a lower right"
+            self._open(right, table)
+        return self._caller_client()
+
+    def open_cluster(self) -> AsyncClient:
+        """A client for the shard map and the status; with MANAGE_CLUSTER, also for nodes and replicas."""
+        assert isinstance(self.route.right, Needs), "the route needs a right on a table"
+        return self._caller_client()
+
+    def open_own(self, table: str) -> None:
+        """Let the client use a table that the gateway keeps for itself. The caller does not choose its keys freely."""
+        self._own = table
+
+    def submit(
+        self, request: KeyRequest[T], convert: Callable[[T], Response], failure: Failure | None = None
+    ) -> Pending:
+        """Open the table of a request and send it. That needs neither a task nor a client, so it costs less."""
+        is_read = request.kind == READ
+        assert self.route.right is (Right.READ if is_read else Right.WRITE), "the route has declared another right"
+        self._open(Right.READ if is_read else Right.WRITE, request.table)
+        future = self._shared.client.ask(request)
+        return Pending(future, partial(self._confirmed, convert) if is_read else convert, failure)
+
+    def budget(self) -> Budget:
+        """A new count of bytes, which ends with the call."""
+        self._budgets += (Budget(self._shared.budget),)
+        return self._budgets[-1]
+
+    def confirm(self) -> None:
+        """After a wait: raise ZkvError if the login has ended, or the right on a table that was opened."""
+        access = self._shared.access
+        if not access.has_users or self.route.right is Needs.NO_LOGIN:
+            return
+        access.require_rules()
+        if not access.is_admitted(self.login):
+            raise LoginRequired("the login has ended: the token has expired, or the users have changed")
+        if access.rules is not self._rules:
+            for table, right in self._opened.items():
+                self._require(right, table)
+            self._rules = access.rules
+
+    def finish(self) -> None:
+        """The response is complete, or the client has disconnected."""
+        if self._client is not None:
+            self._client.cancel_reads()
+        for budget in self._budgets:
+            budget.release()
+
+    def _open(self, right: Right, table: str) -> None:
+        before = self._opened.get(table)
+        if before is None or right not in _INCLUDED[before]:
+            if self._shared.access.has_users:
+                self._require(right, table)
+            self._opened[table] = right
+
+    def _require(self, right: Right, table: str) -> None:
+        access = self._shared.access
+        if right is Right.ADMIN or not access.permits(self.login, right, table):  # then the audit log gets it
+            Caller(access, self.login, host=self.request.host, command=self.route.name).require(right, table)
+
+    def _caller_client(self) -> AsyncClient:
+        if self._client is None:
+            self._client = CallerClient(self._shared.client, self._check, self.budget())
+        return self._client
+
+    def _check(self, uses: Sequence[Use]) -> None:
+        self.confirm()
+        for right, table in uses:
+            if right not in _INCLUDED.get(self._opened.get(table), ()) and not (table and table == self._own):
+                raise AccessDeniedError(f"{self.route.name} has not opened table {table!r} with the right {right}")
+
+    def _confirmed(self, convert: Callable[[T], Response], result: T) -> Response:
+        try:
+            self.confirm()
+        except ZkvError as error:
+            return self._shared.failure(error)
+        return convert(result)

@@ -1,0 +1,129 @@
+"""The client of a handler. It uses only the tables that were opened, and only while the caller has the right."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from zkv.client.aio import AsyncClient
+from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.client.changefeeds.changefeed import ChangesRequest
+from zkv.core.client.operations import VersionedValue
+from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, Request
+from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
+from zkv.core.protocol.messages import CreateTable, DropTable
+from zkv.core.shard.atomic_batch import CheckVersion
+from zkv.errors import ZkvError
+from zkv.gateway.http import limits
+from zkv.gateway.http.budget import Budget
+
+T = TypeVar("T")
+Use = tuple[Right, str]  # of a table
+_LEAST_S: Final = 0.001
+
+
+def uses_of(request: Request[object]) -> Sequence[Use]:
+    """The rights that a request to the cluster needs. An unknown kind of request needs the highest one."""
+    match request:
+        case KeyRequest():
+            return [(Right.WRITE if request.kind == WRITE else Right.READ, request.table)]
+        case CommitRequest():
+            return [(Right.READ if type(one) is CheckVersion else Right.WRITE, table) for table, one in request.items]
+        case ChangesRequest():
+            return [(Right.READ, request.feed.table)]
+        case AdminRequest(command=None) | SnapshotRequest(tables=("",)):  # the shard map and the status
+            return []
+        case AdminRequest(command=CreateTable(name=name) | DropTable(name=name)):
+            return [(Right.ADMIN, name)]
+        case _:
+            return [(Right.ADMIN, CLUSTER)]
+
+
+class CallerClient(AsyncClient):
+    """Uses the connections of `client`. `check` raises ZkvError if the caller may not use these tables now.
+
+    Each request is checked before it is sent, and a read again when its result arrives. The values of reads that are
+    requested together count for `budget`. Above it, further ones fail and are not sent.
+    """
+
+    def __init__(self, client: AsyncClient, check: Callable[[Sequence[Use]], None], budget: Budget) -> None:
+        self._timeout_ms, self._io = client._timeout_ms, client._io
+        self._client = client
+        self._check = check
+        self._budget = budget
+        self._loop = asyncio.get_running_loop()
+        self._queued: deque[tuple[Request[Any], float, asyncio.Future[Any]]] = deque()  # with their deadlines
+        self._sent: dict[asyncio.Future[Any], None] = {}
+
+    def ask(self, request: Request[T], *, timeout_s: float | None = None) -> "asyncio.Future[T]":
+        """Submit a request. A refusal is the outcome of the future, like any other error."""
+        uses = uses_of(request)
+        if not uses:
+            return self._client.ask(request, timeout_s=timeout_s)
+        try:
+            self._check(uses)
+        except ZkvError as error:
+            return _failed(self._loop.create_future(), error)
+        if any(right is not Right.READ for right, _ in uses):
+            return self._client.ask(request, timeout_s=timeout_s)
+        if not self._sent:
+            self._budget.release()
+        result: asyncio.Future[T] = self._loop.create_future()
+        if len(self._sent) < limits.READS_IN_FLIGHT:
+            self._send(request, timeout_s, result)
+        else:
+            self._queued.append((request, self._loop.time() + (timeout_s or self._timeout_ms / 1_000), result))
+        return result
+
+    def cancel_reads(self) -> None:
+        """The request of the caller has ended."""
+        self._queued.clear()
+        while self._sent:
+            self._sent.popitem()[0].cancel()
+
+    async def close(self) -> None:
+        """The connections stay open: other callers use them."""
+        self.cancel_reads()
+
+    def _send(self, request: Request[T], timeout_s: float | None, result: "asyncio.Future[T]") -> None:
+        sent = self._client.ask(request, timeout_s=timeout_s)
+        self._sent[sent] = None
+        sent.add_done_callback(partial(self._arrived, result))
+
+    def _arrived(self, result: "asyncio.Future[Any]", sent: "asyncio.Future[Any]") -> None:
+        error = None if sent.cancelled() else sent.exception()
+        if sent not in self._sent:
+            result.cancel()
+            return
+        del self._sent[sent]
+        if not result.done() and (error := error or self._refusal(sent.result())):
+            _failed(result, error)
+        elif not result.done():
+            result.set_result(sent.result())
+        while self._queued and len(self._sent) < limits.READS_IN_FLIGHT:
+            request, deadline_s, waiting = self._queued.popleft()
+            if waiting.done():
+                continue
+            if refusal := self._budget.excess():
+                _failed(waiting, refusal)
+            else:
+                self._send(request, max(deadline_s - self._loop.time(), _LEAST_S), waiting)
+
+    def _refusal(self, outcome: object) -> ZkvError | None:
+        """Why the caller does not get the result of a read."""
+        try:
+            self._check(())
+        except ZkvError as error:
+            return error
+        if not isinstance(outcome, VersionedValue):
+            return None
+        if self._budget.excess() is None:
+            self._budget.add(len(outcome.value))
+        return self._budget.excess()
+
+
+def _failed(future: "asyncio.Future[T]", error: BaseException) -> "asyncio.Future[T]":
+    future.set_exception(error)
+    future.exception()  # a caller that stops at the first error leaves no line in the log for the others
+    return future

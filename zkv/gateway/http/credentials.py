@@ -1,0 +1,80 @@
+"""The logins of one HTTP connection. Each request has a password (Basic authentication) or a token."""
+
+from base64 import b64decode
+from typing import Final
+
+from zkv.core.access.scram import LoginRefused
+from zkv.errors import Overloaded
+from zkv.gateway.access.access import Access
+from zkv.gateway.access.logins import Login, LoginPostponed
+from zkv.gateway.http.messages import Request
+from zkv.gateway.http.problems import LoginRequired
+
+_KEPT_MAX: Final = 16  # a proxy sends the requests of several users
+_KEPT_BYTES_MAX: Final = 1024  # of one header
+
+
+class Credentials:
+    """A password that the connection has proved stays valid on it, also while failures of other clients limit logins.
+
+    Behind a proxy, a guess can arrive on this connection, and it is then compared in spite of the limit. So another
+    password for the same user counts as a failure, and the connection must prove the right one again.
+    """
+
+    def __init__(self, access: Access) -> None:
+        self._access = access
+        self._proved: dict[bytes, Login] = {}  # by the header
+
+    def known(self, request: Request) -> Login | None:
+        """The login of a request that needs no check of a password. Raises LoginRequired."""
+        header, rules = request.headers.get(b"authorization", b""), self._access.rules
+        login = self._proved.get(header)
+        if login is not None and login.is_valid(rules):
+            return login
+        scheme, _, credentials = header.partition(b" ")
+        if scheme.lower() == b"bearer":
+            return self._of_token(credentials.strip())
+        if scheme.lower() != b"basic":
+            raise LoginRequired("this gateway serves only users of the cluster")
+        user, logins = _user_and_password(header)[0], self._access.logins
+        others = {known: login for known, login in self._proved.items() if login.user != user}
+        if len(others) < len(self._proved) and logins.is_limited(user, request.host):
+            logins.count_failure(user, request.host)
+        self._proved = others
+        return None
+
+    async def check(self, request: Request) -> Login:
+        """Check the password of a request for which `known` has returned None. Raises ZkvError."""
+        header, host = request.headers[b"authorization"], request.host
+        user, password = _user_and_password(header)
+        try:
+            login = await self._access.logins.check(user, password, self._access.rules, host)
+        except LoginPostponed as error:
+            raise Overloaded(str(error), retry_ms=int(error.wait_s * 1_000)) from error
+        except LoginRefused as error:
+            raise LoginRequired(str(error)) from error
+        if len(self._proved) >= _KEPT_MAX:
+            self._proved.clear()
+        if len(header) <= _KEPT_BYTES_MAX:
+            self._proved[header] = login
+        return login
+
+    def _of_token(self, text: bytes) -> Login:
+        rules = self._access.rules
+        try:
+            token = bytes.fromhex(text.decode("latin-1"))
+        except ValueError:
+            token = b""
+        user = rules.user_of(token)
+        verifier = rules.verifier(user)
+        if verifier is None:
+            raise LoginRequired("the token is invalid: it has expired, or its user was removed or has a new password")
+        return Login(user, verifier.stored_key, rules.expiry_of(token))
+
+
+def _user_and_password(header: bytes) -> tuple[str, str]:
+    try:
+        user, _, password = b64decode(header.partition(b" ")[2].strip(), validate=True).decode().partition(":")
+    except ValueError:
+        return "", ""
+    return user, password

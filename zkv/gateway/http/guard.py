@@ -1,0 +1,138 @@
+"""What each request passes before and after its handler: host, origin, login, parameters, conditions and rights."""
+
+from collections.abc import AsyncGenerator, Coroutine, Mapping, Sequence
+from contextlib import aclosing
+from functools import partial
+from types import MappingProxyType
+from typing import Final
+
+from zkv.client.aio import AsyncClient
+from zkv.errors import InvalidRequest, ZkvError
+from zkv.gateway.access.access import Access
+from zkv.gateway.access.logins import Login
+from zkv.gateway.http import conditions
+from zkv.gateway.http.budget import SharedBudget
+from zkv.gateway.http.call import Call, Failure, Shared
+from zkv.gateway.http.connection import Answer, Handler, Pending
+from zkv.gateway.http.credentials import Credentials
+from zkv.gateway.http.messages import EVENTS, Request, Response, to_json
+from zkv.gateway.http.origins import require_local_name, require_own_page
+from zkv.gateway.http.problems import members, status_of
+from zkv.gateway.http.router import Router
+from zkv.gateway.http.routes import Needs, Route
+from zkv.gateway.service import Listener
+from zkv.server.exposure import is_loopback
+
+_NO_QUERY: Final[Mapping[str, str]] = MappingProxyType({})
+
+
+class _Peer:
+    """What is known of one connection. `host`: its last header Host, which was accepted."""
+
+    __slots__ = ("credentials", "host", "is_loopback", "router")
+
+    def __init__(self, router: Router, listener: Listener, access: Access) -> None:
+        self.router = router
+        self.is_loopback = is_loopback(str(listener).lower())
+        self.credentials = Credentials(access)
+        self.host: bytes | None = None
+
+
+class Guard:
+    """Keeps the client of a service, which has all rights. `failure` makes the response for an error."""
+
+    def __init__(self, client: AsyncClient, access: Access, failure: Failure) -> None:
+        self._access = access
+        self._shared = Shared(client, access, failure, SharedBudget())
+
+    def handler(self, router: Router, listener: Listener) -> Handler:
+        """The function that answers the requests of a new connection."""
+        return partial(self._answer, _Peer(router, listener, self._access))
+
+    def _answer(self, peer: _Peer, request: Request) -> Answer:
+        access, headers = self._access, request.headers
+        host = headers.get(b"host")
+        if host != peer.host and host is not None and peer.is_loopback:
+            require_local_name(host, access.options.allowed_hosts)
+            peer.host = host
+        require_own_page(request)
+        found = peer.router.find(request)
+        if isinstance(found, Response):
+            return found
+        route, variables = found
+        login = None
+        if access.has_users:
+            access.require_rules()
+            is_anonymous = access.options.serves_anonymous and b"authorization" not in headers
+            if route.right is not Needs.NO_LOGIN and not is_anonymous:
+                login = peer.credentials.known(request)
+                if login is None:
+                    return self._after_login(peer.credentials, route, request, variables)
+        return self._call(route, request, variables, login)
+
+    async def _after_login(
+        self, credentials: Credentials, route: Route, request: Request, variables: Sequence[bytes]
+    ) -> Response:
+        answer = self._call(route, request, variables, await credentials.check(request))
+        if isinstance(answer, Response):
+            return answer
+        if not isinstance(answer, Pending):
+            return await answer
+        try:
+            return answer.convert(await answer.future)
+        except ZkvError as error:
+            if answer.failure is None:
+                raise
+            return answer.failure(error)
+
+    def _call(self, route: Route, request: Request, variables: Sequence[bytes], login: Login | None) -> Answer:
+        request.has_login = login is not None
+        call = Call(
+            self._shared, route, request, login, _query(request, route) if b"?" in request.target else _NO_QUERY
+        )
+        if login is not None:
+            call.confirm()
+        if not conditions.HEADERS.isdisjoint(request.headers):
+            conditions.require_usable(request, has_versions=route.has_versions)
+        answer: Answer = route.handler(call, *variables)
+        return answer if isinstance(answer, tuple) else _finished(call, answer)  # Response and Pending are tuples
+
+
+def _query(request: Request, route: Route) -> Mapping[str, str]:
+    query = request.query()
+    unknown = sorted(query.keys() - {*route.query})
+    if unknown:
+        known = ", ".join(route.query) or "none"
+        raise InvalidRequest(f"there is no parameter {unknown[0]!a} here; there are: {known}")
+    return query
+
+
+async def _finished(call: Call, handler: Coroutine[object, object, Response]) -> Response:
+    """The handler has waited, so a read needs its rights again. A write has taken effect, and its response says so."""
+    try:
+        response = await handler
+        if call.route.method == "GET":
+            call.confirm()
+    except BaseException:
+        call.finish()
+        raise
+    if response.stream is None:
+        call.finish()
+        return response
+    return response._replace(stream=_while_permitted(call, response.stream, response.content_type))
+
+
+async def _while_permitted(
+    call: Call, parts: AsyncGenerator[bytes, None], content_type: str
+) -> AsyncGenerator[bytes, None]:
+    """The parts of a stream, until the caller loses the right to it. Then the last part says why."""
+    try:
+        async with aclosing(parts):
+            async for part in parts:
+                call.confirm()
+                yield part
+    except ZkvError as error:
+        last = to_json({"complete": False, "problem": members(error, status_of(error))})
+        yield b"event: problem\ndata: %b\n" % last if content_type == EVENTS else last
+    finally:
+        call.finish()

@@ -5,6 +5,7 @@ simple string such as OK. The classes below are the other types.
 """
 
 from collections.abc import Iterable
+from itertools import chain
 from typing import Final
 
 from zkv.gateway.redis import limits
@@ -49,6 +50,7 @@ OK: Final = "OK"
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 SYNTAX_ERROR: Final = "ERR syntax error"
 ELEMENT_BYTES: Final = 16  # of an element of a reply, besides its text
+_KNOWN_BYTES: Final = 1_024
 
 
 def above_limit(what: str, limit: int, unit: str = "bytes") -> RedisError:
@@ -56,17 +58,25 @@ def above_limit(what: str, limit: int, unit: str = "bytes") -> RedisError:
     return RedisError(f"ERR {what} is larger than {limit} {unit}, the maximum of zkv")
 
 
-def reply_bytes(reply: Reply, room: int) -> int:
-    """About the size of the encoded reply, which can repeat one value many times. It stops to count above `room`."""
+def reply_bytes(reply: Reply, room: int, known: dict[int, int] | None = None) -> int:
+    """About the size of the encoded reply, which can repeat one value many times. It stops to count above `room`.
+
+    `known`: the sizes of large parts by their identity, so that a repeated one is measured once.
+    """
     if isinstance(reply, bytes):
         return len(reply) + ELEMENT_BYTES
     if not isinstance(reply, (list, tuple, dict)):
         return ELEMENT_BYTES + (len(str(reply)) if isinstance(reply, (str, RedisError)) else 0)
+    known = {} if known is None else known
+    if id(reply) in known:
+        return known[id(reply)]
     size = ELEMENT_BYTES
-    for one in reply.items() if isinstance(reply, dict) else reply:
-        size += len(one) + ELEMENT_BYTES if type(one) is bytes else reply_bytes(one, room - size)
+    for one in chain(reply, reply.values()) if isinstance(reply, dict) else reply:
+        size += len(one) + ELEMENT_BYTES if type(one) is bytes else reply_bytes(one, room - size, known)
         if size > room:
             break
+    if size > _KNOWN_BYTES:
+        known[id(reply)] = size
     return size
 
 

@@ -51,12 +51,12 @@ def _sort(c: Context, key: bytes, words: Sequence[bytes], *, may_store: bool) ->
         else:
             raise RedisError(SYNTAX_ERROR)
     elements = _elements(c, key)
+    check_passes(min(len(elements), count if count >= 0 else len(elements)) * len(gets), len(elements))
     if by is None or b"*" in by:
         elements = _sorted(c, elements, by, is_alpha="ALPHA" in flags, is_descending="DESC" in flags)
     elif "DESC" in flags:
         elements.reverse()
     elements = elements[offset : offset + count if count >= 0 else None]
-    check_passes(len(elements) * len(gets), len(elements))
     look_ups = [_look_up(c, pattern) for pattern in gets or (b"#",)]
     found = [look_up(element) for element in elements for look_up in look_ups]
     if target is None:

@@ -39,7 +39,9 @@ class Connection(asyncio.Transport):
         return False
 
     def close(self):
-        pass
+        asyncio.get_running_loop().call_soon(self._protocol.connection_lost, None)
+
+    abort = close
 
     async def __call__(self, *words):
         return (await self.pipeline(words))[0]

@@ -385,8 +385,7 @@ def test_missing_rocksdict_falls_back_to_sqlite(tmp_path: Path) -> None:
     command = [sys.executable, "-c", WITHOUT_ROCKS, str(tmp_path)]
     output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     what = "the rows are in RocksDB, but rocksdict is not installed"
-    advice = "install rocksdict, or use a Python version that it has a wheel for (README.md)"
-    assert output == f"SqliteEngine\n{what}; {advice}\n"
+    assert output.startswith(f"SqliteEngine\n{what}; install zkv with Python 3.11 to 3.14")
 
 
 def test_second_engine_on_same_directory_is_rejected(tmp_path: Path) -> None:

@@ -341,3 +341,27 @@ def test_damaged_byte_in_identity_is_corruption(tmp_path: Path) -> None:
     file.write_bytes(file.read_bytes().replace(b"node1", b"n\xefde1"))
     with pytest.raises(CorruptionError, match=r"identity\.json cannot be read"):
         open_dir(tmp_path)
+
+
+def mode_of(path: Path) -> int:
+    return path.stat().st_mode & 0o777
+
+
+def test_directory_becomes_private_unless_it_is_refused(tmp_path: Path) -> None:
+    create_joined(path := tmp_path / "node1")
+    assert mode_of(path) == 0o700
+    path.chmod(0o755)
+    with pytest.raises(StorageError, match="belongs to"):
+        open_dir(path, name="node2")
+    assert mode_of(path) == 0o755
+    open_dir(path).close()
+    assert mode_of(path) == 0o700
+
+
+def test_directory_of_another_user_gives_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    tmp_path.chmod(0o775)
+    monkeypatch.setattr(os, "geteuid", lambda: tmp_path.stat().st_uid + 1)
+    open_dir(tmp_path).close()
+    assert (mode_of(tmp_path), "chmod 700" in caplog.text) == (0o775, True)

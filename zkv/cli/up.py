@@ -23,6 +23,7 @@ from zkv.cli.render import note, show_table
 from zkv.errors import ConditionFailed, StartError, ZkvError
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, VARIABLE, add_client_file, make_key_files
 from zkv.server.settings import without_settings
+from zkv.storage.data_dir import make_private
 from zkv.testing.health import serves
 from zkv.testing.ports import is_free
 
@@ -195,9 +196,11 @@ def _from_here(path: Path) -> Path:
 def _lock_data_dir(data: Path) -> TextIO:
     """Create the directory, check that it is writable, and lock it. Close the file to release the lock."""
     try:
-        data.mkdir(parents=True, exist_ok=True)
+        data.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=data):
             lock = (data / "up.lock").open("w")
+        if all(map(_is_of_cluster, data.iterdir())):  # else only the directories of the processes become private
+            make_private(data)
     except OSError as error:
         advice = "make it writable for this user, or choose another --data"
         raise StartError(f"cannot write in {data}: {error.strerror}", advice=advice) from error
@@ -209,6 +212,12 @@ def _lock_data_dir(data: Path) -> TextIO:
             f"{data} is in use by another `zkv up`", advice="stop that cluster, or choose another --data and --port"
         ) from None
     return lock
+
+
+def _is_of_cluster(path: Path) -> bool:
+    """Whether `zkv up` or one of its processes has made the file or directory."""
+    marks = ("identity.json", "up.lock")
+    return path.name == "up.lock" or path.suffix == ".keys" or any(os.access(path / name, os.F_OK) for name in marks)
 
 
 def _check_ports(ports: list[int]) -> None:

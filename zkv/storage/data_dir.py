@@ -13,9 +13,11 @@ The format number covers all files. A directory that is refused for any reason s
 
 import contextlib
 import fcntl
+import logging
 import os
 import secrets
 import shutil
+import stat
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -91,7 +93,7 @@ class DataDir:
         """
         owner = DirOwner(role, name)
         try:
-            path.mkdir(parents=True, exist_ok=True)
+            path.mkdir(mode=0o700, parents=True, exist_ok=True)
             _check_owner(path, owner)
             lock = _acquire_lock(path)
         except OSError as error:
@@ -102,6 +104,7 @@ class DataDir:
         except BaseException:
             os.close(lock)
             raise
+        make_private(path)
         return cls(path, identity, lock)
 
     @property
@@ -206,6 +209,22 @@ def _acquire_lock(path: Path) -> int:
     os.ftruncate(lock, 0)
     os.pwrite(lock, f"{os.getpid()}\n".encode(), 0)
     return lock
+
+
+def make_private(path: Path) -> None:
+    """Take all permissions on a directory from other users, or log a warning. Its files have the secrets of logins."""
+    try:
+        status = path.stat()
+        if not status.st_mode & (stat.S_IRWXG | stat.S_IRWXO):
+            return
+        if status.st_uid == os.geteuid() and not status.st_mode & stat.S_ISVTX:
+            path.chmod(stat.S_IMODE(status.st_mode) & ~(stat.S_IRWXG | stat.S_IRWXO))
+            return
+        reason = "it is shared, or belongs to another user"
+    except OSError as error:
+        reason = error.strerror or str(error)
+    what = "other users may be able to read the data in %s, whose mode stays (%s): use `chown` and `chmod 700`"
+    logging.getLogger("zkv").warning(what, path, reason)
 
 
 def _check_owner(path: Path, owner: DirOwner) -> DataDirIdentity | None:

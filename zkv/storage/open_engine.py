@@ -30,7 +30,8 @@ def open_engine(directory: Path, kind: Kind | None = None) -> Engine:
     if _rocks is None:
         raise StorageError(
             "the rows are in RocksDB, but rocksdict is not installed",
-            advice="install rocksdict, or use a Python version that it has a wheel for (README.md)",
+            advice="install zkv with Python 3.11 to 3.14, for which rocksdict has wheels; to change to SQLite, use "
+            "`zkv backup` there, and `zkv restore` in a new cluster",
         )
     return _rocks(directory)
 

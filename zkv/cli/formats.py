@@ -27,7 +27,7 @@ __all__ = [
 
 _TSV_HELP = (
     "key, TAB, value on each line. The value is everything after the first TAB. A newline in a row is escaped as "
-    "DLE n, a TAB in a key as DLE t, and DLE as DLE DLE. DLE is the control character 0x10; terminals do not show it."
+    "DLE n, a TAB in a key as DLE t, and DLE as DLE DLE. DLE is the control character 0x10; terminals show \\x10."
 )
 FORMATS_HELP = f"""tsv: {_TSV_HELP}
 

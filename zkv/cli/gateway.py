@@ -48,6 +48,7 @@ def gateway(
     anonymous: Annotated[
         bool, typer.Option("--anonymous", help="Serve clients without a login, too, until all programs have passwords.")
     ] = False,
+    allow_host: o.AllowHostOption = None,
     only_free: Annotated[
         bool, typer.Option("--only-free", help="Skip addresses that are in use, and protocols that are not installed.")
     ] = False,
@@ -82,7 +83,7 @@ def gateway(
         address,
         listeners,
         timeout_s=timeout,
-        access_options=AccessOptions(certificate, audit, anonymous),
+        access_options=AccessOptions(certificate, audit, anonymous, tuple(allow_host or ())),
         only_free=only_free,
         options=options,
     )

@@ -3,7 +3,7 @@
 import os
 import sys
 from importlib import import_module
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
 import typer
 from typer.main import get_command
@@ -12,6 +12,8 @@ from zkv import __version__, errors
 from zkv.cli.formats import FORMATS_HELP, ROWS_HELP
 from zkv.cli.options import FAILED, UNAVAILABLE, USAGE, add_keys_option
 from zkv.cli.render import note
+from zkv.cli.terminal import escaping_output
+from zkv.core.protocol.connection_string import without_passwords
 from zkv.server.exit_codes import Exit
 
 EXIT_CODES: dict[type[errors.ZkvError], int] = {
@@ -136,20 +138,33 @@ def run(arguments: list[str]) -> int:
         app = app_for(arguments[0] if arguments else "")
         command = get_command(app)
         add_keys_option(command)
+        _escape_output(command)
         status = command.main(args=arguments or ["--help"], prog_name="zkv", standalone_mode=False)
     except errors.ZkvError as error:
-        return _fail(str(error), EXIT_CODES[type(error)])
+        return _fail(str(error), EXIT_CODES[type(error)], arguments)
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)  # of the subcommand whose arguments are wrong
         help_command = f"{context.command_path if context is not None else 'zkv'} --help"
-        return _fail(f"{_usage_error(error, arguments)} (see `{help_command}`)", error.exit_code)
+        return _fail(f"{_usage_error(error, arguments)} (see `{help_command}`)", error.exit_code, arguments)
     except typer.Abort:
-        return _fail("cancelled", FAILED)
+        return _fail("cancelled", FAILED, arguments)
     except UnicodeEncodeError as error:  # in an argument or in the output
-        return _fail(f"{error.object[error.start : error.end]!r} cannot be encoded as {error.encoding}", USAGE)
+        return _fail(
+            f"{error.object[error.start : error.end]!r} cannot be encoded as {error.encoding}", USAGE, arguments
+        )
     except OSError as error:
-        return _fail(f"{error.filename}: {error.strerror}" if error.filename else error.strerror or str(error), FAILED)
+        return _fail(
+            f"{error.filename}: {error.strerror}" if error.filename else error.strerror or str(error), FAILED, arguments
+        )
     return status if isinstance(status, int) else 0
+
+
+def _escape_output(command: Any) -> None:
+    """Let each command run with `escaping_output`. The help is printed before, and keeps its colours."""
+    if command.callback is not None:
+        command.callback = escaping_output()(command.callback)
+    for inner in getattr(command, "commands", {}).values():
+        _escape_output(inner)
 
 
 def _usage_error(error: typer.TyperException, arguments: list[str]) -> str:
@@ -160,7 +175,11 @@ def _usage_error(error: typer.TyperException, arguments: list[str]) -> str:
     return what
 
 
-def _fail(line: str, code: int) -> int:
+def _fail(line: str, code: int, arguments: list[str]) -> int:
+    """The line can quote a connection string that stands in the wrong place."""
+    line = without_passwords(
+        line, [*arguments, *(text for name, text in os.environ.items() if name.startswith("ZKV_"))]
+    )
     if sys.stdout is not None:
         sys.stdout.flush()
     note(f"zkv: {' '.join(line.split())}")

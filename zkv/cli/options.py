@@ -54,6 +54,16 @@ AddressOption = Annotated[
         "--address", envvar="ZKV_ADDRESS", metavar="HOST:PORT[,...]", help="Addresses of coordinators or nodes."
     ),
 ]
+HOSTS_VARIABLE = "ZKV_ALLOW_HOST"
+AllowHostOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--allow-host",
+        envvar=HOSTS_VARIABLE,
+        metavar="NAME",
+        help="Serve HTTP on loopback also for this name in Host, such as that of a reverse proxy; * for any.",
+    ),
+]
 TableOption = Annotated[str, typer.Option("--table", "-t", metavar="NAME", help="Table.")]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 TimeoutOption = Annotated[
@@ -80,8 +90,6 @@ TIMEOUT_S = 5.0
 
 def connected(address: str, timeout_s: float = TIMEOUT_S) -> "zkv.Client":
     """Return a client for `--address`. Use it as a context manager."""
-    if not address.isprintable():  # invalid UTF-8 on the command line
-        raise InvalidRequest(f"an address is HOST:PORT, not {address!r}")
     return zkv.connect(address, timeout_s=timeout_s)
 
 
@@ -126,12 +134,14 @@ def _use_keys(context: object, parameter: object, path: str | None) -> None:
 def _use_target(context: object, parameter: object, address: str) -> str:
     """Return the addresses of a connection string alone, so that its password gets into no output or command line."""
     del context, parameter
-    if not isinstance(address, str) or not address.startswith("zkv://"):
+    if not isinstance(address, str) or not address:
         return address
+    from zkv.client.arguments import parse_addresses
     from zkv.core.protocol.connection_string import parse_target
     from zkv.net.keys import PASSWORD_VARIABLE, PROCESS_KEYS
 
     target = parse_target(address)
+    parse_addresses([target.addresses])  # what is left of a mistyped string can have the password
     if target.keys:
         PROCESS_KEYS.use(target.keys)
     if target.credentials is not None:

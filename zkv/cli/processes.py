@@ -1,10 +1,12 @@
 """Commands that run processes: coordinator, node and up."""
 
+import os
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from zkv.cli.options import HOSTS_VARIABLE, AllowHostOption
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.errors import StartError
 from zkv.server.logs import begin_logging
@@ -226,6 +228,7 @@ def up(
             "--secure", help="Accept only clients with keys. The first start makes them in the data directory."
         ),
     ] = False,
+    allow_host: AllowHostOption = None,
 ) -> None:
     """Run a coordinator and three nodes on this machine until Ctrl-C.
 
@@ -241,4 +244,6 @@ def up(
     default = Path("data") if procfile is None else procfile.parent / "data"
     directory = (default / "ha" if ha else default) if data is None else data
     cluster = LocalCluster(port, ha)
+    if allow_host:
+        os.environ[HOSTS_VARIABLE] = " ".join(allow_host)  # so that the gateway of a Procfile gets it, too
     raise typer.Exit(run_cluster(cluster, directory.absolute(), procfile, with_gateway=gateway, secure=secure))

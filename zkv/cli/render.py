@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import BinaryIO, TextIO
 
 from zkv.cli.formats import json_field
+from zkv.cli.terminal import escaped, unescaped_output
 
 _GAP = "  "  # between two columns
 
@@ -69,7 +70,7 @@ def _print_bold(line: str) -> None:
     from rich.console import Console
     from rich.text import Text
 
-    Console(highlight=False).print(Text(line, style="bold"), soft_wrap=True)
+    Console(file=unescaped_output(), highlight=False).print(Text(escaped(line), style="bold"), soft_wrap=True)
 
 
 def _width_of(text: str) -> int:
@@ -163,7 +164,7 @@ def data_output() -> BinaryIO:
 
 
 def print_bytes(data: bytes) -> None:
-    """Print the bytes unchanged, and a newline."""
+    """Print the bytes and a newline."""
     output = data_output()
     output.write(data + b"\n")
     output.flush()
@@ -172,4 +173,4 @@ def print_bytes(data: bytes) -> None:
 def note(text: str) -> None:
     """Print a message on stderr, so that it does not mix with data. Does nothing if stderr is closed."""
     if sys.stderr is not None:  # with `file=None`, `print` would use stdout
-        print(text, file=sys.stderr)
+        print(escaped(text) if is_terminal(sys.stderr) else text, file=sys.stderr)

@@ -1,14 +1,18 @@
 """Checks the addresses and timeouts that callers pass."""
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
 from zkv import limits
 from zkv.core.protocol.addresses import invalid_listen_address
+from zkv.core.protocol.connection_string import FORM
 from zkv.errors import InvalidRequest
 from zkv.net.keys import KeyFile as KeyFile  # for the clients
 
 Given = str | Iterable[str]  # "HOST:PORT", several of them separated by commas, or several strings
+_OF_LOGIN: Final = re.compile(r"[@/?=]")  # a comma in a password makes several addresses of it
+_WITHOUT_PASSWORD: Final = re.compile(r"(\[[^]]*\]|[^:]*)(:[0-9]{0,5})?")
 _TIMEOUT_S_MAX: Final = limits.DEADLINE_MS_MAX / 1_000
 
 
@@ -20,6 +24,9 @@ def parse_addresses(given: Iterable[Given]) -> tuple[str, ...]:
     addresses = tuple(dict.fromkeys(text.strip() for text in texts if text.strip()))
     for address in addresses:
         if (reason := invalid_listen_address(address)) is not None:
+            if any(map(_OF_LOGIN.search, addresses)) or not _WITHOUT_PASSWORD.fullmatch(address):
+                what = "an address is not HOST:PORT, and is not shown because it may have a password"
+                raise InvalidRequest(what, advice=f"give addresses, or one connection string: {FORM}")
             raise InvalidRequest(f"an address is HOST:PORT, not {address!r}: it {reason}")
     if not addresses:
         raise InvalidRequest("at least one address is required")
@@ -41,5 +48,5 @@ def _strings(given: Iterable[str]) -> list[str]:
     texts = list(given) if isinstance(given, Iterable) else [given]
     for text in texts:
         if not isinstance(text, str):
-            raise InvalidRequest(f"an address must be a str, not {text!r}")
+            raise InvalidRequest(f"an address must be a str, not {type(text).__name__}")
     return texts

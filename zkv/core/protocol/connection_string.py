@@ -1,12 +1,15 @@
 """Connection strings: zkv://USER:PASSWORD@HOST:PORT,HOST:PORT/?keys=FILE. A plain list of addresses is one too."""
 
+import re
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
 from zkv.errors import InvalidRequest
 
 SCHEME: Final = "zkv://"
-_FORM: Final = "zkv://USER:PASSWORD@HOST:PORT,HOST:PORT/?keys=FILE"
+FORM: Final = "zkv://USER:PASSWORD@HOST:PORT,HOST:PORT/?keys=FILE"
+_PASSWORD: Final = re.compile(r"(?:[A-Za-z]+://|\A)[^:]*:(?!//)(.+)@", re.DOTALL)
 
 
 class Credentials(NamedTuple):
@@ -36,8 +39,17 @@ def parse_target(text: str) -> Target:
     user, _, password = login.partition(":")
     options = parse_qsl(query, keep_blank_values=True)
     if any(name != "keys" for name, _ in options):
-        raise InvalidRequest(f"a connection string has only the option `keys`: its form is {_FORM}")
-    if at and not user:
-        raise InvalidRequest(f"the connection string names no user: its form is {_FORM}")
+        raise InvalidRequest(f"a connection string has only the option `keys`: its form is {FORM}")
+    if at and (not user or ":" in unquote(user)):
+        raise InvalidRequest(f"the connection string names no user: its form is {FORM}")
     credentials = Credentials(unquote(user), unquote(password)) if user else None
     return Target(addresses.rstrip("/"), credentials, dict(options).get("keys", ""))
+
+
+def without_passwords(text: str, given: Iterable[str]) -> str:
+    """A message without the passwords of these connection strings. It can quote parts of them between commas."""
+    for found in filter(None, map(_PASSWORD.search, given)):
+        parts = sorted([found[1], *filter(None, found[1].split(","))], key=len, reverse=True)
+        quoted = "|".join([re.escape(one) for part in parts for one in (part, repr(part)[1:-1])])
+        text = re.sub(rf"(?<=[:,'\"])(?:{quoted})(?=[@,'\"])", "...", text)
+    return text

@@ -1,0 +1,87 @@
+"""Keeps the text of users from controlling a terminal. A pipe or a file gets all bytes unchanged."""
+
+import codecs
+import io
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final, TextIO
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
+
+# C0 except TAB and line ends, DEL, C1, the controls of bidirectional text, and bytes that are not text.
+_CONTROL: Final = re.compile(
+    r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069\udc80-\udcff]|\r(?!\n)"
+)
+_SURROGATE: Final = 0xDC00  # plus a byte
+
+
+def escaped(text: str) -> str:
+    """The text with an escape for each control character. JSON stays valid, because it has no C0 in strings."""
+    return _CONTROL.sub(_escape, text)
+
+
+def _escape(found: re.Match[str]) -> str:
+    code = ord(found[0])
+    return f"\\x{code & 0xFF:02x}" if found[0] < " " or code > _SURROGATE else f"\\u{code:04x}"
+
+
+class _Escaping(io.RawIOBase):
+    """Writes to a terminal. A character can arrive in two writes."""
+
+    def __init__(self, terminal: TextIO) -> None:
+        self._terminal = terminal
+        self._decoder = codecs.getincrementaldecoder(terminal.encoding)("surrogateescape")
+
+    def writable(self) -> bool:
+        return True
+
+    def isatty(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return self._terminal.fileno()
+
+    def write(self, data: "ReadableBuffer", /) -> int:
+        self._show(self._decoder.decode(bytes(data)))
+        return memoryview(data).nbytes
+
+    def close(self) -> None:
+        """The terminal stays open."""
+        super().close()
+        self._show(self._decoder.decode(b"", final=True))
+
+    def _show(self, text: str) -> None:
+        if text:
+            self._terminal.write(escaped(text))
+            self._terminal.flush()
+
+
+class _Output(io.TextIOWrapper):
+    def __init__(self, terminal: TextIO) -> None:
+        buffer = io.BufferedWriter(_Escaping(terminal))
+        super().__init__(buffer, terminal.encoding, terminal.errors, line_buffering=True)
+        self.terminal = terminal
+
+
+@contextmanager
+def escaping_output() -> Iterator[None]:
+    """If stdout is a terminal, escape all text and bytes that are written to `sys.stdout` meanwhile."""
+    terminal = sys.stdout
+    if terminal is None or not terminal.isatty():
+        yield
+        return
+    with _Output(terminal) as output:
+        sys.stdout = output
+        try:
+            yield
+        finally:
+            sys.stdout = terminal
+
+
+def unescaped_output() -> TextIO:
+    """Stdout for the colours of zkv itself."""
+    sys.stdout.flush()
+    return sys.stdout.terminal if isinstance(sys.stdout, _Output) else sys.stdout

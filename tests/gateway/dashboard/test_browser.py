@@ -1,7 +1,4 @@
-"""The dashboard of a real cluster in Chromium, where `chromedriver` is on the PATH and selenium is installed."""
-
-import os
-import shutil
+"""The dashboard of a real cluster in Chromium."""
 
 import pytest
 
@@ -12,21 +9,6 @@ from zkv.testing.ports import ClaimedPorts
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 
 MARKUP = '<img src=x onerror="document.title=1">'
-OFFLINE = ("background-networking", "component-update", "sync", "quic", "gpu")
-
-
-@pytest.fixture
-def browser():
-    webdriver, driver = pytest.importorskip("selenium.webdriver"), shutil.which("chromedriver")
-    if driver is None:
-        pytest.skip("needs chromedriver")
-    options = webdriver.ChromeOptions()
-    for flag in ("--headless", *(f"--disable-{name}" for name in OFFLINE), *["--no-sandbox"][: os.geteuid() == 0]):
-        options.add_argument(flag)
-    options.add_argument("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
-    options.set_capability("goog:loggingPrefs", {"browser": "SEVERE"})
-    with webdriver.Chrome(options, webdriver.ChromeService(driver)) as started:
-        yield started
 
 
 def test_page_shows_keys_changes_and_failures_as_text(zkv_cluster, browser):

@@ -28,6 +28,7 @@ _SHOWN: Final = ("showCredentials", "showCustomData", "showPrivileges", "showAut
 async def start(call: Call) -> Reply:
     """Begin a login: return the challenge to the client's first message."""
     _require_users(call)
+    call.gateway.access.require_rules()
     return {**_challenge(call, call.command), "ok": 1.0}
 
 

@@ -78,9 +78,13 @@ async def test_a_long_pipeline_lets_other_connections_run(monkeypatch, protocol)
 @in_loop
 async def test_a_client_can_send_a_long_pipeline_before_it_reads(monkeypatch, protocol):
     monkeypatch.setattr(limits, "READ_AHEAD_BYTES_MAX", 1_000_000)
-    gateway, request = MemoryGateway(), upload(protocol, 20_000) + b"\0"
+
+    async def echo(gateway, peer, request):
+        return {"ok": 1.0, "comment": request.body["comment"]}
+
+    monkeypatch.setattr(mongo_connection, "reply_to", echo)
+    gateway, request = MemoryGateway(), upload(protocol, 20_000) + (b"\n" if protocol == "redis" else b"\0")
     gateway.handle = lambda request: Response(200, request.body)
-    request = {"redis": request[:-1] + b"\n", "mongo": command(**{"a" * 20_000: 1})}.get(protocol, request)
     client = gateway.connect(protocol, reads=False)
     assert await client.send(request * 40) == b""
     rest = await client.send(request * 40)
@@ -90,10 +94,7 @@ async def test_a_client_can_send_a_long_pipeline_before_it_reads(monkeypatch, pr
     while rest or gateway.connections.held_bytes:
         await settle()
         rest = await client.send(rest)
-    if protocol == "mongo":
-        assert len(documents(client.written)) == 80
-    else:
-        assert client.written.count(bytes(20_000)) == 80
+    assert client.written.count(bytes(20_000)) == 80
 
 
 @in_loop

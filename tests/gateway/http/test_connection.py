@@ -49,22 +49,19 @@ def test_responses_have_the_order_of_the_requests() -> None:
     run(test)
 
 
-def test_requests_beyond_the_limit_wait_until_earlier_ones_are_answered() -> None:
+@pytest.mark.parametrize(("size", "most"), [(1, UNANSWERED_MAX), (70_000, 4)])
+def test_requests_in_progress_are_bounded_and_few_if_responses_are_large(size: int, most: int) -> None:
     async def test() -> None:
-        slow = Slow()
+        slow, count, in_progress = Slow(), 3 * most, []
         connection, transport, _ = connect(slow)
-        connection.data_received(b"".join([GET % number for number in range(UNANSWERED_MAX + 2)]))
+        connection.data_received(b"".join([GET % number for number in range(count)]))
+        for number in range(count):
+            await settle()
+            in_progress.append(len(slow.futures) - number)
+            slow.futures[number].set_result("x" * size)
         await settle()
-        assert len(slow.futures) == UNANSWERED_MAX
-        slow.futures[0].set_result("")
-        slow.futures[1].set_result("")
-        await settle()
-        assert (len(slow.futures), len(transport.bodies)) == (UNANSWERED_MAX + 2, 2)
-        for future in slow.futures[2:]:
-            future.set_result("")
-        await settle()
-        assert transport.bodies == [f"/{number}" for number in range(UNANSWERED_MAX + 2)]
-        assert transport.is_reading
+        assert max(in_progress) == most
+        assert transport.bodies == [f"/{number}" + "x" * size for number in range(count)]
 
     run(test)
 

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from zkv.gateway.http.server import HttpServer
 
 _UNANSWERED_BYTES: Final = 16 * 1024 * 1024  # of requests; with more, further input is not parsed yet
+_FIRST_PARALLEL: Final = 4  # requests in progress, until small responses have shown that more need little memory
+_SMALL_BYTES: Final = 64 * 1024  # of such a response
 _JOINED_BYTES: Final = 256 * 1024  # of responses in one write
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 _SAFE: Final = ("GET", "HEAD", "OPTIONS")  # methods that change nothing, so that such requests can run side by side
@@ -68,6 +70,7 @@ class HttpConnection(Connection):
         self._reader = RequestReader()
         self._replies: deque[_Reply] = deque()
         self._reply_bytes = 0  # of the responses that wait for earlier ones
+        self._parallel = _FIRST_PARALLEL
         self._refused: Refused | None = None  # what follows the requests that have arrived cannot be read
         self._streaming: asyncio.Task[None] | None = None
         self._head_s: float | None = None  # since when the head of a request is awaited
@@ -182,7 +185,7 @@ class HttpConnection(Connection):
             self._write()
         while requests and self.can_write and not self._is_scheduled:
             is_parallel = not replies or (replies[0].request.method in _SAFE and requests[0][0].method in _SAFE)
-            if not is_parallel or len(replies) >= limits.UNANSWERED_MAX:
+            if not is_parallel or len(replies) >= self._parallel:
                 return
             began_s = machine.monotonic_s()
             self._begin_request(*requests.popleft(), began_s)
@@ -272,6 +275,10 @@ class HttpConnection(Connection):
         reply.stream = None if request.method == "HEAD" else response.stream
         reply.endless = response.endless and reply.stream is not None
         self._reply_bytes += len(reply.data)
+        if len(reply.data) > _SMALL_BYTES:
+            self._parallel = _FIRST_PARALLEL
+        elif self._parallel < limits.UNANSWERED_MAX:
+            self._parallel += 1
         self._has_login = self._has_login or request.has_login
         self._metrics.add(request.method, str(response.status), machine.monotonic_s() - reply.started_s)
         if len(self._replies) == 1:

@@ -19,6 +19,7 @@ from tests.gateway.connections.clients import (
     until,
     upload,
 )
+from tests.gateway.mongo.test_frames import message, section, sequence
 from zkv.core.access.rules import Right
 from zkv.gateway import client_log, limits
 from zkv.gateway.http.connection import Pending
@@ -359,6 +360,18 @@ async def test_a_streamed_hello_waits(monkeypatch, wait, code):
     client.close()
     await settle()
     assert (len(gateway.connections.of("mongo")), len(asyncio.all_tasks())) == (0, 1)
+
+
+@in_loop
+async def test_the_parts_of_a_message_have_limits(monkeypatch):
+    monkeypatch.setattr(mongo_limits, "SEQUENCE_DOCUMENTS_MAX", 2)
+    monkeypatch.setattr(mongo_limits, "COMMAND_BYTES_MAX", 1_000)
+    client, ping, empty = MemoryGateway().connect("mongo"), section({"ping": 1, "$db": "a"}), b"\5\0\0\0\0"
+    await client.send(message(ping, sequence(b"a", [empty] * 3)) + message(ping, *[sequence(b"a", [empty])] * 2))
+    await client.send(
+        command(ping=1, comment=bytes(1_000)) + command(hello=1, client={"application": {"name": "a" * 129}})
+    )
+    assert [reply["code"] for reply in documents(client.written)] == [16, 9, 10334, 185]
 
 
 @in_loop

@@ -29,7 +29,6 @@ _MESSAGE: Final = Struct("<iiiiIB")  # the header, flags, kind of the section
 _LEGACY_REPLY: Final = Struct("<iiiiiqii")  # the header, flags, cursor, first document, number of documents
 _AWAIT_CAPABLE: Final = 8
 _EMPTY_DOCUMENT_BYTES: Final = 5
-_SEQUENCES_MAX: Final = 2  # of one message, as in MongoDB
 ENVELOPE_BYTES: Final = HEADER.size + _FLAGS.size
 
 # Dates that Python cannot represent stay as they are. `tz_aware` is False: a date is milliseconds in UTC.
@@ -112,7 +111,7 @@ def _parse_message(frame: bytes, request_id: int) -> Request:
         else:
             name_end = frame.index(0, at + 5, section_end)
             name = frame[at + 5 : name_end].decode()
-            if name in sequences or len(sequences) >= _SEQUENCES_MAX:
+            if name in sequences or len(sequences) >= limits.SEQUENCES_MAX:
                 raise DocumentError(f"a repeated or surplus sequence of documents: {name[:100]}", Code.FailedToParse)
             sequences[name] = _split(frame, name_end + 1, section_end)
         at = section_end

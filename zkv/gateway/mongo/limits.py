@@ -8,7 +8,9 @@ WRITE_BATCH_MAX: Final = 1_000  # statements of one command
 
 # One command without the documents that are sent beside it. Above it, the error is BSONObjectTooLarge.
 COMMAND_BYTES_MAX = 16 * 1024 * 1024 + 16 * 1024
-# The documents that are sent beside one command. Above it, the error is InvalidLength.
+# The sequences of documents that are sent beside one command. Above it, the error is FailedToParse.
+SEQUENCES_MAX = 2
+# The documents of one such sequence. Above it, the error is InvalidLength.
 SEQUENCE_DOCUMENTS_MAX = 10_000
 # The name of the application in `hello`. Above it, `hello` fails.
 APPLICATION_BYTES_MAX = 128

@@ -197,3 +197,11 @@ def test_the_cursors_of_a_transaction_end_with_it(secured: Secured) -> None:
     secured.ok("writer", more(opened, batchSize=1, **WITHIN))
     secured.ok("writer", COMMIT)
     assert len(secured.gateways[0].cursors) == 0
+
+
+def test_a_cursor_that_grows_with_a_later_batch_is_charged(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "OPEN_BYTES_MAX", 100_000)
+    secured.insert("shop.people", {"text": "x" * 100_000})
+    opened = secured.ok("reader", FIND | {"sort": {"text": 1}, "batchSize": 0})
+    assert secured.run("reader", more(opened, batchSize=1)).get("code") == Code.ExceededMemoryLimit
+    assert len(secured.gateways[0].cursors) == 0

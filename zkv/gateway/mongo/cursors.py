@@ -3,18 +3,17 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits as store_limits
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.footprints import SLICE_OBJECTS, footprint
+from zkv.gateway.mongo.footprints import footprint
 from zkv.gateway.mongo.owners import Owner, Selection, Shares
 from zkv.gateway.mongo.rights import Rights
 from zkv.net import machine
 
 C = TypeVar("C")
-_SLICES_PER_BATCH = 2  # of measuring, on average
+_GROWTH_FACTOR: Final = 8  # of the bytes that a cursor reads, as objects in memory
 
 
 @dataclass(slots=True)
@@ -22,7 +21,7 @@ class OpenCursor(Generic[C]):
     """`cursor` gives the next documents. `rights`: those that it was opened with; None: there were no users.
 
     `used`: when the client last asked. `left_s`: the rest of `maxTimeMS`. `size`: the bytes that its owner is charged.
-    `unmeasured`: for how many further batches that size holds.
+    `growth`: the bytes that it has read or computed since it was measured.
     """
 
     cursor: C
@@ -34,7 +33,7 @@ class OpenCursor(Generic[C]):
     used: float = 0.0
     left_s: float = inf
     size: int = 0
-    unmeasured: int = 0
+    growth: int = 0
     is_in_use: bool = False
 
 
@@ -79,22 +78,17 @@ class Cursors(Generic[C]):
         found = self._open.get(cursor_id)
         return found if found is not None and found.owner.id == owner.id else None
 
-    async def put_back(self, cursor_id: int, *, is_begun: bool = True) -> None:
+    async def put_back(self, cursor_id: int) -> None:
         """Keep a cursor that has further documents, unless it was deleted. Raises DocumentError if it is too large.
 
-        `is_begun`: it has returned a document, so its sorts and groups are complete. A large one is then measured only
-        now and again, and is charged one further page.
+        It is measured again when it can have doubled, so that measuring takes no longer than reading.
         """
         cursor = self._open.get(cursor_id)
         if cursor is None:
             return
         size, account = cursor.size, cursor.owner.account
-        if cursor.unmeasured:
-            cursor.unmeasured -= 1
-        else:
-            size, references = await footprint(cursor.cursor, size + max(self._memory.left(account), 0))
-            cursor.unmeasured = references // (_SLICES_PER_BATCH * SLICE_OBJECTS) if is_begun else 0
-            size += min(size, store_limits.PAGE_BYTES) if cursor.unmeasured else 0
+        if cursor.growth * _GROWTH_FACTOR >= size:
+            size, cursor.growth = await footprint(cursor.cursor, size + max(self._memory.left(account), 0)), 0
         if cursor_id in self._open:
             self._memory.add(account, size - cursor.size)
             cursor.size, cursor.used, cursor.is_in_use = size, self._clock(), False

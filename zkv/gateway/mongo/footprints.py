@@ -8,14 +8,20 @@ from functools import lru_cache
 from gc import get_referents
 from sys import getsizeof
 from types import CodeType, FunctionType, ModuleType
-from typing import Final, NamedTuple
+from typing import Any, Final, TypeVar
 
+from zkv.core.client.changefeeds.changefeed import ChangeBatch
+from zkv.core.client.scan import ScanPage
+from zkv.documents.meter import held_bytes
 from zkv.documents.store.authority import Authority
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.recent_entries import RecentEntries
+from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
+from zkv.errors import ZkvError
 
-SLICE_OBJECTS: Final = 4_000  # between two turns of the event loop
+T = TypeVar("T")
+_SLICE_OBJECTS: Final = 4_000  # between two turns of the event loop
 _SMALL_BYTES: Final = 128  # a smaller number or text is counted for each reference to it
 _SCALARS: Final = frozenset({bytes, str, int, float})
 # What all operations share is not a part of one. Objects of other packages lead to the whole gateway.
@@ -26,49 +32,65 @@ _PACKAGES: Final = frozenset(
 _OWN_MODULES: Final = ("zkv.documents.", "zkv.core.shard.", "zkv.core.client.changefeeds.", "zkv.core.client.scan")
 
 
-class Footprint(NamedTuple):
-    """The bytes of memory, and the number of references that were followed for them."""
-
-    size: int
-    references: int
-
-
-async def footprint(root: object, bytes_max: int) -> Footprint:
-    """The memory of an object that does not change meanwhile. The count ends soon after `bytes_max`."""
-    waiting, size, references = [root], 0, 0
+async def footprint(root: object, bytes_max: int) -> int:
+    """The bytes of an object that does not change meanwhile. The count ends soon after `bytes_max`."""
+    waiting, size, visited = [root], 0, 0
     seen: set[int] = set()
-    turn = SLICE_OBJECTS
     while waiting and size <= bytes_max:
-        some = waiting[-SLICE_OBJECTS:]
-        del waiting[-SLICE_OBJECTS:]
+        some = waiting[-_SLICE_OBJECTS:]
+        del waiting[-_SLICE_OBJECTS:]
         size += _visit(some, seen, waiting)
-        references += len(some)
-        if references > turn:
-            turn = references + SLICE_OBJECTS
+        visited += len(some)
+        if visited >= _SLICE_OBJECTS:
+            visited = 0
             await asyncio.sleep(0)
-    return Footprint(size, references)
+    return size
 
 
-def _visit(objects: list[object], seen: set[int], waiting: list[object]) -> int:
+def with_growth(steps: Steps[T]) -> Steps[tuple[T, int]]:
+    """The result of the steps, and the bytes that they have read or computed. Only by those can a cursor grow."""
+    answer: Any = None
+    read, held = 0, held_bytes()
+    while True:
+        try:
+            request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
+        except StopIteration as end:
+            return end.value, read + max(held_bytes() - held, 0)
+        try:
+            answer = yield request
+            read += _answer_bytes(answer)
+        except ZkvError as error:
+            answer = error
+
+
+def _answer_bytes(answer: object) -> int:
+    if isinstance(answer, list):
+        return sum(map(_answer_bytes, answer))
+    if isinstance(answer, ScanPage):
+        return sum([len(key) + len(value) for key, _, value in answer.rows])
+    if isinstance(answer, ChangeBatch):
+        return sum([len(change.key) + len(change.value or b"") for change in answer.changes])
+    return sum([len(row.value) for row in answer.values() if row is not None]) if isinstance(answer, dict) else 0
+
+
+def _visit(objects: list[Any], seen: set[int], waiting: list[object]) -> int:
     """The size of those objects that are new. What they refer to is added to `waiting`."""
-    total = 0
+    total, others = 0, []
     for one in objects:
-        kind: type = type(one)
-        if kind in _SCALARS and (size := getsizeof(one)) < _SMALL_BYTES:
+        kind = type(one)
+        if kind in _SCALARS and (size := one.__sizeof__()) < _SMALL_BYTES:
             total += size
         elif _is_counted(kind) and id(one) not in seen:
             seen.add(id(one))
             total += getsizeof(one)
-            waiting += _parts(one)
+            if kind is FunctionType:  # without its globals
+                waiting += one.__closure__, one.__defaults__, one.__kwdefaults__
+            elif kind is dict:  # the collector leaves out keys that are texts
+                waiting += *one, *one.values()
+            else:
+                others.append(one)
+    waiting += get_referents(*others)
     return total
-
-
-def _parts(one: object) -> list[object]:
-    if isinstance(one, FunctionType):  # without its globals
-        return [one.__closure__, one.__defaults__, one.__kwdefaults__]
-    if isinstance(one, dict):  # the collector leaves out keys that are texts
-        return [*one, *one.values()]
-    return get_referents(one)
 
 
 @lru_cache(maxsize=1_000)

@@ -15,6 +15,7 @@ from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.cursors import OpenCursor
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, HINT, INTEGER, TEXT, Fields, array_of
+from zkv.gateway.mongo.footprints import with_growth
 from zkv.gateway.mongo.splicing import cursor_reply
 
 # Fields that would change the results, and are refused unless they are false.
@@ -69,7 +70,7 @@ async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, An
     call.confirm()
     cursor_id = call.cursor_id = cursors.add(opened)
     try:
-        await cursors.put_back(cursor_id, is_begun=bool(batch))
+        await cursors.put_back(cursor_id)
     except BaseException:
         cursors.delete(cursor_id)
         raise
@@ -112,7 +113,8 @@ async def get_more(call: Call) -> Reply:
     call.cursor_id, call.rights = cursor_id, opened.rights or call.rights
     call.deadline = asyncio.get_running_loop().time() + opened.left_s
     try:
-        batch = await call.run(_next_batch(cursor, count, wait_ms))
+        batch, growth = await call.run(with_growth(_next_batch(cursor, count, wait_ms)))
+        opened.growth += growth
         if not cursor.is_exhausted:
             opened.left_s = call.allowance.left_s
             await cursors.put_back(cursor_id)

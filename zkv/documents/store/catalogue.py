@@ -57,8 +57,6 @@ from zkv.errors import NoSuchTable, TableExists
 TEMPORARY: Final = "tmp.out."  # and 24 hexadecimal digits: the results of `$out`, until they get the name of its target
 _TEMPORARY_NAME: Final = re.compile(re.escape(TEMPORARY) + "[0-9a-f]{24}")
 _COPIED_MAX: Final = 1_000  # cached collections that each transaction begins with
-_DATABASE_BYTES_MAX: Final = 63
-_NAMESPACE_BYTES_MAX: Final = 255
 _DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
 
 
@@ -438,11 +436,11 @@ def check_name(namespace: Namespace) -> None:
     database, name = namespace
     check_database(database)
     is_valid = name and "\0" not in name and "$" not in name and not name.startswith(".") and not name.endswith(".")
-    if not is_valid or len(str(namespace).encode()) > _NAMESPACE_BYTES_MAX:
-        raise DocumentError(f"Invalid collection name: {name[:_NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)
+    if not is_valid or len(str(namespace).encode()) > limits.NAMESPACE_BYTES_MAX:
+        raise DocumentError(f"Invalid collection name: {name[: limits.NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)
 
 
 def check_database(database: str) -> None:
     """Raise DocumentError unless a database can have this name."""
-    if not database or len(database.encode()) > _DATABASE_BYTES_MAX or _DATABASE_FORBIDDEN.intersection(database):
-        raise DocumentError(f"Invalid database name: {database[:_NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)
+    if not database or len(database.encode()) > limits.DATABASE_BYTES_MAX or _DATABASE_FORBIDDEN.intersection(database):
+        raise DocumentError(f"Invalid database name: {database[: limits.NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)

@@ -1,7 +1,7 @@
 """The sizes of the store's pages, pieces, batches and caches.
 
 Read them at the time of use, as `limits.PAGE_ROWS`: tests and the simulator make them small. None of them changes a
-result, except the first three, which refuse a command, and those of snapshots.
+result, except the first ones, which refuse a command, and those of snapshots.
 """
 
 from zkv import limits
@@ -9,6 +9,10 @@ from zkv import limits
 SORT_BYTES_MAX = 100 * 1024 * 1024  # of the documents that are sorted in memory
 PIPELINE_BYTES_MAX = 100 * 1024 * 1024  # of the documents of one collection that a pipeline has in memory
 ATTEMPTS_MAX = 1_000  # of an operation that other writes interfere with
+# The name of a database. Above it, the error is InvalidNamespace.
+DATABASE_BYTES_MAX = 63
+# The names of a database and a collection together, with the dot. Above it, the error is InvalidNamespace.
+NAMESPACE_BYTES_MAX = 255
 
 # Reading
 PAGE_ROWS = limits.SCAN_PAGE_ROWS_MAX  # of one page of a scan or of a pipeline

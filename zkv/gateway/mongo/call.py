@@ -14,8 +14,10 @@ from zkv.core.access.rules import CLUSTER
 from zkv.core.access.scram import ServerLogin
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import type_name
+from zkv.documents.store import limits as store_limits
 from zkv.documents.store.authority import ALL_RIGHTS, NO_RIGHTS, Authority
 from zkv.documents.store.bson_codec import decode
+from zkv.documents.store.catalogue import check_name
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.reading.cursors import Cursor
@@ -43,7 +45,6 @@ from zkv.net import machine
 T = TypeVar("T")
 _NO_FIELDS: Final[Mapping[str, Any]] = {}
 _SESSION_BYTES: Final = 16
-_COLLECTION_CHARACTERS_MAX: Final = 255
 
 
 def session_bytes(session: object) -> bytes:
@@ -251,10 +252,8 @@ class Call:
         name = self.command[self.name]
         if type(name) is not str:  # JavaScript is a subclass
             raise DocumentError(f"collection name has invalid type {type_name(name)}", Code.InvalidNamespace)
-        if len(name) > _COLLECTION_CHARACTERS_MAX:
-            raise DocumentError(
-                f"a collection name has at most {_COLLECTION_CHARACTERS_MAX} bytes", Code.InvalidNamespace
-            )
+        if len(name) > store_limits.NAMESPACE_BYTES_MAX:  # before a cursor or a cache keeps it
+            check_name(Namespace(self.database, name))
         return Namespace(self.database, name)
 
     @property

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
 from zkv.gateway.mongo.fields import ANY, GENERIC_FIELDS, Fields, Kind, check_fields, unknown_field
 from zkv.gateway.mongo.frames import Request
 
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
 Reply = dict[str, Any]
 Handler = Callable[["Call"], Awaitable[Reply]]
 _NAME_CHARACTERS: Final = 100  # of an unknown command in a message
-_DATABASE_CHARACTERS_MAX: Final = 63
 _DUPLICATE_FIELD: Final = 40413
 
 
@@ -114,8 +114,8 @@ def check_request(declared: Command, request: Request) -> None:
     database = body.get("$db")
     if not isinstance(database, str):
         raise DocumentError("OP_MSG requests require a $db argument", 40571)
-    if len(database) > _DATABASE_CHARACTERS_MAX:
-        raise DocumentError(f"a database name has at most {_DATABASE_CHARACTERS_MAX} bytes", Code.InvalidNamespace)
+    if len(database) > limits.DATABASE_BYTES_MAX:
+        raise DocumentError(f"a database name has at most {limits.DATABASE_BYTES_MAX} bytes", Code.InvalidNamespace)
     if declared.is_for_admin and database != "admin":
         raise DocumentError(f"{name} may only be run against the admin database.", Code.Unauthorized)
     check_fields(name, body, declared.fields, takes_others=declared.takes_other_fields)

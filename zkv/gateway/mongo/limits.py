@@ -4,7 +4,8 @@ from typing import Final
 
 # One message of a driver. Above it, the connection is closed.
 MESSAGE_BYTES_MAX = 48_000_000
-WRITE_BATCH_MAX: Final = 1_000  # statements of one command
+# The statements of one insert, update or delete. Above it, the error is InvalidLength. Drivers split larger writes.
+WRITE_BATCH_MAX: Final = 1_000
 
 # One command without the documents that are sent beside it. Above it, the error is BSONObjectTooLarge.
 COMMAND_BYTES_MAX = 16 * 1024 * 1024 + 16 * 1024
@@ -24,12 +25,14 @@ OPEN_BYTES_MAX = 384 * 1024 * 1024
 # that the others have left. Above it, its command fails with ExceededMemoryLimit.
 SHARE_PERCENT_MAX = 75
 CURSOR_IDLE_S = 600.0
-BATCH_BYTES_MAX = 16 * 1024 * 1024  # of the documents in one reply
+# The documents in one reply of a cursor. The others follow in its next batch.
+BATCH_BYTES_MAX = 16 * 1024 * 1024
 FIRST_BATCH = 101  # documents, if the client does not say
 NEXT_BATCH = 100_000
 AWAIT_MS: Final = 1_000  # how long a request waits for the next event of a change stream, if the client does not say
-AWAIT_MS_MAX: Final = 60_000
 FIRST_AWAIT_MS: Final = 50  # the same for the first request, after which a driver sends the next one
+# The time that a change stream waits for an event, whatever its maxAwaitTimeMS. Then it returns an empty batch.
+AWAIT_MS_MAX: Final = 60_000
 
 REQUEST_S = 20.0  # of one request to the cluster; a failover of a shard takes 2 s
 ORPHANED_WRITE_S = 600.0  # how long a command that writes goes on after its connection has closed

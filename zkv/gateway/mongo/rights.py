@@ -4,6 +4,7 @@ A right is one on the table of all documents, or on a name such as `documents.sh
 for all collections of a database. The name of a database has no dot, so each such name has one meaning.
 """
 
+from functools import lru_cache
 from typing import Final
 
 from zkv.core.access.changes import find_user, grants_of
@@ -55,21 +56,21 @@ class Rights(Authority):
         if known is not None and _RANKS[known] >= _RANKS[right]:
             self.confirm()
             return
-        if namespace is not ALL_DOCUMENTS:
-            check_name(namespace)
-        self._caller.require(right, *_names(namespace))
+        self._caller.require(right, *(_names(namespace) if namespace is ALL_DOCUMENTS else _checked_names(namespace)))
         self.opened[namespace] = right
 
     def confirm(self) -> None:
         """Raise AccessDeniedError unless the user still has all rights that were used. Call it after each wait."""
+        access = self._caller.access
+        if access.rules is self._confirmed:
+            return
+        access.require_rules()
         if not self._caller.is_admitted:
             raise AccessDeniedError("the login has ended while the command ran")
-        rules = self._caller.access.rules
-        if rules is not self._confirmed:
-            for namespace, right in self.opened.items():
-                if not self.may(right, namespace):
-                    self._caller.require(right, *_names(namespace))
-            self._confirmed = rules
+        for namespace, right in self.opened.items():
+            if not self.may(right, namespace):
+                self._caller.require(right, *_names(namespace))
+        self._confirmed = access.rules
 
 
 def _names(namespace: Namespace) -> tuple[str, ...]:
@@ -77,6 +78,12 @@ def _names(namespace: Namespace) -> tuple[str, ...]:
     if namespace is ALL_DOCUMENTS:
         return (TABLE,)
     return TABLE, f"{TABLE}.{namespace.database}.{ALL if is_temporary(namespace) else namespace.collection}"
+
+
+@lru_cache(maxsize=1_024)
+def _checked_names(namespace: Namespace) -> tuple[str, ...]:
+    check_name(namespace)
+    return _names(namespace)
 
 
 def _can_begin_with(pattern: str, prefix: str) -> bool:

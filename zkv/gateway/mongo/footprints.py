@@ -77,7 +77,7 @@ def _visit(objects: list[Any], seen: set[int], waiting: list[object]) -> int:
     """The size of those objects that are new. What they refer to is added to `waiting`."""
     total, others = 0, []
     for one in objects:
-        kind = type(one)
+        kind: type = type(one)
         if kind in _SCALARS and (size := one.__sizeof__()) < _SMALL_BYTES:
             total += size
         elif _is_counted(kind) and id(one) not in seen:

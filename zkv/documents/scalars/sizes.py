@@ -14,6 +14,7 @@ from bson import Binary, DBRef, Decimal128, Int64, ObjectId, Regex
 from zkv.documents import limits
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
 from zkv.documents.meter import CURRENT, Hold, each
+from zkv.documents.values.order import Verbatim
 from zkv.errors import ZkvError
 
 T = TypeVar("T")
@@ -96,6 +97,8 @@ def _parts(value: Any) -> Any:
         return dict(value)
     if isinstance(value, str):
         return (value[:], getattr(value, "scope", None))
+    if isinstance(value, Verbatim):
+        return (value.content,)
     if isinstance(value, Regex):
         return (value.pattern,)
     return value if isinstance(value, list | tuple) else None

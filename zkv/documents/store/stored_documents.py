@@ -6,13 +6,16 @@ from typing import Any, Final, NamedTuple
 from zkv.core.shard.key_layout import Row
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import tick
 from zkv.documents.scalars.depth import check_depth
 from zkv.documents.store.bson_codec import Document, decode, encode, require_size
 from zkv.documents.store.collection import Collection
+from zkv.documents.store.exact_bson import with_id, with_id_first
 from zkv.documents.store.keys import DOCUMENT
 from zkv.documents.store.large_values import is_header
 from zkv.documents.values import encode_key, is_exact
 
+_SHORT_BYTES: Final = 1_024  # decoding more needs a tick
 _LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length and an end
 
 
@@ -49,6 +52,8 @@ class Stored:
     def document(self) -> Document:
         """The decoded document. It must not be changed."""
         if self._document is None:
+            if len(self.row.value) > _SHORT_BYTES:
+                tick()
             self._document = decode(self.row.value)
         return self._document
 
@@ -71,18 +76,19 @@ def new_document(place: int, given: bytes | Mapping[str, Any], new_id: Callable[
     document = decode(given) if isinstance(given, bytes) else dict(given)
     if not isinstance(given, bytes) or len(given) > _LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
         check_depth(document)
-    if "_id" not in document:
+    if not isinstance(given, bytes):
+        content = encode({"_id": document.pop("_id") if "_id" in document else new_id(), **document})
+        document = decode(content)  # the values as they will be read: decoding can change their types
+    elif "_id" not in document:
         document = {"_id": new_id(), **document}
+        content = with_id(given, document["_id"])
     elif next(iter(document)) != "_id":
+        content = with_id_first(given, document)
         document = {"_id": document.pop("_id"), **document}
-    elif isinstance(given, bytes):
-        require_size(given)
-        return NewDocument(place, document, given, encoded_id(document["_id"]))
-    content = encode(document)
+    else:
+        content = given
     require_size(content)
-    # The values as they will be read: decoding can change their types.
-    stored = document if isinstance(given, bytes) else decode(content)
-    return NewDocument(place, stored, content, encoded_id(stored["_id"]))
+    return NewDocument(place, document, content, encoded_id(document["_id"]))
 
 
 def encoded_id(value: object) -> bytes:

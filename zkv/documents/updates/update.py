@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
 from bson import Regex, Timestamp, encode
+from bson.errors import InvalidDocument
 
 from zkv.documents.aggregation.transformation import compile_transformation
 from zkv.documents.environment import Environment
@@ -206,7 +207,10 @@ def _check_names(document: Mapping[str, Any], result: Mapping[str, Any]) -> None
 
 def _is_identical(one: object, other: object) -> bool:
     """Return whether the values are equal and of the same types."""
-    return one is other or encode({"": one}) == encode({"": other})
+    try:
+        return one is other or encode({"": one}) == encode({"": other})
+    except InvalidDocument:  # one has a `Verbatim` value
+        return False
 
 
 def _checked(document: Mapping[str, Any], result: dict[str, Any]) -> dict[str, Any]:

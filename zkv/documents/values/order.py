@@ -4,8 +4,10 @@ import datetime
 import re
 import uuid
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from decimal import Decimal
 from enum import Enum
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeGuard, TypeVar
 
 from bson import Binary, Code, DatetimeMS, DBRef, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
 from bson.son import SON
@@ -49,6 +51,15 @@ _EPOCH = datetime.datetime(1970, 1, 1)
 _REGEX_FLAGS = ((re.I, "i"), (re.L, "l"), (re.M, "m"), (re.S, "s"), (re.U, "u"), (re.X, "x"))
 
 
+@dataclass(frozen=True, slots=True)
+class Verbatim:
+    """A stored value whose BSON type and bytes differ from those of `decoded`. It compares as `decoded` does."""
+
+    decoded: object
+    kind: int
+    content: bytes
+
+
 class _NotANumber:
     """NaN as a part of a sort key: less than every number and equal to itself."""
 
@@ -80,6 +91,17 @@ def sort_key(value: object) -> SortKey:
         return (NUMBER, value)
     make = _KEYS.get(kind)
     return make(value) if make is not None else _key_of_subclass(value)
+
+
+def is_string(value: object) -> TypeGuard[str]:
+    """Return whether the value is a string. JavaScript is none, though `bson` derives its class from `str`."""
+    return isinstance(value, str) and not isinstance(value, Code)
+
+
+def decimal_of(value: Decimal128) -> Decimal:
+    """Return the number. A signaling NaN, with which most operations of Python fail, becomes a quiet one."""
+    number = value.to_decimal()
+    return Decimal("NaN") if number.is_snan() else number
 
 
 def milliseconds(value: datetime.datetime | DatetimeMS) -> int:
@@ -204,5 +226,6 @@ _KEYS: dict[type, Callable[[Any], SortKey]] = {
     Regex: _regex,
     re.Pattern: _pattern,
     Code: _code,
+    Verbatim: lambda value: sort_key(value.decoded),
     MaxKey: lambda _: (MAX_KEY, 0),
 }

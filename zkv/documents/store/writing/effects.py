@@ -1,11 +1,15 @@
 """What a modification makes of the document that it finds: a changed one, none, or a new one."""
 
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import NamedTuple, Protocol
 
 from zkv.documents.environment import Environment
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter, equalities
-from zkv.documents.store.bson_codec import Document, encode
+from zkv.documents.store.bson_codec import Document, decode, encode
+from zkv.documents.store.exact_bson import decode_exactly, encode_exactly
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.sessions import Answer
 from zkv.documents.store.stored_documents import NewDocument, Stored, changed_document, new_document
@@ -51,9 +55,21 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
     """The effect of an update on a document that matches. Raises DocumentError."""
     document = update.apply(stored.document, environment, position=position)
     content = encode(document)
+    if encode(stored.document) != stored.row.value:
+        content = _exactly(content, stored, partial(update.apply, environment=environment, position=position))
     if content == stored.row.value:
         return Effect(stored, NewDocument(0, stored.document, content, stored.encoded_id))
     return Effect(stored, changed_document(content, stored.encoded_id), True, update.is_replacement)
+
+
+def _exactly(content: bytes, stored: Stored, apply: Callable[[Document], Document]) -> bytes:
+    """The result of an update, with the stored bytes of the values that it keeps. `content`: that without them."""
+    with suppress(DocumentError):
+        exact = encode_exactly(apply(decode_exactly(stored.row.value)))
+        if encode(decode(exact)) == encode(decode(content)):
+            return exact
+    what = "the document has BSON that this update cannot keep, such as a symbol, undefined or a repeated field name"
+    raise DocumentError(f"{what}; set these fields with $set, or replace the document", Code.NotImplemented)
 
 
 def effect_of(

@@ -3,12 +3,13 @@
 from typing import Any
 
 import pytest
+from bson import Regex
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.query import Interval, compile_filter, equalities, intervals
-from zkv.documents.values import encode_key, index_values
+from zkv.documents.values import encode_key, index_values, sort_key
 
 SCALARS = st.sampled_from([None, True, 0, 1, 2, 2.0, -1.5, float("nan"), "", "a", "ab", "b", b"x"])
 VALUES = st.recursive(
@@ -85,3 +86,18 @@ def test_upsert_takes_equalities(spec: dict[str, Any], wanted: dict[str, Any]) -
 def test_upsert_refuses_ambiguous_equalities(spec: dict[str, Any]) -> None:
     with pytest.raises(DocumentError, match="cannot infer query fields to set"):
         equalities(spec)
+
+
+@pytest.mark.parametrize(
+    ("condition", "text"),
+    [
+        ({"$regex": Regex("^a"), "$options": "i"}, "A"),
+        (Regex("^a(?#comment)*"), "b"),
+        (Regex("^a\\\n"), "a\n"),
+        (Regex("^\U0010ffff"), "\U0010ffffa"),
+    ],
+)
+def test_prefix_of_a_pattern_excludes_no_match(condition: object, text: str) -> None:
+    assert compile_filter({"a": condition}).matches({"a": text})
+    strings = intervals({"a": condition})["a"][0]
+    assert sort_key(strings.low) <= sort_key(text) < sort_key(strings.high)

@@ -31,6 +31,20 @@ MATCHES: list[tuple[str, str, str, bool]] = [
     ("a{,2}b", "", "ab", False),
     ("a++a", "", "aaa", False),
     (r"\x{62}", "", "b", True),
+    ("[[:^alpha:]]", "", "a b", True),
+    ("[[:^alpha:]]", "", "abc", False),
+    ("^i$", "i", "\u0131", False),
+    ("[h-j]", "i", "\u0130", False),
+    ("[a-z]", "i", "\u212a", True),  # the Kelvin sign is a case of k
+    (r"[\w]", "i", "\u212a", False),
+    (r"(a)\1", "i", "aA", True),
+    (r"^\p{Lu}\P{L}$", "", "É1", True),
+    (r"\cJ", "", "\n", True),
+    (r"\101", "", "A", True),
+    (r"a\Rb", "", "a\r\nb", True),
+    ("(?<=a|bc)d", "", "bcd", True),
+    ("(?<!a|bc)d", "", "bcd", False),
+    ("^a +$", "x", "aaa", True),
 ]
 
 
@@ -40,7 +54,23 @@ def test_syntax_is_that_of_pcre(pattern: str, options: str, text: str, wanted: b
 
 
 @pytest.mark.parametrize(
-    "pattern", ["(", "a)", "*", "a**", "[a", r"[\d-z]", "[b-a]", r"\y", "a{2,1}", "(" * 100 + ")" * 100]
+    "pattern",
+    [
+        "(",
+        "a)",
+        "*",
+        "a**",
+        "[a",
+        r"[\d-z]",
+        "[b-a]",
+        r"\y",
+        "a{2,1}",
+        "a{2}{3}",
+        "[:alpha:]",
+        r"\x{d800}",
+        r"\pL" * 99,
+        "(" * 100 + ")" * 100,
+    ],
 )
 def test_invalid_pattern_is_refused(pattern: str) -> None:
     with pytest.raises(DocumentError) as error:
@@ -76,12 +106,20 @@ def test_pattern_that_backtracks_for_years_is_quick(pattern: str) -> None:
     assert not compile_pattern(pattern).searcher()("a" * 20_000 + "!")
 
 
-@pytest.mark.parametrize("pattern", ["(?=a)(a+)+c", "(a|b)*a(a|b){12}c"])
+@pytest.mark.parametrize("pattern", ["(?=a)(a+)+c", "(((((((){50}){50}){50}){50}){50}){50})a"])
 def test_too_many_steps_are_refused(pattern: str) -> None:
     text = "".join("ab"[bit == "1"] for number in range(6_000) for bit in f"{number:b}")
     with pytest.raises(DocumentError) as error:
-        compile_pattern(pattern).searcher()(text)
+        compile_pattern(pattern).searcher()(text + "c")
     assert error.value.code == Code.ExceededMemoryLimit
+
+
+def test_automaton_with_many_states_drops_them_and_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.documents.regex.automaton._KEPT_BYTES", 50_000)
+    text = "".join("ab"[bit == "1"] for number in range(200) for bit in f"{number:b}")
+    matches = compile_pattern("(a|b)*a(a|b){12}c").searcher()
+    assert matches(f"{text}a{'b' * 12}c")
+    assert not matches(f"{text}{'b' * 13}c")
 
 
 @pytest.mark.parametrize("pattern", [r"^(?=.*[A-Z])(?=.*\d).{8,}$", "^(?!.*b).*c", "^((?!b).)*$", "a", "^a"])

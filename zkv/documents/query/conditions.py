@@ -16,6 +16,7 @@ from zkv.documents.query.value_types import has_type
 from zkv.documents.scalars.numbers import is_number
 from zkv.documents.scalars.types import shown
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 from zkv.documents.values.paths import REFERENCE_FIELDS, as_document
 
 Matches = Callable[[Mapping[str, Any]], Predicate]  # compiles a whole filter, for the documents in an array
@@ -97,7 +98,7 @@ def _operator(path: str, name: str, value: Any, operators: Mapping[str, Any], ma
 def _simple(path: str, name: str, value: Any, operators: Mapping[str, Any]) -> Condition:
     """Compile an operator that has no other conditions in it."""
     if name == "$regex":
-        return Condition(pattern_matches(_regex(value, operators)))
+        return Condition(pattern_matches(regex_of(value, operators)))
     if name == "$type":
         return Condition(has_type(path, value))
     if name == "$size":
@@ -177,15 +178,16 @@ def _documents_only(holds: Predicate) -> Predicate:
     return holds_for_element
 
 
-def _regex(value: Any, operators: Mapping[str, Any]) -> Regex[str]:
+def regex_of(value: Any, operators: Mapping[str, Any]) -> Regex[str]:
+    """Return the regular expression of `$regex` with the `$options` beside it."""
     options = operators.get("$options", "")
-    if not isinstance(options, str):
+    if not is_string(options):
         raise DocumentError("$options has to be a string")
     if isinstance(value, Regex):
         if value.flags and "$options" in operators:
             raise DocumentError("options set in both $regex and $options", 51075)
         return pattern_of(value.pattern, options) if options else value
-    if not isinstance(value, str):
+    if not is_string(value):
         raise DocumentError("$regex has to be a string")
     return pattern_of(value, options)
 

@@ -5,11 +5,12 @@ from typing import Any
 
 from bson import Regex
 
+from zkv.documents import limits
 from zkv.documents.meter import each
 from zkv.documents.query.comparisons import RANGES
-from zkv.documents.query.conditions import is_operators
+from zkv.documents.query.conditions import is_operators, regex_of
 from zkv.documents.query.intervals import OF_TYPE, Interval, intersection, point, union
-from zkv.documents.query.patterns import literal_prefix, pattern_of
+from zkv.documents.query.patterns import literal_prefix
 from zkv.documents.values import MISSING, sort_key
 from zkv.documents.values.order import NAN, STRING
 from zkv.documents.values.paths import place
@@ -98,8 +99,7 @@ def _of_operator(name: str, operand: Any, operators: Mapping[str, Any]) -> list[
     if name in RANGES:
         return _compared(name, operand)
     if name == "$regex":
-        regex = operand if isinstance(operand, Regex) else pattern_of(operand, operators.get("$options", ""))
-        return _matching(regex)
+        return _matching(regex_of(operand, operators))
     if name == "$exists" and not operand:
         return [point(None)]
     return None
@@ -153,4 +153,6 @@ def _of_element(path: str, operand: Mapping[str, Any]) -> list[Ranges]:
             _merge(merged, part, intersection)
         return [merged]
     inner = _of_filter(operand, _narrower)
+    if len(path) * len(inner) > limits.STRING_BYTES_MAX:
+        return []
     return [{f"{path}.{name}": ranges for name, ranges in inner.items()}]

@@ -10,8 +10,10 @@ from bson import Regex
 from zkv.documents.query.path_search import Predicate
 from zkv.documents.regex import compile_pattern
 from zkv.documents.values import sort_key
+from zkv.documents.values.order import is_string
 
 _LITERALS = re.compile(r"(?:[^\\^$.|?*+()\[\]{}]|\\[^a-zA-Z0-9])*")
+_OPTIONAL = ("*", "?", "{", "(?#", "\\Q", "\\E")  # the character before can be left out, or a quantifier can follow
 _FLAGS = (("i", re.I), ("m", re.M), ("s", re.S), ("x", re.X))
 
 
@@ -38,10 +40,10 @@ def pattern_matches(regex: Regex[Any]) -> Predicate:
 def literal_prefix(regex: Regex[Any]) -> str:
     """Return a string with which each match starts, or "" if none is known. A match starts where its string does."""
     pattern = regex.pattern
-    if not isinstance(pattern, str) or not pattern.startswith("^") or regex.flags & (re.I | re.M | re.X):
+    if not is_string(pattern) or not pattern.startswith("^") or regex.flags & (re.I | re.M | re.X):
         return ""
     match = _LITERALS.match(pattern, 1)
     if match is None or "|" in pattern:
         return ""
-    literals = re.sub(r"\\(.)", r"\1", match[0])
-    return literals[:-1] if pattern[match.end() :].startswith(("*", "?", "{")) else literals
+    literals = re.sub(r"\\(.)", r"\1", match[0], flags=re.S)
+    return literals[:-1] if pattern[match.end() :].startswith(_OPTIONAL) else literals

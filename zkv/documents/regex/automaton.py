@@ -9,13 +9,14 @@ import operator
 import re
 from typing import Final, NamedTuple
 
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import Hold, each, tick
 from zkv.documents.regex.nodes import Assertion, Backtracking, Character, Choice, Group, Node, Repeat, Sequence
 
-STEPS_MAX = 60_000  # to make states, for all texts together
 _PARTS_MAX = 5_000  # of an expression with its repetitions written out
-_TRANSITIONS_MAX = 50_000  # kept; above this, all are dropped
+_KEPT_BYTES = 32 * 1024 * 1024  # of states and transitions; above this, all are dropped
+_ENTRY_BYTES = 64  # a transition, or a part of a state
 
+_CHARACTERS_AT_ONCE = 10_000  # between two ticks
 _END = ""  # as the next character: the end of the text
 _LAST_NEWLINE = "\n\n"  # as the next character: a newline at the end of the text
 _WORD = re.compile(r"\w", re.A)
@@ -72,30 +73,43 @@ class Automaton:
 
     def __init__(self, node: Node) -> None:
         self._parts: list[_Read | _Check | _Split] = [_Split(())]  # _FOUND
+        self._repeats = 0
         self._start = self._add(node, _FOUND)
         self._has_checks = any(isinstance(part, _Check) for part in self._parts)
-        self._readers = {part.source: re.compile(part.source) for part in self._parts if isinstance(part, _Read)}
+        self._readers = {part.source: re.compile(part.source) for part in each(self._parts) if isinstance(part, _Read)}
         self._representatives: dict[object, str] = {}
         self._states: dict[tuple[frozenset[int], str | None], _State] = {}
-        self._transitions = 0
-        self._steps = 0
+        self._hold = Hold()
 
     def finds(self, text: str) -> bool:
         """Return whether the expression matches somewhere in the text."""
-        try:
-            body = text.removesuffix("\n")
-            state = functools.reduce(operator.getitem, body, self._state(frozenset((self._start,)), None))
-            if len(body) < len(text):
-                state = state[_LAST_NEWLINE]
-            return _FOUND in state[_END].parts
-        finally:
-            if self._transitions > _TRANSITIONS_MAX:
-                self._states.clear()
-                self._transitions = self._steps = 0  # few steps for many characters
+        body = text.removesuffix("\n")
+        state = self._state(frozenset((self._start,)), None)
+        for start in range(0, len(body), _CHARACTERS_AT_ONCE):
+            tick()
+            state = functools.reduce(operator.getitem, body[start : start + _CHARACTERS_AT_ONCE], state)
+            if _FOUND in state.parts:
+                return True
+        if len(body) < len(text):
+            state = state[_LAST_NEWLINE]
+        return _FOUND in state[_END].parts
+
+    def forget(self) -> None:
+        """Drop all states. They refer to each other, so without this only the garbage collector frees them."""
+        for state in self._states.values():
+            state.clear()
+        self._states.clear()
+        self._hold = Hold()
+
+    def _count(self, entries: int) -> None:
+        if self._hold.size > _KEPT_BYTES:
+            self.forget()
+        self._hold.add(entries * _ENTRY_BYTES)
 
     def representative(self, character: str) -> str:
         """Return the first character seen that the expression does not tell from this one."""
-        self._transitions += 1
+        tick()
+        self._count(2)
         if character in (_END, _LAST_NEWLINE):
             return character
         sets = tuple(reader.match(character) is not None for reader in self._readers.values())
@@ -104,9 +118,7 @@ class Automaton:
     def follow(self, state: _State, character: str) -> _State:
         """Return the state after the character. The search begins anew at each character until it has found a match."""
         parts = self._reachable(state, character)
-        self._steps += len(parts) + 1
-        if self._steps > STEPS_MAX:
-            raise DocumentError("Regular expression needs too many steps for these texts", Code.ExceededMemoryLimit)
+        self._count(len(parts) + 8)
         if _FOUND in parts:
             return self._state(frozenset((_FOUND,)), None)
         following = {self._start}
@@ -158,6 +170,9 @@ class Automaton:
 
     def _add_repeat(self, node: Repeat, following: int) -> int:
         first = following
+        self._repeats += node.most or node.least  # an empty group adds no part
+        if self._repeats > 10 * _PARTS_MAX:
+            raise IrregularError
         if node.most is None:
             first = self._append(_Split(()))
             self._parts[first] = _Split((self._add(node.item, first), following))

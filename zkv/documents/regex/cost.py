@@ -26,9 +26,10 @@ class Cost(NamedTuple):
     work: int = 0
 
 
-ANY_CHARACTER = r"[\x00-\U0010ffff]"
+ANY_CHARACTER = "(?s:.)"
 _ONE = Cost(1)
 _ENDLESS = Cost(math.inf)
+_FACTOR_MAX = 1e20  # above this, endless in practice
 _SHORT = 50  # characters; to read more from each place of a text takes long
 _REPEATS_MAX = 10  # of a part with several ways; above this, their product is endless in practice
 
@@ -47,7 +48,7 @@ def cost_of(node: Node) -> Cost:
         case Group(_, item):
             return cost_of(item)
         case Backtracking(_, item):
-            return _ONE if item is None else cost_of(item)._replace(degree=0)  # `re` keeps one way only
+            return Cost(1, 0, 1) if item is None else cost_of(item)._replace(degree=0)  # `re` keeps one way only
         case Repeat(item, least, most, _):
             return _repeated(cost_of(item), least, most)
 
@@ -58,16 +59,32 @@ def _in_sequence(costs: list[Cost]) -> Cost:
     for cost in costs:
         work = max(work, degree + cost.work)
         degree += cost.degree
-    return Cost(math.prod(cost.factor for cost in costs), degree, max(work, degree))
+    return Cost(math.prod(float(cost.factor) for cost in costs), degree, max(work, degree))
 
 
 def _repeated(cost: Cost, least: int, most: int | None) -> Cost:
     if cost == _ONE:
-        return Cost(1, 1, 1) if most is None else Cost(most - least + 1, 0, int(least > _SHORT))
+        return Cost(1, 1, 1) if most is None else Cost(most - least + 1)
     if most is None or most > _REPEATS_MAX:
         return _ENDLESS
+    if cost.factor > _FACTOR_MAX or cost.degree > _REPEATS_MAX:
+        return _ENDLESS
     factor = (cost.factor + (least == 0)) ** most * (most - least + 1)
-    return Cost(factor, cost.degree * most, cost.degree * (most - 1) + cost.work)
+    return Cost(factor, cost.degree * most, cost.degree * max(most - 1, 0) + cost.work)
+
+
+def length_of(node: Node) -> float:
+    """Return the steps of one way to match, with as few repetitions as possible, in units of a short part."""
+    match node:
+        case Sequence(items):
+            return sum(map(length_of, items)) or 1 / _SHORT
+        case Choice(items):
+            return max(map(length_of, items))
+        case Repeat(item, least, _, _):
+            return length_of(item) * max(least, 1)
+        case Group(_, item) | Backtracking(_, item) if item is not None:
+            return length_of(item)
+    return 1 / _SHORT
 
 
 def repeated_sets(node: Node) -> set[str]:
@@ -78,7 +95,7 @@ def repeated_sets(node: Node) -> set[str]:
     match node:
         case Repeat(Character(source, _), _, None, _):
             return {source}
-        case Repeat(_, least, most, _) if most is None or least > _SHORT:
+        case Repeat(_, _, None, _):
             return {ANY_CHARACTER}
         case Sequence(items) | Choice(items):
             return set().union(*map(repeated_sets, items))

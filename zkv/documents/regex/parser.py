@@ -2,8 +2,10 @@
 
 import re
 
-from zkv.documents.errors import Code, DocumentError
-from zkv.documents.regex.character_sets import SETS, escaped_character, invalid, parse_class
+from zkv.documents import limits
+from zkv.documents.meter import tick
+from zkv.documents.regex.character_sets import SETS, escaped_character, escaped_set, invalid, parse_class, unsupported
+from zkv.documents.regex.cost import ANY_CHARACTER
 from zkv.documents.regex.nodes import (
     Assertion,
     Backtracking,
@@ -15,28 +17,38 @@ from zkv.documents.regex.nodes import (
     Sequence,
     python_source,
 )
+from zkv.documents.regex.ranges import Ranges, class_source
 
 _DEPTH_MAX = 50
 _COUNT_MAX = 65_535
 
-_QUOTED = re.compile(r"(\\[^Q])|\\Q(.*?)(?:\\E|$)", re.S)
-_REPEAT = re.compile(r"(?:([*+?])|\{(\d{1,9})(,?)(\d{0,9})\})([?+]?)")
+_QUOTED = re.compile(r"(\\c.|\\[^Q])|\\Q(.*?)(?:\\E|\Z)", re.S)
+_REPEAT = re.compile(r"([*+?])|\{([0-9]{1,99})(,?)([0-9]{0,99})\}")
+_IGNORED = re.compile(r"\(\?#[^)]*\)|\\E")
+_IGNORED_IF_EXTENDED = re.compile(_IGNORED.pattern + r"|[\t-\r \x85\u200e\u200f\u2028\u2029]+|#[^\n]*")
+_NO_NEWLINE = r"[^\n]"
+_OCTAL = re.compile(r"\\[1-7][0-7]{2}")  # a back reference has at most two digits
 _COUNTS: dict[str, tuple[int, int | None]] = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 _FLAGS = re.compile(r"\(\?([imsx]*)(?:-([imsx]+))?([:)])")
-_GROUP = re.compile(r"\((?![?*])|\(\?P?<([A-Za-z_]\w*)>")
+_GROUP = re.compile(r"\((?![?*])|\(\?(?:P?<|')([A-Za-z_]\w*)[>']", re.A)
 _LOOK = re.compile(r"\(\?(?:<?[=!]|>)")
-_REFERENCE = re.compile(r"\\([1-9]\d?)|\\g\{?([1-9]\d?)\}?|(?:\\k[<{']|\(\?P=)(\w+)[>}')]")
+_REFERENCE = re.compile(r"\\([1-9]\d?)|\\g\{?([1-9]\d?)\}?|(?:\\k[<{']|\(\?P=)(\w+)[>}')]", re.A)
 _ASSERTIONS = frozenset("AZzbB")
 
 
 def parse(pattern: str, options: str) -> Node:
     """Parse a regular expression. `options` are letters of "imsx". Raises `DocumentError`."""
-    pattern = _QUOTED.sub(lambda found: found[1] or re.escape(found[2]), pattern)
+    pattern = _QUOTED.sub(lambda found: found[1] or _quoted(found[2]) or r"\E", pattern)
     parser = _Parser(pattern, frozenset(options))
     node = parser.alternatives()
     if parser.position < len(pattern):
         raise invalid("unmatched closing parenthesis")
     return node
+
+
+def _quoted(text: str) -> str:
+    """Return characters that mean themselves, whatever is before them."""
+    return "".join(f"\\x{{{ord(character):x}}}" for character in text)
 
 
 class _Parser:
@@ -47,6 +59,7 @@ class _Parser:
         self.position = 0
         self.flags = flags
         self.depth = 0
+        self.ranges = 0  # of all classes
 
     def alternatives(self) -> Node:
         """Parse up to the end of the group. Flags that are set within it end there."""
@@ -64,21 +77,32 @@ class _Parser:
 
     def _sequence(self) -> Node:
         items: list[Node] = []
-        while self.position < len(self.pattern) and self.pattern[self.position] not in "|)":
+        while self._skip() < len(self.pattern) and self.pattern[self.position] not in "|)":
+            tick()
             part = self._part()
             if part is not None:
                 items.append(self._repeated(part))
         return items[0] if len(items) == 1 else Sequence(items)
 
+    def _skip(self) -> int:
+        """Go past comments, and past white space if it has no meaning. Returns the position."""
+        ignored = _IGNORED_IF_EXTENDED if "x" in self.flags else _IGNORED
+        while found := ignored.match(self.pattern, self.position):
+            self.position = found.end()
+        return self.position
+
     def _repeated(self, part: Node) -> Node:
         """Parse what repeats the part."""
-        found = _REPEAT.match(self.pattern, self.position)
+        found = _REPEAT.match(self.pattern, self._skip())
         if found is None:
             return part
         if isinstance(part, Assertion):
             raise invalid("quantifier does not follow a repeatable item")
         self.position = found.end()
-        sign, least, comma, most, suffix = found.groups()
+        sign, least, comma, most = found.groups()
+        suffix = self.pattern[self._skip() : self.position + 1]
+        suffix = suffix if suffix in ("?", "+") else ""
+        self.position += len(suffix)
         counts = _COUNTS[sign] if sign else (int(least), int(most) if most else None if comma else int(least))
         if max(counts[0], counts[1] or 0) > _COUNT_MAX:
             raise invalid("number too big in {} quantifier")
@@ -90,24 +114,20 @@ class _Parser:
         return Backtracking(f"(?>{python_source(repeat)})", repeat) if suffix == "+" else repeat
 
     def _part(self) -> Node | None:
-        """Parse one part. Comments and flags are None."""
+        """Parse one part. Flags are None."""
         character = self.pattern[self.position]
-        if "x" in self.flags and (character.isspace() or character == "#"):
-            end = self.pattern.find("\n", self.position) if character == "#" else self.position
-            self.position = end + 1 if end >= 0 else len(self.pattern)
-            return None
         if character == "(":
             return self._group()
         if character == "\\":
             return self._escape()
         if character == "[":
-            source, self.position = parse_class(self.pattern, self.position)
-            return self._from_set(source)
-        self.position += 1
-        if character in "*+?":
+            ranges, self.position = parse_class(self.pattern, self.position, ignores_case="i" in self.flags)
+            return self._from_set(ranges)
+        if _REPEAT.match(self.pattern, self.position):
             raise invalid("quantifier does not follow a repeatable item")
+        self.position += 1
         if character == ".":
-            return Character(r"[\x00-\U0010ffff]" if "s" in self.flags else f"[{SETS['N']}]")
+            return Character(ANY_CHARACTER if "s" in self.flags else _NO_NEWLINE)
         if character == "^":
             return Assertion("^" if "m" in self.flags else r"\A")
         if character == "$":
@@ -115,27 +135,29 @@ class _Parser:
         return self._character(character)
 
     def _character(self, character: str) -> Character:
-        source = re.escape(character)
-        return self._from_set(source) if "i" in self.flags else Character(source, character)
+        if "i" not in self.flags or character in "\u0130\u0131":  # only `re` takes these two for cases of i
+            return Character(re.escape(character), character)
+        return Character("[iI]" if character in "iI" else f"(?i:{re.escape(character)})")
 
-    def _from_set(self, source: str) -> Character:
-        return Character(f"(?i:{source})" if "i" in self.flags else source)
+    def _from_set(self, ranges: Ranges) -> Character:
+        source, work = class_source(ranges)
+        self.ranges += work
+        if self.ranges > limits.PATTERN_RANGES_MAX:
+            raise invalid("regular expression is too large")
+        return Character(source)
 
     def _group(self) -> Node | None:
         rest = self.pattern[self.position : self.position + 200]
-        if rest.startswith("(?#"):
-            self._close(self.pattern.find(")", self.position))
-            return None
         if found := _FLAGS.match(rest):
             return self._flags(found)
         if found := _LOOK.match(rest):
             item = self._content(found.end())
-            return Backtracking(f"{found[0]}{python_source(item)})", item)
+            return Backtracking(_look(found[0], item), item)
         if found := _REFERENCE.match(rest):
             return self._reference(found)
         if found := _GROUP.match(rest):
             return Group(f"(?P<{found[1]}>" if found[1] else "(", self._content(found.end()))
-        raise _unsupported(rest[:3])
+        raise unsupported(rest[:3])
 
     def _content(self, opening: int) -> Node:
         """Parse the inside of a group whose opening has so many characters."""
@@ -163,23 +185,36 @@ class _Parser:
     def _reference(self, found: re.Match[str]) -> Node:
         self.position += found.end()
         number, name = found[1] or found[2], found[3]
-        return Backtracking(f"(?:\\{number})" if number else f"(?P={name})")
+        source = f"\\{number}" if number else f"(?P={name})"
+        return Backtracking(f"(?{'i' if 'i' in self.flags else ''}:{source})")
 
     def _escape(self) -> Node:
         letter = self.pattern[self.position + 1 : self.position + 2]
         if letter and letter in _ASSERTIONS:
             self.position += 2
             return Assertion(f"\\{letter}")
-        if letter and letter in SETS:
+        if escaped := escaped_set(self.pattern, self.position):
+            ranges, self.position = escaped
+            return self._from_set(ranges)
+        if letter == "N" and not self.pattern.startswith("{U+", self.position + 2):
             self.position += 2
-            return Character(f"[{SETS[letter]}]")
-        if found := _REFERENCE.match(self.pattern[self.position : self.position + 200]):
+            return Character(_NO_NEWLINE)
+        if letter == "R":
+            self.position += 2
+            newline = self._from_set(SETS["v"])
+            return Backtracking(f"(?>\\r\\n|{newline.source})", newline)
+        rest = self.pattern[self.position : self.position + 200]
+        if not _OCTAL.match(rest) and (found := _REFERENCE.match(rest)):
             return self._reference(found)
-        if letter and letter in "pPXRKGCHV":
-            raise _unsupported(f"\\{letter}")
+        if letter and letter in "gNXKGC":
+            raise unsupported(f"\\{letter}")
         character, self.position = escaped_character(self.pattern, self.position + 1)
         return self._character(character)
 
 
-def _unsupported(what: str) -> DocumentError:
-    return DocumentError(f"{what} is not supported in regular expressions", Code.NotImplemented)
+def _look(opening: str, item: Node) -> str:
+    """Return the source of a lookaround or an atomic group. For `re`, each lookbehind must have one length."""
+    if not opening.startswith("(?<") or not isinstance(item, Choice):
+        return f"{opening}{python_source(item)})"
+    parts = [f"{opening}{python_source(branch)})" for branch in item.items]
+    return f"(?>{('|' if opening == '(?<=' else '').join(parts)})"

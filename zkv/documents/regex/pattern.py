@@ -8,16 +8,18 @@ import functools
 import re
 from collections.abc import Callable
 
+from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each, tick, ticking
 from zkv.documents.regex.automaton import Automaton, IrregularError
 from zkv.documents.regex.character_sets import invalid
-from zkv.documents.regex.cost import cost_of, repeated_sets, required_text
+from zkv.documents.regex.cost import cost_of, length_of, repeated_sets, required_text
 from zkv.documents.regex.nodes import Assertion, Node, Sequence, python_source
 from zkv.documents.regex.parser import parse
 
-_STEPS_MAX = 5_000_000  # of backtracking in one text
+_LINEAR_STEPS_MAX = 1_000_000  # of `re` in one text, if the automaton is no faster; it can pause
 _SHORT_STEPS_MAX = 20_000  # if there is another way, since a query can have thousands of texts
-PATTERN_CHARACTERS_MAX = 32_764  # as in MongoDB
+_DEGREE_MAX = 30  # a higher power of 2 is above each limit
 OPTIONS = "imsxu"  # u has no effect
 
 
@@ -30,7 +32,9 @@ class Pattern:
             self._expression = re.compile(python_source(self._node))
         except (re.error, OverflowError) as error:
             raise invalid(str(error)) from None
-        self._cost = cost_of(self._node)
+        cost = cost_of(self._node)
+        self._cost = cost._replace(factor=cost.factor * max(length_of(self._node), 1))
+        self._required = required_text(self._node)
         self._is_anchored = _is_anchored(self._node)
         self._length_max = self._longest_text()
 
@@ -43,13 +47,14 @@ class Pattern:
     def searcher(self) -> Callable[[str], bool]:
         """Return a function that does the same for many texts of a query.
 
-        It raises `DocumentError` if all texts together need too many steps.
+        It raises `DocumentError` if the expression needs backtracking, and too many steps for a text.
         """
         search, length_max = self._expression.search, self._length_max
-        required = required_text(self._node)
+        required = self._required
         finders: list[Callable[[str], bool]] = []  # for long texts; made for the first one
 
         def matches(text: str) -> bool:
+            tick()
             if len(text) < length_max:
                 return search(text) is not None
             if required not in text:
@@ -62,7 +67,7 @@ class Pattern:
 
     def _finder(self) -> Callable[[str], bool]:
         try:
-            return Automaton(self._node).finds
+            return _Search(Automaton(self._node)).finds
         except IrregularError:
             return lambda text: self.expression_for(text).search(text) is not None
 
@@ -71,7 +76,7 @@ class Pattern:
 
         Raises `DocumentError` if this can take too long.
         """
-        if len(text) >= self._length_max and self._steps(text) > _STEPS_MAX:
+        if len(text) >= self._length_max and self._steps(text) > limits.PATTERN_STEPS_MAX:
             what = f"Regular expression can need too many steps for a text of {len(text)} characters"
             raise DocumentError(what, Code.ExceededMemoryLimit)
         return self._expression
@@ -80,18 +85,36 @@ class Pattern:
         """Return the length from which on a text can need more than a short time."""
         degree = self._cost.work + (not self._is_anchored)  # else a search begins at each character
         if degree <= 1:
-            return int(_STEPS_MAX / self._cost.factor)
+            return int(_LINEAR_STEPS_MAX / self._cost.factor)
         return int((_SHORT_STEPS_MAX / self._cost.factor) ** (1 / degree))
 
     def _steps(self, text: str) -> float:
         """Return how many steps the text can take at most, from its longest run of characters that can repeat."""
-        runs = (found.end() - found.start() for repeats in self._repeats for found in repeats.finditer(text))
+        ticked = ticking(lambda found: found)
+        runs = (
+            found.end() - found.start()
+            for repeats in each(self._repeats)
+            for found in map(ticked, repeats.finditer(text))
+        )
         places = 1 if self._is_anchored else len(text)
-        return self._cost.factor * float(max(runs, default=1)) ** self._cost.work * places
+        return self._cost.factor * float(max(runs, default=1)) ** min(self._cost.work, _DEGREE_MAX) * max(places, 1)
 
     @functools.cached_property
     def _repeats(self) -> list[re.Pattern[str]]:
-        return [re.compile(f"{source}+") for source in repeated_sets(self._node)]
+        return [re.compile(f"{source}+") for source in each(repeated_sets(self._node))]
+
+
+class _Search:
+    """An automaton that frees its memory when its query ends."""
+
+    def __init__(self, automaton: Automaton) -> None:
+        self._automaton = automaton
+
+    def finds(self, text: str) -> bool:
+        return self._automaton.finds(text)
+
+    def __del__(self) -> None:
+        self._automaton.forget()
 
 
 @functools.lru_cache(maxsize=100)
@@ -100,7 +123,9 @@ def compile_pattern(pattern: str, options: str = "") -> Pattern:
     for letter in options:
         if letter not in OPTIONS:
             raise DocumentError(f"invalid flag in regex options: {letter}", 51108)
-    if len(pattern) > PATTERN_CHARACTERS_MAX:
+    if "\0" in pattern:
+        raise DocumentError("Regular expression cannot contain an embedded null byte")
+    if len(pattern) > limits.PATTERN_CHARACTERS_MAX:
         raise invalid("pattern string is longer than the limit")
     return Pattern(pattern, options)
 

@@ -45,6 +45,7 @@ _INTERPRETED: Final = re.compile(
 _CALLED: Final = (
     "client/aio.py",
     "client/arguments.py",
+    "client/async_metering.py",  # inherits from a class that is not compiled
     "client/pipeline.py",
     "core/client/operations.py",
     "core/client/admin.py",

@@ -1,6 +1,7 @@
 """Errors of documents, with MongoDB's codes and words: drivers decide by the code."""
 
 from collections.abc import Mapping
+from decimal import DecimalException
 from enum import IntEnum
 from types import MappingProxyType
 from typing import Final
@@ -104,11 +105,13 @@ class DocumentTooLarge(DocumentError, TooLarge):
     """A document or its write exceeds a limit of size. The code is BSONObjectTooLarge."""
 
 
-LIMITS_OF_PYTHON: Final = (RecursionError, MemoryError)
+LIMITS_OF_PYTHON: Final = (RecursionError, MemoryError, OverflowError, DecimalException)
 
 
 def refusal_for(error: BaseException) -> DocumentError:
     """Return MongoDB's error for a request that has exceeded one of the `LIMITS_OF_PYTHON`."""
     if isinstance(error, RecursionError):
         return DocumentError("the request or a value that it computes is too deeply nested", Code.Overflow)
+    if isinstance(error, ArithmeticError):
+        return DocumentError("a number or a date is out of range", Code.Overflow)
     return DocumentError("the process has too little memory for the request", Code.ExceededMemoryLimit)

@@ -20,6 +20,7 @@ ARRAY_VALUES_MAX = 4_000_000  # of a computed array; above it, error 146
 PADDING_VALUES_MAX = 1_500_000  # nulls that an update adds to an array to reach a position; above it, error 34
 DOCUMENT_LEVELS_MAX = 100  # of objects and arrays in a stored document, a filter or a pipeline; above it, error 15
 RESULT_LEVELS_MAX = 200  # of objects and arrays in a computed document, and parts of a path; above it, error 15
+DATE_FORMAT_CHARACTERS_MAX = 2_000  # of the format of a date; above it, error 2
 SORT_FIELDS_MAX = 32  # of one sort order; above it, error 13103
 PIPELINE_STAGES_MAX = 1_000  # of one pipeline; above it, error 7749501
 

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.test_budget import ENDLESS
 from zkv.core.client.request import Request as ClusterRequest
 from zkv.documents.errors import Code
 from zkv.documents.store import limits as store_limits
@@ -132,3 +133,25 @@ def test_housekeeping_finishes_a_build_although_expiry_fails(
         cluster.run(keep_house())
     assert len(cluster.shop.run(cluster.shop.client.list_indexes(USERS))) == 2
     assert caplog.text.count("cannot delete expired documents") > 1
+
+
+@pytest.mark.parametrize(
+    "body",
+    [{"find": "users", "filter": {"$expr": ENDLESS}}, {"listCollections": 1, "filter": {"$expr": ENDLESS}}],
+    ids=["find", "listCollections"],
+)
+@pytest.mark.parametrize("end", ["maxTimeMS", "closed connection", "stop"])
+def test_an_endless_expression_ends(cluster: SlowCluster, body: dict[str, Any], end: str) -> None:
+    async def scene() -> dict[str, Any]:
+        request = Request(1, next(iter(body)), {**body, "maxTimeMS": 500, "$db": "shop"}, {}, 0)
+        reply = asyncio.ensure_future(reply_to(cluster.gateway, cluster.peer, request))
+        for _ in range(20):  # the loop runs beside the computation
+            await asyncio.sleep(0)
+        assert not reply.done()
+        cluster.now_s += end == "maxTimeMS"
+        cluster.peer.closed_s = -limits.ORPHANED_WRITE_S if end == "closed connection" else None
+        cluster.gateway.is_stopped = end == "stop"
+        return await reply
+
+    cluster.request_s = 0
+    assert cluster.run(scene())["code"] == (Code.MaxTimeMSExpired if end == "maxTimeMS" else Code.HostUnreachable)

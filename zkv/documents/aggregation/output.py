@@ -11,6 +11,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import compile_expression, variables_of
 from zkv.documents.scalars.sizes import check_result
 from zkv.documents.scalars.types import type_name
+from zkv.documents.values.order import is_string
 
 _WHEN_MATCHED: Final = ("merge", "replace", "keepExisting", "fail")
 _WHEN_NOT_MATCHED: Final = ("insert", "discard", "fail")
@@ -79,7 +80,7 @@ def _compile_merge(spec: Any, variables: frozenset[str]) -> Output:
         check_fields("$merge.into", into, {"db", "coll"}, set())
     database, collection = _namespace("$merge", into)
     on = options.get("on", "_id")
-    if not isinstance(on, str | list) or not on or not all(isinstance(path, str) for path in on):
+    if not (is_string(on) or isinstance(on, list)) or not on or not all(map(is_string, on)):
         raise DocumentError("$merge 'on' must be a string or a non-empty array of strings", 51178)
     otherwise = options.get("whenNotMatched", "insert")
     if otherwise not in _WHEN_NOT_MATCHED:

@@ -11,6 +11,7 @@ from zkv.documents.expressions import Evaluate, is_true
 from zkv.documents.expressions.compiler import OPERATORS, check_path
 from zkv.documents.meter import each, tick
 from zkv.documents.scalars.types import shown, type_name
+from zkv.documents.values.order import is_string
 
 Compile = Callable[[Any], Evaluate]
 _Tree = dict[str, Any]
@@ -111,14 +112,14 @@ def _new_fields(value: Any, spec: Mapping[str, Any]) -> Iterator[tuple[list[str]
 
 def compile_unset(spec: Any) -> Shape:
     """Return the shape that `$unset` means."""
-    if not isinstance(spec, str | list):
+    if not (is_string(spec) or isinstance(spec, list)):
         raise DocumentError("$unset specification must be a string or an array", 31002)
-    paths = [spec] if isinstance(spec, str) else spec
+    paths = [spec] if is_string(spec) else spec
     if not paths:
         raise DocumentError("$unset specification must be a string or an array with at least one field", 31119)
     tree: _Tree = {}
     for path in each(paths):
-        if not isinstance(path, str):
+        if not is_string(path):
             message = "$unset specification must be a string or an array containing only string values"
             raise DocumentError(message, 31120)
         _insert(tree, _field_path(path), Fate.LEFT_OUT)

@@ -66,6 +66,7 @@ STAGE_NAMES: Final = frozenset(
 )
 
 _FEW_FIELDS: Final = 100  # a copy of a document with more counts for the process
+_FIELD_BYTES: Final = 7  # of BSON, around a value
 
 Document = dict[str, Any]
 
@@ -179,7 +180,7 @@ class Memory:
     def add(self, value: Any, beside: int = 0) -> None:
         """Count a value that the stage keeps. `beside`: bytes of memory that it needs for this."""
         size = size_of(value, most=limits.STAGE_BYTES_MAX)
-        self._bytes += size.encoded
+        self._bytes += size.encoded + _FIELD_BYTES
         if self._bytes > limits.STAGE_BYTES_MAX:
             raise DocumentError(self._message, Code.QueryExceededMemoryLimitNoDiskUseAllowed)
         self._hold.add(size.in_memory + beside)

@@ -9,7 +9,7 @@ from zkv.documents import limits
 from zkv.documents.aggregation.stage import Context, Document
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate
-from zkv.documents.expressions.date_arithmetic import add_units
+from zkv.documents.expressions.date_arithmetic import add_units, time_unit
 from zkv.documents.meter import Hold, each
 from zkv.documents.scalars.dates import date_ms, is_date
 from zkv.documents.scalars.numbers import is_number, to_double, to_integer
@@ -81,7 +81,7 @@ class Bounds(NamedTuple):
     def _moved(self, point: float, distance: Any) -> float:
         if self.unit is None:
             return point + to_double(distance)
-        return add_units(int(point), self.unit, int(distance), datetime.UTC)
+        return add_units(int(point), self.unit, to_integer(distance) or 0, datetime.UTC)
 
 
 def _point(value: Any, unit: str | None) -> float:
@@ -125,7 +125,11 @@ def compile_bounds(spec: Any, sort: Mapping[str, Any]) -> Bounds:
     ((path, direction),) = sort.items()
     if direction != 1 or "." in path:
         raise DocumentError("Range-based bounds require an ascending sortBy of a top-level field", 8947401)
-    return Bounds(lower, upper, path, spec.get("unit"))
+    if "unit" not in spec:
+        return Bounds(lower, upper, path)
+    if any(is_number(bound) and to_integer(bound) is None for bound in (lower, upper)):
+        raise DocumentError("With 'unit', range-based bounds must be an integer", Code.FailedToParse)
+    return Bounds(lower, upper, path, time_unit("$setWindowFields", spec["unit"]))
 
 
 def _distance(bound: Any) -> float:

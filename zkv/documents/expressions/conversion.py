@@ -20,6 +20,7 @@ from zkv.documents.expressions.evaluation import (
     Named,
     Scope,
     Variables,
+    call,
     is_null,
     is_true,
 )
@@ -27,17 +28,21 @@ from zkv.documents.scalars import numbers
 from zkv.documents.scalars.date_text import format_date, parse_date
 from zkv.documents.scalars.dates import date_ms, is_date, to_date
 from zkv.documents.scalars.numbers import INT_MAX, INT_MIN, LONG_MAX, LONG_MIN, is_number
+from zkv.documents.scalars.sizes import check_result, produced
 from zkv.documents.scalars.types import TYPE_NUMBERS, shown, type_name
+from zkv.documents.values.order import decimal_of, is_string
 from zkv.documents.values.paths import as_document
 
 CONVERSION_FAILURE = 241
 _INTEGER = re.compile(r"[+-]?[0-9]+\Z")
-_DOUBLE = re.compile(r"[+-]?([0-9]+\.?[0-9]*(e[+-]?[0-9]+)?|\.[0-9]+(e[+-]?[0-9]+)?|inf|infinity|nan)\Z", re.I)
+_DOUBLE = re.compile(
+    r"[+-]?([0-9]++\.?[0-9]*+(e[+-]?[0-9]++)?|\.[0-9]++(e[+-]?[0-9]++)?|inf|infinity|nan)\Z", re.I | re.A
+)
 
 
 def to_text(value: Any) -> str:
     """Return the value as `$toString` writes it."""
-    if isinstance(value, str):
+    if is_string(value):
         return value
     if isinstance(value, bool):
         return "true" if value else "false"
@@ -48,7 +53,7 @@ def to_text(value: Any) -> str:
     if isinstance(value, bytes):
         return (
             str(uuid.UUID(bytes=bytes(value)))
-            if getattr(value, "subtype", 0) == 4
+            if getattr(value, "subtype", 0) == 4 and len(value) == 16
             else base64.b64encode(value).decode()
         )
     if isinstance(value, int | Decimal128 | ObjectId | Timestamp):
@@ -68,23 +73,23 @@ def _unsupported(value: Any, target: str) -> DocumentError:
 
 
 def _unparsable(value: str, reason: str) -> DocumentError:
-    message = f"Failed to parse number '{value}' in $convert with no onError value: {reason}"
+    message = f"Failed to parse number '{value[:200]}' in $convert with no onError value: {reason}"
     return DocumentError(message, CONVERSION_FAILURE)
 
 
 def _to_integer(value: Any, least: int, greatest: int, name: str) -> int:
-    if isinstance(value, str):
+    if is_string(value):
         if not _INTEGER.match(value):
             raise _unparsable(value, "Did not consume whole string.")
-        number = int(value)
+        number = Decimal(value)  # `int` refuses thousands of digits
         if not least <= number <= greatest:
             raise _unparsable(value, "Overflow")
-        return number
+        return int(number)
     if isinstance(value, bool):
         return int(value)
     if not is_number(value):
         raise _unsupported(value, name)
-    exact = value.to_decimal() if isinstance(value, Decimal128) else value
+    exact = decimal_of(value) if isinstance(value, Decimal128) else value
     if not math.isfinite(exact):
         message = f"Attempt to convert {_double_to_text(float(exact))} value to integer type in $convert"
         raise DocumentError(f"{message} with no onError value", CONVERSION_FAILURE)
@@ -107,7 +112,7 @@ def _to_long(value: Any) -> Any:
 
 
 def _to_double(value: Any) -> Any:
-    if isinstance(value, str):
+    if is_string(value):
         if not _DOUBLE.match(value):
             raise _unparsable(value, "Invalid number")
         return float(value)
@@ -116,13 +121,13 @@ def _to_double(value: Any) -> Any:
     if not is_number(value) and not isinstance(value, bool):
         raise _unsupported(value, "double")
     result = float(value) if isinstance(value, bool) else numbers.to_double(value)
-    if math.isinf(result) and isinstance(value, Decimal128) and value.to_decimal().is_finite():
+    if math.isinf(result) and isinstance(value, Decimal128) and decimal_of(value).is_finite():
         raise _overflow(value)
     return result
 
 
 def _to_decimal(value: Any) -> Any:
-    if isinstance(value, str):
+    if is_string(value):
         try:
             return numbers.from_decimal(Decimal(value if value.strip() == value else ""))
         except InvalidOperation:
@@ -137,7 +142,7 @@ def _to_decimal(value: Any) -> Any:
 
 
 def _to_date(value: Any) -> Any:
-    if isinstance(value, str):
+    if is_string(value):
         return to_date(parse_date(value, None))
     found = date_ms(value)
     if found is not None:
@@ -150,24 +155,24 @@ def _to_date(value: Any) -> Any:
 def _to_object_id(value: Any) -> Any:
     if isinstance(value, ObjectId):
         return value
-    if not isinstance(value, str):
+    if not is_string(value):
         raise _unsupported(value, "objectId")
     try:
         return ObjectId(value)
-    except InvalidId as error:
-        message = f"Failed to parse objectId '{value}' in $convert with no onError value: {error}"
+    except InvalidId:
+        message = f"Failed to parse objectId '{value[:200]}' in $convert with no onError value: it needs 24 hex digits"
         raise DocumentError(message, CONVERSION_FAILURE) from None
 
 
 def _to_binary(value: Any) -> Any:
     if isinstance(value, bytes):
         return value
-    if not isinstance(value, str):
+    if not is_string(value):
         raise _unsupported(value, "binData")
     try:
         return Binary(uuid.UUID(value).bytes, 4)
     except ValueError:
-        message = f"Failed to parse BinData '{value}' in $convert with no onError value"
+        message = f"Failed to parse BinData '{value[:200]}' in $convert with no onError value"
         raise DocumentError(message, CONVERSION_FAILURE) from None
 
 
@@ -177,7 +182,7 @@ _TARGETS: Final[dict[str, Callable[[Any], Any]]] = {
     "double": _to_double,
     "decimal": _to_decimal,
     "string": to_text,
-    "bool": lambda value: is_true(value) or isinstance(value, str),
+    "bool": lambda value: is_true(value) or is_string(value),
     "date": _to_date,
     "objectId": _to_object_id,
     "binData": _to_binary,
@@ -186,7 +191,7 @@ _NAMES: Final = {number: name for name, number in TYPE_NUMBERS.items()}
 
 
 def _target(to: Any) -> str:
-    if isinstance(to, str):
+    if is_string(to):
         if to not in TYPE_NUMBERS:
             raise DocumentError(f"Unknown type name: {to}")
         return to
@@ -237,7 +242,7 @@ def _compile_convert(argument: Any, scope: Scope) -> Evaluate:
             return None
         target = _target(kind)
         try:
-            return _convert(found, target)
+            return produced(_convert(found, target))
         except DocumentError as error:
             if on_error is None or error.code != CONVERSION_FAILURE:
                 raise
@@ -252,10 +257,7 @@ def _conversion(name: str, target: str) -> Form:
             if len(argument) != 1:
                 raise DocumentError(f"{name} requires a single argument, got {len(argument)}", 50723)
             (argument,) = argument
-        value = scope.compile(argument)
-        if isinstance(value, Constant):
-            return Constant(_convert(value.value, target))
-        return lambda document, variables: _convert(value(document, variables), target)
+        return call(lambda value: _convert(value, target), [scope.compile(argument)])
 
     return compile_operator
 
@@ -276,7 +278,7 @@ def _binary_size(value: Any) -> Any:
         return None
     if not isinstance(value, bytes | str):
         raise DocumentError(f"$binarySize requires a string or BinData argument, found: {type_name(value)}", 51276)
-    return len(value.encode() if isinstance(value, str) else value)
+    return len(value.encode() if is_string(value) else value)
 
 
 def _document_size(value: Any) -> Any:
@@ -285,7 +287,7 @@ def _document_size(value: Any) -> Any:
     document = as_document(value)
     if document is None:
         raise DocumentError(f"$bsonSize requires a document input, found: {type_name(value)}", 31393)
-    return len(encode(document))
+    return len(encode(check_result(document)))
 
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {

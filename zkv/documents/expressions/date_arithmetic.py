@@ -14,6 +14,7 @@ from zkv.documents.scalars.numbers import to_integer
 from zkv.documents.scalars.time_zones import local_time, offset_minutes, time_zone, utc_ms
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 
 _EXACT_MS: Final = {"millisecond": 1, "second": 1000, "minute": 60_000, "hour": 3_600_000}
 _DAYS: Final = {"day": 1, "week": 7}
@@ -73,11 +74,12 @@ def _first_of_month(months: int) -> datetime.datetime:
     return datetime.datetime(months // 12, months % 12 + 1, 1)
 
 
-def _unit(name: str, value: Any) -> str:
-    if not isinstance(value, str):
+def time_unit(name: str, value: Any) -> str:
+    """Return the `unit` of an operator."""
+    if not is_string(value):
         raise DocumentError(f"{name} requires 'unit' to be a string, but got {type_name(value)}", 5439013)
     if value not in _EXACT_MS and value not in _DAYS and value not in _MONTHS:
-        message = f"{name} parameter 'unit' value parsing failed :: caused by :: unknown time unit value: {value}"
+        message = f"{name} parameter 'unit' value parsing failed :: caused by :: unknown time unit value: {value[:200]}"
         raise DocumentError(message, Code.FailedToParse)
     return value
 
@@ -86,7 +88,7 @@ def _shift(name: str, sign: int) -> Named:
     def evaluate(start: Any, unit: Any, amount: Any, zone: Any) -> Any:
         if is_null(start) or is_null(unit) or is_null(amount) or zone is None:
             return None
-        kind, value_ms, count = _unit(name, unit), date_ms(start), to_integer(amount)
+        kind, value_ms, count = time_unit(name, unit), date_ms(start), to_integer(amount)
         if value_ms is None:
             raise DocumentError(f"{name} requires startDate to be convertible to a date", 5166403)
         if count is None:
@@ -116,11 +118,11 @@ def _weekday(name: str, value: Any) -> int:
     """Return the first day of the week, 0 for Monday."""
     if value is MISSING:
         return 6
-    if not isinstance(value, str):
+    if not is_string(value):
         raise DocumentError(f"{name} requires 'startOfWeek' to be a string, but got {type_name(value)}", 5439015)
     days = [day for day in _WEEKDAYS if value.lower() in (day, day[:3])]
     if not days:
-        message = f"{name} parameter 'startOfWeek' value cannot be recognized as a day of a week: {value}"
+        message = f"{name} parameter 'startOfWeek' value cannot be recognized as a day of a week: {value[:200]}"
         raise DocumentError(message, 5439016)
     return _WEEKDAYS.index(days[0])
 
@@ -135,7 +137,7 @@ def _time(name: str, what: str, value: Any) -> int:
 def _difference(start: Any, end: Any, unit: Any, zone: Any, first_day: Any) -> Any:
     if is_null(start) or is_null(end) or is_null(unit) or zone is None or first_day is None:
         return None
-    kind, place = _unit("$dateDiff", unit), time_zone(zone_of(zone) or "UTC")
+    kind, place = time_unit("$dateDiff", unit), time_zone(zone_of(zone) or "UTC")
     weekday = _weekday("$dateDiff", first_day) if kind == "week" else 0
     times = [_time("$dateDiff", "startDate", start), _time("$dateDiff", "endDate", end)]
     before, after = (_count(value_ms, kind, place, weekday) for value_ms in times)
@@ -156,7 +158,7 @@ def _count(value_ms: int, unit: str, zone: datetime.tzinfo, weekday: int) -> int
 def _truncate(value: Any, unit: Any, size: Any, zone: Any, first_day: Any) -> Any:
     if is_null(value) or is_null(unit) or size is None or zone is None or first_day is None:
         return None
-    value_ms, kind, place = _time("$dateTrunc", "date", value), _unit("$dateTrunc", unit), zone_of(zone)
+    value_ms, kind, place = _time("$dateTrunc", "date", value), time_unit("$dateTrunc", unit), zone_of(zone)
     count = 1 if size is MISSING else to_integer(size)
     if count is None:
         what = f"{shown(size)} of type {type_name(size)}"
@@ -177,6 +179,8 @@ def _start_of_period(value_ms: int, unit: str, count: int, zone: datetime.tzinfo
         if unit == "week":
             reference_day += (weekday - _DAY_2000.weekday()) % 7
         day = local.toordinal() - (local.toordinal() - reference_day) % (count * _DAYS[unit])
+        if day < 1:
+            raise DocumentError("the date is outside the years 1 to 9999", 31034)
         return utc_ms(datetime.datetime.fromordinal(day).replace(tzinfo=zone))
     months = local.year * 12 + local.month - 1
     return utc_ms(_first_of_month(months - (months - 24_000) % (count * _MONTHS[unit])).replace(tzinfo=zone))

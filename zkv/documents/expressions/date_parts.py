@@ -13,13 +13,14 @@ from zkv.documents.scalars.dates import date_ms
 from zkv.documents.scalars.time_zones import local_time, time_zone
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 
 
 def zone_of(value: Any) -> str | None:
     """Return the operand `timezone` of an operator, None if it is absent."""
     if value is MISSING:
         return None
-    if not isinstance(value, str):
+    if not is_string(value):
         raise DocumentError(f"timezone must evaluate to a string, found {type_name(value)}", 40517)
     return value
 

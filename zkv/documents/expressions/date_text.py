@@ -18,8 +18,10 @@ from zkv.documents.expressions.evaluation import (
 )
 from zkv.documents.scalars.date_text import UNREADABLE, format_date, parse_date
 from zkv.documents.scalars.dates import to_date
+from zkv.documents.scalars.sizes import produced
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 
 
 def _compile_to_string(argument: Any, scope: Scope) -> Evaluate:
@@ -33,7 +35,7 @@ def _to_string(value: Any, text: Any, zone: Any, on_null: Any) -> Any:
         return on_null
     if text is None or zone is None:
         return None
-    if text is not MISSING and not isinstance(text, str):
+    if text is not MISSING and not is_string(text):
         what = f"{type_name(text)} with value {shown(text)}"
         raise DocumentError(f"$dateToString requires that 'format' be a string, found: {what}", 18533)
     return format_date(time_of(value), None if text is MISSING else text, zone_of(zone))
@@ -53,7 +55,7 @@ def _compile_from_string(argument: Any, scope: Scope) -> Evaluate:
         if form is None or place is None:
             return None
         try:
-            return _from_string(value, form, place)
+            return produced(_from_string(value, form, place))
         except DocumentError as error:
             if on_error is None or error.code != UNREADABLE:
                 raise
@@ -63,10 +65,10 @@ def _compile_from_string(argument: Any, scope: Scope) -> Evaluate:
 
 
 def _from_string(value: Any, text: Any, zone: Any) -> Any:
-    if not isinstance(value, str):
+    if not is_string(value):
         what = f"{type_name(value)} with value {shown(value)}"
         raise DocumentError(f"$dateFromString requires that 'dateString' be a string, found: {what}", UNREADABLE)
-    if text is not MISSING and not isinstance(text, str):
+    if text is not MISSING and not is_string(text):
         what = f"{type_name(text)} with value {shown(text)}"
         raise DocumentError(f"$dateFromString requires that 'format' be a string, found: {what}", 40684)
     return to_date(parse_date(value, zone_of(zone), None if text is MISSING else text))

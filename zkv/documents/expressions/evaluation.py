@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from bson import Decimal128
 
 from zkv.documents.environment import Environment
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
 from zkv.documents.meter import CURRENT, each
 from zkv.documents.scalars.dates import to_date
 from zkv.documents.scalars.sizes import (
@@ -14,6 +14,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import type_name
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import decimal_of
 
 Variables = Mapping[str, Any]
 Evaluate = Callable[[Any, Variables], Any]  # of `$$CURRENT` and the variables; MISSING if there is no value
@@ -33,7 +34,7 @@ def is_true(value: Any) -> bool:
         return False
     if isinstance(value, bool | int | float):
         return bool(value)
-    return not (isinstance(value, Decimal128) and value.to_decimal() == 0)
+    return not (isinstance(value, Decimal128) and decimal_of(value) == 0)
 
 
 def is_null(value: Any) -> bool:
@@ -178,6 +179,8 @@ def folded(operands: Iterable[Evaluate], evaluate: Evaluate) -> Evaluate:
     try:
         value = evaluate(None, {})
         is_large = meter.used - used > _CONSTANT_BYTES and isinstance(value, str | list | dict)
+    except LIMITS_OF_PYTHON as error:
+        raise refusal_for(error) from None
     finally:
         meter.shrink_to(used)
     return evaluate if is_large else Constant(value)

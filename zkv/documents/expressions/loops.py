@@ -28,11 +28,12 @@ from zkv.documents.scalars.sizes import (
 from zkv.documents.scalars.sorting import sort_elements
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 
 
 def _name_of_element(argument: Mapping[str, Any]) -> str:
     name = argument.get("as", "this")
-    return name if isinstance(name, str) else ""
+    return name if is_string(name) else ""
 
 
 def _compile_map(argument: Any, scope: Scope) -> Evaluate:

@@ -13,6 +13,7 @@ from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
 from zkv.documents.scalars import numbers
 from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, LONG_MIN, Number, Width, is_number, to_integer
 from zkv.documents.scalars.types import shown, type_name
+from zkv.documents.values.order import decimal_of
 
 _DECIMAL_FUNCTIONS: Final[dict[str, Callable[[Decimal], Decimal]]] = {
     "$sqrt": DECIMAL_CONTEXT.sqrt,
@@ -47,7 +48,7 @@ def _function(
         if isinstance(value, Decimal128):
             of_decimal = _DECIMAL_FUNCTIONS.get(name)
             if of_decimal is not None:
-                return Decimal128(of_decimal(value.to_decimal()))
+                return Decimal128(of_decimal(decimal_of(value)))
             return numbers.from_decimal(Decimal(_or_nan(calculate, number)))
         return _or_nan(calculate, number)
 
@@ -68,7 +69,7 @@ def _absolute(value: Any) -> Any:
         return None
     _check_number("$abs", value)
     if isinstance(value, Decimal128):
-        return Decimal128(value.to_decimal().copy_abs())
+        return Decimal128(decimal_of(value).copy_abs())
     if isinstance(value, int) and value == LONG_MIN:
         raise DocumentError("can't take $abs of long long min", 28680)
     return abs(value) if isinstance(value, float) else numbers.whole(abs(value), numbers.width(value))
@@ -80,7 +81,7 @@ def _whole(name: str, calculate: Callable[[float], int], rounding: str) -> Funct
             return None
         _check_number(name, value)
         if isinstance(value, Decimal128):
-            return Decimal128(value.to_decimal().to_integral_value(rounding))
+            return Decimal128(decimal_of(value).to_integral_value(rounding))
         return math.copysign(calculate(value), value) if isinstance(value, float) and math.isfinite(value) else value
 
     return Function(evaluate)
@@ -94,7 +95,7 @@ def _rounding(name: str, rounding: str) -> Function:
         digits = _precision(name, places)
         if isinstance(value, int):
             return _round_whole(name, value, digits, rounding)
-        exact = value.to_decimal() if isinstance(value, Decimal128) else Decimal(value)
+        exact = decimal_of(value) if isinstance(value, Decimal128) else Decimal(value)
         if not exact.is_finite() or -int(exact.as_tuple().exponent) <= digits:
             return value
         rounded = _rounded(exact, digits, rounding)

@@ -21,6 +21,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 from zkv.documents.values.paths import as_document
 
 
@@ -72,7 +73,7 @@ def _pair(item: Any) -> tuple[str, Any]:
     if len(item) != 2:
         message = f"$arrayToObject requires an array of size 2 arrays,found array of size: {len(item)}"
         raise DocumentError(message, 40397)
-    if not isinstance(item[0], str):
+    if not is_string(item[0]):
         message = "$arrayToObject requires an array of key-value pairs, where the key must be of type string."
         raise DocumentError(f"{message} Found key type: {type_name(item[0])}", 40395)
     return _check_key(item[0]), item[1]
@@ -88,7 +89,7 @@ def _key_and_value(item: Any) -> tuple[str, Any]:
     if "k" not in item or "v" not in item:
         message = "$arrayToObject requires an object with keys 'k' and 'v'. Missing either or both keys from"
         raise DocumentError(f"{message}: {shown(item)}", 40393)
-    if not isinstance(item["k"], str):
+    if not is_string(item["k"]):
         message = (
             "$arrayToObject requires an object with keys 'k' and 'v', where the value of 'k' must be of type string."
         )
@@ -110,7 +111,7 @@ def _compile_get_field(argument: Any, scope: Scope) -> Evaluate:
 
 
 def _get_field(name: Any, value: Any) -> Any:
-    if not isinstance(name, str):
+    if not is_string(name):
         message = f"$getField requires 'field' to evaluate to type String, but got {type_name(name)}"
         raise DocumentError(message, 3041704)
     document = as_document(value)
@@ -132,7 +133,7 @@ def _compile_unset_field(argument: Any, scope: Scope) -> Evaluate:
 
 
 def _set_field(name: Any, value: Any, new: Any) -> Any:
-    if not isinstance(name, str):
+    if not is_string(name):
         message = f"$setField requires 'field' to evaluate to type String, but got {type_name(name)}"
         raise DocumentError(message, 4161107)
     if is_null(value):

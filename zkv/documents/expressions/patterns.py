@@ -14,6 +14,7 @@ from zkv.documents.scalars.sizes import (
     VALUE_BYTES,
 )
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 
 _PARAMETERS: Final = {"input": 31022, "regex": 31023, "options": 0}
 _FLAGS: Final = {"i": re.I, "m": re.M, "s": re.S, "x": re.X, "u": re.U}
@@ -22,13 +23,13 @@ _FLAGS: Final = {"i": re.I, "m": re.M, "s": re.S, "x": re.X, "u": re.U}
 def _pattern(name: str, regex: Any, options: Any) -> Pattern | None:
     """Return the pattern, or None if it is null."""
     letters = "" if options is MISSING or options is None else options
-    if not isinstance(letters, str):
+    if not is_string(letters):
         raise DocumentError(f"{name} needs 'options' to be of type string", 51106)
     if any(letter not in _FLAGS for letter in letters):
         raise DocumentError(f"{name} invalid flag in regex options: {letters}", 51108)
     if is_null(regex):
         return None
-    if isinstance(regex, str):
+    if is_string(regex):
         return _compile(name, regex, letters)
     if not isinstance(regex, Regex):
         raise DocumentError(f"{name} needs 'regex' to be of type string or regex", 51105)
@@ -48,7 +49,7 @@ def _compile(name: str, pattern: str, options: str) -> Pattern:
 def _text(name: str, value: Any) -> str | None:
     if is_null(value):
         return None
-    if not isinstance(value, str):
+    if not is_string(value):
         raise DocumentError(f"{name} needs 'input' to be of type string", 51104)
     return value
 

@@ -18,6 +18,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 
 _WHITESPACE = "\0 \t\n\v\f\r\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a"
 _SHORT = 256  # characters or parts; more need ticks
@@ -38,7 +39,7 @@ def _concatenate(*values: Any) -> Any:
     for value in values:
         if is_null(value):
             return None
-        if not isinstance(value, str):
+        if not is_string(value):
             raise DocumentError(f"$concat only supports strings, not {type_name(value)}", 16702)
     check_string_size(sum(map(len, values)))
     return "".join(values)
@@ -89,7 +90,7 @@ def _part(value: Any, start: Any, length: Any) -> str:
 
 def _length(name: str, code: int, measure: Callable[[str], int]) -> Function:
     def length(value: Any) -> int:
-        if not isinstance(value, str):
+        if not is_string(value):
             raise DocumentError(f"{name} requires a string argument, found: {type_name(value)}", code)
         return measure(value)
 
@@ -99,10 +100,10 @@ def _length(name: str, code: int, measure: Callable[[str], int]) -> Function:
 def _split(text: Any, separator: Any) -> Any:
     if is_null(text) or is_null(separator):
         return None
-    if not isinstance(text, str):
+    if not is_string(text):
         message = "$split requires an expression that evaluates to a string as a first argument"
         raise DocumentError(f"{message}, found: {type_name(text)}", 40085)
-    if not isinstance(separator, str):
+    if not is_string(separator):
         message = "$split requires an expression that evaluates to a string as a second argument"
         raise DocumentError(f"{message}, found: {type_name(separator)}", 40086)
     if not separator:
@@ -124,7 +125,7 @@ def _index(name: str, codes: tuple[int, int], in_bytes: bool) -> Function:
         if is_null(text):
             return None
         for value, place, code in ((text, "first", codes[0]), (part, "second", codes[1])):
-            if not isinstance(value, str):
+            if not is_string(value):
                 message = f"{name} requires a string as the {place} argument, found: {type_name(value)}"
                 raise DocumentError(message, code)
         first = index_bound(name, "starting", start)
@@ -158,12 +159,12 @@ def _trimmer(name: str, *, at_start: bool, at_end: bool) -> Named:
     def trim(text: Any, letters: Any) -> Any:
         if is_null(text) or letters is None:
             return None
-        if not isinstance(text, str):
+        if not is_string(text):
             message = (
                 f"{name} requires its input to be a string, got {shown(text)} (of type {type_name(text)}) instead."
             )
             raise DocumentError(message, 50699)
-        if letters is not MISSING and not isinstance(letters, str):
+        if letters is not MISSING and not is_string(letters):
             message = (
                 f"{name} requires 'chars' to be a string, got {shown(letters)} (of type {type_name(letters)}) instead."
             )
@@ -179,7 +180,7 @@ def _replacer(name: str, count: int) -> Named:
     def replace(text: Any, find: Any, replacement: Any) -> Any:
         values = (("input", text, 10503904), ("find", find, 10503903), ("replacement", replacement, 10503902))
         for what, value, code in values:
-            if not is_null(value) and not isinstance(value, str):
+            if not is_null(value) and not is_string(value):
                 raise DocumentError(f"{name} requires that '{what}' be a string, found: {shown(value)}", code)
         if any(is_null(value) for _, value, _ in values):
             return None

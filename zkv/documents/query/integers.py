@@ -9,6 +9,7 @@ from bson import Decimal128
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import Hold, each, tick
 from zkv.documents.query.path_search import Predicate
+from zkv.documents.values.order import decimal_of
 from zkv.limits import VALUE_BYTES_MAX
 
 _LONG_BYTES = 8
@@ -27,7 +28,7 @@ BIT_TESTS: dict[str, Callable[[int, int], bool]] = {
 def truncated(value: Any) -> int | None:
     """Return a number without its fraction, or None if the value is not a number in the range of int64."""
     if isinstance(value, Decimal128):
-        value = value.to_decimal()
+        value = decimal_of(value)
         if not value.is_finite():
             return None
     elif isinstance(value, bool) or not isinstance(value, int | float) or not math.isfinite(value):
@@ -42,7 +43,7 @@ def integer(value: Any) -> int | None:
 
 
 def _plain(value: Any) -> Any:
-    return value.to_decimal() if isinstance(value, Decimal128) else value
+    return decimal_of(value) if isinstance(value, Decimal128) else value
 
 
 def modulo(operand: Any) -> Predicate:

@@ -8,7 +8,7 @@ from bson import Decimal128
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import is_true
 from zkv.documents.expressions.compiler import check_path
-from zkv.documents.meter import tick
+from zkv.documents.meter import grow, tick
 from zkv.documents.query.integers import truncated
 
 
@@ -126,6 +126,7 @@ class _Reader:
 def _flattened(spec: Mapping[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
     """Yield each path with its value: {a: {b: 1}} means {"a.b": 1}."""
     for name, value in spec.items():
+        grow(len(prefix))
         path = prefix + name
         if not isinstance(value, Mapping) or next(iter(value), "").startswith("$"):
             yield path, value

@@ -39,6 +39,8 @@ def compile_sort(spec: Mapping[str, Any]) -> Key:
     An array counts by its smallest element, or by its greatest if the order is descending. `$natural` is the order of
     the `_id`s. If `_id` is the only field, an array counts as a whole.
     """
+    if not isinstance(spec, Mapping):
+        raise DocumentError("the sort order must be an object", Code.TypeMismatch)
     if "$natural" in spec:
         if len(spec) > 1:
             raise DocumentError("Cannot include '$natural' in compound sort")

@@ -5,6 +5,7 @@ from typing import Any
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query.path_search import Predicate
 from zkv.documents.scalars.types import TYPE_NUMBERS, type_name
+from zkv.documents.values.order import is_string
 
 _NUMBERS = frozenset(("double", "int", "long", "decimal"))
 _NAMES = {number: name for name, number in TYPE_NUMBERS.items()}
@@ -22,7 +23,7 @@ def has_type(path: str, operand: object) -> Predicate:
 def _names(operand: Any) -> frozenset[str]:
     if operand == "number":
         return _NUMBERS
-    if isinstance(operand, str):
+    if is_string(operand):
         if operand not in TYPE_NUMBERS:
             raise DocumentError(f"Unknown type name alias: {operand}")
         return frozenset((operand,))

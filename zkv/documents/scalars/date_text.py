@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
+from zkv.documents import limits
 from zkv.documents.errors import DocumentError
 from zkv.documents.scalars.time_zones import local_time, offset_minutes, time_zone, utc_ms
 
@@ -61,7 +62,7 @@ _READERS: Final = {
     "b": r"(?P<b>[A-Za-z]{3})",
     "B": r"(?P<b>[A-Za-z]{3,9})",
     "z": r"(?P<z>[+-]\d\d:?\d\d|Z|UTC|GMT)",
-    "Z": r"(?P<Z>[+-]?\d+)",
+    "Z": r"(?P<Z>[+-]?\d{1,9})",
     "%": "%",
 }
 _TIME = r"(?P<H>\d{1,2}):?(?P<M>\d\d)(:?(?P<S>\d\d)([.,](?P<L>\d{1,3})\d*)?)?\s*(?P<z>[+-]\d\d:?(\d\d)?|Z|UTC|GMT)?"
@@ -89,6 +90,8 @@ def _offset_text(minutes: int) -> str:
 
 def _parts(text: str, known: dict[str, Any]) -> list[str]:
     """Return the format as literal text and, at each odd place, the letter after a `%`."""
+    if len(text) > limits.DATE_FORMAT_CHARACTERS_MAX:
+        raise DocumentError(f"a format can have at most {limits.DATE_FORMAT_CHARACTERS_MAX} characters")
     parts = re.split(r"%(.?)", text, flags=re.DOTALL)
     for letter in parts[1::2]:
         if not letter:
@@ -112,7 +115,7 @@ def parse_date(text: str, zone: str | None, pattern: str | None = None) -> int:
     found = _match(text, pattern)
     if found is None:
         reason = "an incomplete date/time string has been found, with elements missing"
-        raise DocumentError(f'{reason}: "{text}"', UNREADABLE)
+        raise DocumentError(f'{reason}: "{text[:200]}"', UNREADABLE)
     values = {name: value for name, value in found.groupdict().items() if value is not None}
     own_zone = values.pop("z", None)
     if own_zone is not None and zone is not None:
@@ -121,8 +124,8 @@ def parse_date(text: str, zone: str | None, pattern: str | None = None) -> int:
     minutes = int(values.pop("Z", 0))
     try:
         date = _date(values)
-    except ValueError as error:
-        raise DocumentError(f"Error parsing date string '{text}': {error}", UNREADABLE) from None
+    except (ValueError, OverflowError) as error:
+        raise DocumentError(f"Error parsing date string '{text[:200]}': {error}", UNREADABLE) from None
     place = own_zone.upper() if own_zone is not None else zone or "UTC"
     return utc_ms(date.replace(tzinfo=time_zone(place))) - minutes * 60_000
 

@@ -15,6 +15,8 @@ from typing import Any
 from bson import Decimal128, Int64
 from bson.decimal128 import create_decimal128_context
 
+from zkv.documents.values.order import decimal_of
+
 Number = int | float | Decimal128
 
 INT_MIN, INT_MAX = -(1 << 31), (1 << 31) - 1
@@ -60,7 +62,7 @@ def whole(value: int, kind: Width = Width.INT) -> int | float:
 def to_decimal(value: Number) -> Decimal:
     """Return the number for decimal arithmetic. Of a double, 15 digits count."""
     if isinstance(value, Decimal128):
-        return value.to_decimal()
+        return decimal_of(value)
     if isinstance(value, int):
         return Decimal(value)
     if not math.isfinite(value) or value == 0:
@@ -77,7 +79,7 @@ def from_decimal(value: Decimal) -> Decimal128:
 
 def to_double(value: Number) -> float:
     """Return the nearest double."""
-    return float(value.to_decimal()) if isinstance(value, Decimal128) else float(value)
+    return float(decimal_of(value)) if isinstance(value, Decimal128) else float(value)
 
 
 def _combine(
@@ -129,12 +131,12 @@ def divide(one: Number, other: Number) -> Number:
 
 
 def to_integer(value: object) -> int | None:
-    """Return the value as an `int` if it is an integral number, whatever its type; else None."""
+    """Return the value as an `int` if it is an integral number of 64 bits, whatever its type; else None."""
     if not is_number(value):
         return None
     if isinstance(value, int):
         return int(value)
-    number = value.to_decimal() if isinstance(value, Decimal128) else value
-    if not math.isfinite(number) or number != int(number):  # type: ignore[call-overload, arg-type]  # a number
+    number: Any = decimal_of(value) if isinstance(value, Decimal128) else value
+    if number != number or not LONG_MIN <= number <= LONG_MAX or number != int(number):
         return None
-    return int(number)  # type: ignore[call-overload, no-any-return]  # a number
+    return int(number)

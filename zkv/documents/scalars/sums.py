@@ -8,6 +8,7 @@ from bson import Decimal128
 
 from zkv.documents.scalars import numbers
 from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, Number, Width, is_number
+from zkv.documents.values.order import decimal_of
 
 
 class Sum:
@@ -29,7 +30,7 @@ class Sum:
             return
         self.count += 1
         if isinstance(value, Decimal128):
-            self._decimal = DECIMAL_CONTEXT.add(self._decimal, value.to_decimal())
+            self._decimal = DECIMAL_CONTEXT.add(self._decimal, decimal_of(value))
         elif isinstance(value, float):
             self._add_double(value)
         else:
@@ -83,4 +84,6 @@ class Deviation:
     def result(self, *, is_sample: bool) -> float | None:
         """Return the deviation of the values, or of the population of which they are a sample."""
         count = self._count - is_sample
-        return math.sqrt(self._squares / count) if count > 0 else None
+        if count <= 0:
+            return None
+        return math.sqrt(self._squares / count) if self._squares >= 0 else math.nan

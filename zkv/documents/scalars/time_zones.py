@@ -9,6 +9,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.scalars.dates import EPOCH, MILLISECOND
 
 _OFFSET = re.compile(r"([+-])(\d\d):?(\d\d)?\Z")
+_NAME_CHARACTERS = 100  # more than any zone has
 _NAMES_OF_UTC = ("UTC", "GMT", "Z")
 
 
@@ -24,9 +25,9 @@ def time_zone(name: str) -> datetime.tzinfo:
         if offset < datetime.timedelta(days=1):
             return datetime.timezone(-offset if sign == "-" else offset)
     try:
-        return ZoneInfo(name)
-    except (ValueError, OSError, LookupError):
-        raise DocumentError(f'unrecognized time zone identifier: "{name}"', 40485) from None
+        return ZoneInfo(name[:_NAME_CHARACTERS])
+    except (ValueError, OSError, LookupError, TypeError):
+        raise DocumentError(f'unrecognized time zone identifier: "{name[:200]}"', 40485) from None
 
 
 def local_time(value_ms: int, zone: datetime.tzinfo) -> datetime.datetime:
@@ -40,7 +41,7 @@ def local_time(value_ms: int, zone: datetime.tzinfo) -> datetime.datetime:
 def utc_ms(local: datetime.datetime) -> int:
     """Return the time at which clocks show `local`, which has a zone."""
     offset = local.utcoffset() or datetime.timedelta()
-    return (local.replace(tzinfo=None) - offset - EPOCH) // MILLISECOND
+    return (local.replace(tzinfo=None) - EPOCH - offset) // MILLISECOND
 
 
 def offset_minutes(local: datetime.datetime) -> int:

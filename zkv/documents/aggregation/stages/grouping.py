@@ -18,6 +18,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING, sort_key
+from zkv.documents.values.order import is_string
 
 GROUP_MEMORY = "Exceeded memory limit for $group, but didn't allow external spilling; pass allowDiskUse:true to opt in"
 _COUNT: Final = {"count": {"$sum": 1}}
@@ -118,7 +119,7 @@ class _Counter(Step):
 
 def count_field(spec: Any) -> str:
     """Return the name of the field that a `$count` creates."""
-    if not isinstance(spec, str):
+    if not is_string(spec):
         raise DocumentError("the count field must be a non-empty string", 40156)
     problems = (
         (not spec, "must be a non-empty string", 40157),
@@ -134,18 +135,18 @@ def count_field(spec: Any) -> str:
 
 
 def _compile_sort_by_count(spec: Any, scope: Scope) -> Stage:
-    if not isinstance(spec, str | Mapping):
+    if not (is_string(spec) or isinstance(spec, Mapping)):
         raise DocumentError("the sortByCount field must be specified as a string or as an object", 40149)
     if not _is_expression(spec):
         message = "the sortByCount field must be defined as a $-prefixed path or an expression inside an object"
-        raise DocumentError(message, 40148 if isinstance(spec, str) else 40147)
+        raise DocumentError(message, 40148 if is_string(spec) else 40147)
     identify, fields = scope.compile(spec), _output(_COUNT, scope)
     return lambda context: _SortedGroups(Groups(identify, fields, context), lambda group: -group["count"])
 
 
 def _is_expression(spec: Any) -> bool:
     """Return whether the specification is a field path or an operator, as a stage may demand it."""
-    return next(iter(spec), "").startswith("$") if isinstance(spec, str | Mapping) else False
+    return next(iter(spec), "").startswith("$") if (is_string(spec) or isinstance(spec, Mapping)) else False
 
 
 def _output(spec: Any, scope: Scope) -> dict[str, Field]:

@@ -21,6 +21,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 
 LOOKUP_MEMORY = "$lookup needs more than 104857600 bytes for the documents that match one document"
 _FACET_DOCUMENTS: Final = 1_000  # that each pipeline gets at once
@@ -32,7 +33,7 @@ def _name_of_collection(stage: str, name: Any, scope: Scope) -> str:
     if isinstance(name, Mapping):
         message = f"{stage} with syntax {{from: {{db:<>, coll:<>}},..}} is not supported"
         raise DocumentError(f"{message} for {shown(name)}", Code.FailedToParse)
-    if not isinstance(name, str) or type_name(name) != "string":  # JavaScript is a subclass
+    if not is_string(name) or type_name(name) != "string":  # JavaScript is a subclass
         message = f"{stage} 'from' field must be a string, but found {type_name(name)}"
         raise DocumentError(message, Code.FailedToParse)
     scope.foreign[name] = scope.foreign.get(name, 0) + 1
@@ -105,7 +106,7 @@ def _compile_search(fields: list[str], stages: Any, let: Mapping[str, Any]) -> C
 
 def _string(stage: str, spec: Mapping[str, Any], name: str) -> str:
     value = spec[name]
-    if not isinstance(value, str) or type_name(value) != "string":
+    if not is_string(value) or type_name(value) != "string":
         message = f"{stage} argument '{name}' must be a string, found {type_name(value)}"
         raise DocumentError(f"{message}: {shown(value)}", Code.FailedToParse)
     return value
@@ -167,13 +168,13 @@ def _max_depth(value: Any) -> int:
 
 
 def _compile_union(spec: Any, scope: Scope) -> Stage:
-    if isinstance(spec, str):
+    if is_string(spec):
         spec = {"coll": spec}
     if not isinstance(spec, Mapping):
         message = f"the $unionWith stage specification must be an object or string, but found {type_name(spec)}"
         raise DocumentError(message, Code.FailedToParse)
     check_fields("$unionWith", spec, {"coll", "pipeline"}, set())
-    if not isinstance(spec.get("coll", ""), str):
+    if not is_string(spec.get("coll", "")):
         message = f"BSON field '$unionWith.coll' is the wrong type '{type_name(spec['coll'])}', expected type 'string'"
         raise DocumentError(message, Code.TypeMismatch)
     if "coll" not in spec and "pipeline" not in spec:

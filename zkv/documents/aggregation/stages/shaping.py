@@ -18,6 +18,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import is_string
 from zkv.documents.values.paths import as_document
 
 Transform = Callable[[Document, Variables], Document]
@@ -81,7 +82,7 @@ def _stage(compile_transform: Callable[[Any, Compile], Transform]) -> Callable[[
 
 
 def _compile_unwind(spec: Any, scope: Scope) -> Stage:
-    if isinstance(spec, str):
+    if is_string(spec):
         spec = {"path": spec}
     if not isinstance(spec, Mapping):
         message = f"expected either a string or an object as specification for $unwind stage, got {type_name(spec)}"
@@ -108,7 +109,7 @@ def _unwind_paths(spec: Mapping[str, Any]) -> tuple[list[str], list[str] | None]
     if "path" not in spec:
         raise DocumentError("no path specified to $unwind stage", 28812)
     path = spec["path"]
-    if not isinstance(path, str):
+    if not is_string(path):
         raise DocumentError(f"expected a string as the path for $unwind stage, got {type_name(path)}", 28808)
     if not path.startswith("$"):
         raise DocumentError(f"path option to $unwind stage should be prefixed with a '$': {path}", 28818)
@@ -117,7 +118,7 @@ def _unwind_paths(spec: Mapping[str, Any]) -> tuple[list[str], list[str] | None]
     if "includeArrayIndex" not in spec:
         return check_path(path[1:]), None
     index = spec["includeArrayIndex"]
-    if not isinstance(index, str) or not index:
+    if not is_string(index) or not index:
         message = "expected a non-empty string for the includeArrayIndex  option to $unwind stage"
         raise DocumentError(f"{message}, got {type_name(index)}", 28810)
     if index.startswith("$"):

@@ -8,6 +8,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, grow
 from zkv.documents.query.json_schema.rules import Compile, Document, Rule, Schema, Spec, failure, size, typed
 from zkv.documents.query.patterns import pattern_matches, pattern_of
+from zkv.documents.values.order import is_string
 
 _Pattern = tuple[str, Callable[[object], bool], Schema]
 
@@ -128,6 +129,6 @@ def _names(keyword: str, operand: Any) -> list[str]:
     names = typed(keyword, operand, list, "an array")
     if not names:
         raise DocumentError(f"$jsonSchema keyword '{keyword}' cannot be an empty array", Code.FailedToParse)
-    if not all(isinstance(name, str) for name in names) or len(set(names)) < len(names):
+    if not all(is_string(name) for name in names) or len(set(names)) < len(names):
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must have different strings", Code.FailedToParse)
     return names

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.scalars.numbers import is_number
+from zkv.documents.scalars.numbers import is_number, to_integer
 from zkv.documents.scalars.types import type_name
 
 Document = dict[str, Any]
@@ -38,7 +38,7 @@ def number(keyword: str, operand: Any) -> Any:
 
 def size(keyword: str, operand: Any) -> int:
     """Return the operand as a number of elements. Raises DocumentError."""
-    found = number(keyword, operand)
-    if found != int(found) or found < 0:
+    found = to_integer(number(keyword, operand))
+    if found is None or found < 0:
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must be a whole number from 0 on", Code.FailedToParse)
-    return int(found)
+    return found

@@ -13,6 +13,7 @@ from zkv.documents.query.value_types import has_type
 from zkv.documents.scalars.numbers import is_number, to_decimal
 from zkv.documents.scalars.types import type_name
 from zkv.documents.values import sort_key
+from zkv.documents.values.order import is_string
 
 _JSON_TYPES: Final = {"array": "array", "boolean": "bool", "null": "null", "number": "number", "object": "object"}
 _BOUNDS: Final = {"minimum": ("exclusiveMinimum", "$gte", "$gt"), "maximum": ("exclusiveMaximum", "$lte", "$lt")}
@@ -23,7 +24,7 @@ def has_bson_type(keyword: str, operand: Any, spec: Spec) -> Rule:
     names = operand if isinstance(operand, list) else [operand]
     if keyword == "type":
         for name in names:
-            if name not in _JSON_TYPES and name != "string":
+            if not is_string(name) or (name not in _JSON_TYPES and name != "string"):
                 raise DocumentError(f"$jsonSchema type '{name}' is not currently supported.", Code.FailedToParse)
         names = [_JSON_TYPES.get(name, name) for name in names]
     holds = has_type(keyword, names)
@@ -73,7 +74,7 @@ def needs_bound(keyword: str, operand: Any, spec: Spec) -> Rule:
 def is_multiple(keyword: str, operand: Any, spec: Spec) -> Rule:
     """`multipleOf`."""
     divisor = to_decimal(number(keyword, operand))
-    if not divisor > 0 or not divisor.is_finite():
+    if not divisor.is_finite() or divisor <= 0:
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must have a positive value", Code.FailedToParse)
 
     def rule(value: Any) -> Document | None:
@@ -91,7 +92,7 @@ def has_length(keyword: str, operand: Any, spec: Spec) -> Rule:
     fits = operator.ge if keyword == "minLength" else operator.le
     reason = "specified string length was not satisfied"
     return lambda value: (
-        failure(keyword, operand, reason, value) if isinstance(value, str) and not fits(len(value), length) else None
+        failure(keyword, operand, reason, value) if is_string(value) and not fits(len(value), length) else None
     )
 
 
@@ -99,6 +100,4 @@ def matches_pattern(keyword: str, operand: Any, spec: Spec) -> Rule:
     """`pattern`."""
     matches = pattern_matches(pattern_of(typed(keyword, operand, str, "a string"), ""))
     reason = "regular expression did not match"
-    return lambda value: (
-        failure(keyword, operand, reason, value) if isinstance(value, str) and not matches(value) else None
-    )
+    return lambda value: failure(keyword, operand, reason, value) if is_string(value) and not matches(value) else None

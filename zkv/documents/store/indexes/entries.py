@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from zkv import limits
 from zkv.documents.collation import fold
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import tick
 from zkv.documents.query import Filter, compile_filter
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.collection import Index
@@ -34,6 +35,7 @@ NO_ENTRIES: Final = Entries(frozenset(), False)
 
 def entries_of(index: Index, document: Document) -> Entries:
     """The entries of a document. Raises DocumentError if the index cannot have it."""
+    tick()
     if index.partial_filter is not None and not _filter_of(encode(index.partial_filter)).matches(document):
         return NO_ENTRIES
     if index.is_sparse and not any(lookup(document, path) for path, _ in index.fields):

@@ -12,7 +12,7 @@ from itertools import takewhile
 
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError
-from zkv.documents.meter import CURRENT, NotBrief
+from zkv.documents.meter import CURRENT, NotBrief, tick
 from zkv.documents.query import EVERYTHING, compile_filter, is_plain
 from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Collection, Namespace
@@ -263,6 +263,8 @@ class _Runner:
                 break
             meter.is_brief = self._is_shared
             try:
+                if outcomes:
+                    tick()
                 answer, change = job.run(self._state, collection, bucket, documents[encoded])
             except DocumentError as error:
                 outcomes.append(error)

@@ -9,6 +9,7 @@ from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import ANY_VERSION, CheckVersion
 from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.documents.errors import DocumentError
+from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.requests import Steps
@@ -68,6 +69,8 @@ def _insert(
     errors: Errors = {}
     prepared: list[NewDocument] = []
     for place, given in enumerate(documents):
+        if place:
+            tick()
         try:
             prepared.append(new_document(place, given, new_id))
         except DocumentError as error:

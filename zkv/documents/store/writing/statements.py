@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables
+from zkv.documents.meter import tick
 from zkv.documents.query import compile_projection
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store import limits
@@ -69,7 +70,7 @@ def run_statements(
             if not isinstance(error, DocumentError) or isinstance(error, OutdatedNumber):  # it ends the command
                 after_writes(error, bool(answers) or any(one.effect != "none" for one in errors.values()))
                 raise
-            errors[place] = error
+            errors[place] = error.with_traceback(None)  # its frames can have large values
             if ordered:
                 break
     return answers, errors
@@ -99,6 +100,8 @@ def parse_delete(statement: Mapping[str, Any], variables: Variables = NO_VARIABL
 
 def _compile_update(update: Any, array_filters: Any, variables: Variables, constants: Any = None) -> Update:
     """Compile an update. A pipeline can use the variables of the command and `constants`."""
+    if constants is not None and not isinstance(constants, Mapping):
+        raise DocumentError("the field 'c' of the statement must be a document", Code.TypeMismatch)
     if isinstance(update, list):
         constants = {**variables, **(constants or {})}
     return compile_update(update, array_filters or (), constants=constants)
@@ -134,6 +137,7 @@ def _group(
     """The statements from `start` on that name a single document by its `_id`."""
     jobs: list[Job] = []
     for place in range(start, min(len(statements), start + limits.GROUP_STATEMENTS)):
+        tick()
         try:
             modification, is_multi = parse(statements[place])
         except DocumentError:

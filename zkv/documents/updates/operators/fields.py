@@ -12,6 +12,7 @@ from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.modifiers import Modifier, Obstacle, Situation
 from zkv.documents.updates.paths import Path, array_index, is_dynamic, parse_path
 from zkv.documents.values import MISSING, sort_key
+from zkv.documents.values.order import is_string
 
 
 def compile_set(path: str, argument: Any) -> Modifier:
@@ -75,7 +76,7 @@ def _is_timestamp(argument: Any) -> bool:
 
 def compile_rename(source: str, argument: Any) -> list[tuple[Path, Modifier]]:
     """`$rename`: a removal at the source and an assignment at the target."""
-    if not isinstance(argument, str):
+    if not is_string(argument):
         raise DocumentError(f"The 'to' field for $rename must be a string: {source}: {shown(argument)}")
     start, end = parse_path(source), parse_path(argument)
     if is_dynamic(start):

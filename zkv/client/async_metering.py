@@ -62,15 +62,19 @@ class _LoopMeter(Meter):
 
     def run_slice(self) -> bool:
         """Begin or continue a step. Returns whether it has ended. Raises its error."""
-        worker = self._worker or _IDLE.__dict__.pop("worker", None) or _new_worker()
-        self._worker = None
-        worker.parent = getcurrent()
+        idle = _IDLE.workers
+        worker, self._worker = self._worker, None
+        if worker is None:
+            worker = idle.pop() if idle else _new_worker()
+        if worker.parent is not getcurrent():
+            worker.parent = getcurrent()
         self.steps, self.end_s = limits.SLICE_STEPS, self.clock() + limits.SLICE_S
         worker.switch(self)
         if self._worker is not None:
             self.slices += 1
             return False
-        _IDLE.worker = worker
+        if not idle:
+            idle.append(worker)
         if self.error is not None:
             raise self._take_error()
         return True
@@ -109,7 +113,7 @@ class _LoopMeter(Meter):
         if self.is_brief:
             raise NotBrief
         self._worker = getcurrent()
-        _to_loop()
+        getcurrent().parent.switch()
         if self.error is not None:
             raise self._take_error()
 
@@ -119,15 +123,9 @@ class _LoopMeter(Meter):
         return error
 
 
-def _to_loop() -> Any:
-    parent = getcurrent().parent
-    assert parent is not None
-    return parent.switch()
-
-
 def _work() -> None:
     while True:
-        _to_loop().step()
+        getcurrent().parent.switch().step()
 
 
 def _new_worker() -> greenlet:
@@ -175,5 +173,12 @@ class _Turns:
         loop.call_soon(self._give, loop, delay - 1 if delay else _LOOP_TURNS)
 
 
-_IDLE: Final = threading.local()  # `worker`: a greenlet without a step; a new one costs ten times a switch
+class _Idle(threading.local):
+    """A greenlet of this thread without a step. Starting one costs far more than a switch."""
+
+    def __init__(self) -> None:
+        self.workers: list[greenlet] = []
+
+
+_IDLE: Final = _Idle()
 _TURNS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _Turns]] = WeakKeyDictionary()

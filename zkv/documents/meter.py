@@ -143,6 +143,8 @@ def ordered(items: Collection[T], key: Callable[[T], Any] | None = None, *, reve
     values = list(items)
     keys: list[Any] = values if key is None else list(map(key, each(values)))
     key_at = keys.__getitem__
+    if len(values) <= _SORT_ITEMS:
+        return [values[place] for place in sorted(range(len(keys)), key=key_at, reverse=reverse)]
     runs = [sorted(part, key=key_at, reverse=reverse) for part in _parts(iter(range(len(keys))), _SORT_ITEMS)]
-    merged = iter(runs[0]) if len(runs) == 1 else heapq.merge(*runs, key=key_at, reverse=reverse)
+    merged = heapq.merge(*runs, key=key_at, reverse=reverse)
     return [values[place] for part in _parts(iter(merged), _LOOP_ITEMS) for place in part]

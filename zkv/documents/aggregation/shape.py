@@ -13,6 +13,8 @@ from zkv.documents.scalars.sizes import (
 from zkv.documents.values import MISSING
 from zkv.documents.values.paths import as_document
 
+_FEW = 32  # fields; more need ticks
+
 
 class Fate(Enum):
     """What happens to a field that the specification names without an expression."""
@@ -49,7 +51,7 @@ def _shape_document(shape: Shape, document: Mapping[str, Any], root: Any, variab
     """
     fields, keeps_others = shape.fields, shape.keeps_others
     result: dict[str, Any] = {}
-    for name, value in each(document.items()):
+    for name, value in document.items() if len(document) < _FEW else each(document.items()):
         part = fields.get(name)
         if part is None:
             if keeps_others:
@@ -70,7 +72,7 @@ def _shape_document(shape: Shape, document: Mapping[str, Any], root: Any, variab
 def _compute(
     fields: Mapping[str, Any], document: Mapping[str, Any], result: dict[str, Any], root: Any, variables: Variables
 ) -> None:
-    for name, part in each(fields.items()):
+    for name, part in fields.items() if len(fields) < _FEW else each(fields.items()):
         if type(part) is Fate:
             continue
         if type(part) is not Shape:

@@ -5,9 +5,10 @@ to compare or encode. Sizes here count a part each time that it occurs, and coun
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from datetime import datetime
 from math import inf
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 
 from bson import Binary, DBRef, Decimal128, Int64, ObjectId, Regex
 
@@ -31,11 +32,13 @@ _ENCODED_BYTES: Final[dict[type, int]] = {
     ObjectId: 12,
     Decimal128: 16,
 }
+_FEW: Final = 32  # values; more need ticks
 _SLACK_BYTES: Final = 256 * 1024  # that a loop allocates before it measures what it still uses
 _SMALL_BYTES: Final = 1024  # a result of this size is not counted for the process
 
 
-class Size(NamedTuple):
+@dataclass(slots=True)
+class Size:
     """The bytes of a value: at least `encoded` as BSON, and about `in_memory` as objects of Python."""
 
     encoded: int
@@ -45,10 +48,10 @@ class Size(NamedTuple):
 def size_of(value: Any, *, most: float = inf, most_in_memory: float = inf) -> Size:
     """Return the size, or a part of it that exceeds a given bound. Raises DocumentError if the value is too deep."""
     encoded = in_memory = 0
-    level: list[Any] = [(value,)]
+    level: list[Any] = [value if type(value) is dict else (value,)]
     for _ in range(limits.RESULT_LEVELS_MAX + 1):
         below: list[Any] = []
-        for items in level:
+        for items in level if len(level) < _FEW else each(level):
             own_encoded, own_in_memory = _own_size(items, below)
             encoded += own_encoded
             in_memory += own_in_memory
@@ -71,7 +74,7 @@ def _own_size(items: Any, below: list[Any]) -> tuple[int, int]:
         encoded, in_memory = 0, VALUE_BYTES
     else:
         encoded, in_memory = 5 + (1 + len(str(count))) * count, _TEXT_BYTES + VALUE_BYTES * count
-    for item in each(items):
+    for item in items if count < _FEW else each(items):
         kind = type(item)
         if kind in _ENCODED_BYTES:
             encoded += _ENCODED_BYTES[kind]

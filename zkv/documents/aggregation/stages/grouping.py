@@ -21,6 +21,7 @@ from zkv.documents.values import MISSING, sort_key
 from zkv.documents.values.order import is_string
 
 GROUP_MEMORY = "Exceeded memory limit for $group, but didn't allow external spilling; pass allowDiskUse:true to opt in"
+_FEW: Final = 8  # fields; more need ticks
 _COUNT: Final = {"count": {"$sum": 1}}
 
 
@@ -43,6 +44,7 @@ class Groups(Step):
         """Add the documents to their groups."""
         groups, variables, identify = self._groups, self._variables, self._identify
         values = [field.value for field in self._fields.values()]
+        is_few = len(values) < _FEW
         for document in documents:
             identifier = identify(document, variables)
             if identifier is MISSING:
@@ -51,7 +53,7 @@ class Groups(Step):
             group = groups.get(key)
             if group is None:
                 group = groups[key] = self._new_group(identifier)
-            for accumulator, value in zip(group.fields, each(values), strict=True):
+            for accumulator, value in zip(group.fields, values if is_few else each(values), strict=True):
                 accumulator.add(value(document, variables))
         return ()
 

@@ -97,6 +97,7 @@ class ResultCursor:
                 if batch and size > byte_limit:
                     break
                 batch.append(self._next)
+            tick()
             self._next = next(self._results, None)
             self.is_exhausted = self._next is None
         return batch

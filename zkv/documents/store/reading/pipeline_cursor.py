@@ -6,7 +6,7 @@ from functools import partial
 from itertools import islice
 
 from zkv.documents.aggregation.stage import Chain
-from zkv.documents.meter import Hold
+from zkv.documents.meter import Hold, tick
 from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document, encode_result
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
@@ -67,6 +67,7 @@ class PipelineCursor:
         """Compute a page of results. If the stages have none, give them the next documents."""
         size = 0
         for content in map(encode_result, islice(self._results, limits.PAGE_ROWS)):
+            tick()
             self._ready.append(content)
             size += len(content)
             if size > limits.PAGE_BYTES:

@@ -63,7 +63,12 @@ def test_moved_value_keeps_its_type_and_an_equal_one_replaces_it() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "change"), [("repeated name", {"$unset": {"a": 1}}), ("symbol", [{"$set": {"z": {"$toUpper": "$a"}}}])]
+    ("name", "change"),
+    [
+        ("repeated name", {"$unset": {"a": 1}}),
+        ("symbol", [{"$set": {"z": {"$toUpper": "$a"}}}]),
+        ("undefined", [{"$set": {"z": {"$bsonSize": "$$ROOT"}}}]),
+    ],
 )
 def test_update_that_cannot_keep_the_bytes_is_refused(name: str, change: Any) -> None:
     shop = Shop()

@@ -5,6 +5,8 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, Protocol
 
+from bson.errors import InvalidDocument
+
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter, equalities
@@ -64,7 +66,7 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
 
 def _exactly(content: bytes, stored: Stored, apply: Callable[[Document], Document]) -> bytes:
     """The result of an update, with the stored bytes of the values that it keeps. `content`: that without them."""
-    with suppress(DocumentError):
+    with suppress(DocumentError, InvalidDocument):
         exact = encode_exactly(apply(decode_exactly(stored.row.value)))
         if encode(decode(exact)) == encode(decode(content)):
             return exact

@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.numbers import is_number, to_integer
 from zkv.documents.scalars.types import type_name
+from zkv.documents.values.order import is_string
 
 Document = dict[str, Any]
 Spec = Mapping[str, Any]
@@ -23,7 +24,7 @@ def failure(keyword: str, operand: Any, reason: str, value: Any) -> Document:
 
 def typed(keyword: str, operand: Any, kind: type[T], what: str) -> T:
     """Return the operand. Raises DocumentError if it has another type."""
-    if not isinstance(operand, kind):
+    if not isinstance(operand, kind) or (kind is str and not is_string(operand)):
         found = f", but found an element of type {type_name(operand)}" if kind is list else ""
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must be {what}{found}", Code.TypeMismatch)
     return operand

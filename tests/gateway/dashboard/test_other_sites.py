@@ -1,8 +1,9 @@
 """Pages of other sites in Chromium cannot use a gateway on a loopback address."""
 
+import socket
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -31,12 +32,23 @@ class _Page(BaseHTTPRequestHandler):
 
 @contextmanager
 def site(port: int) -> Iterator[None]:
-    with ThreadingHTTPServer(("127.0.0.1", port), _Page) as server:
+    """At the end, it also closes the connections that the browser has opened in advance."""
+    accepted: list[socket.socket] = []
+
+    class Server(ThreadingHTTPServer):
+        def verify_request(self, request, client_address) -> bool:
+            accepted.append(request)
+            return True
+
+    with Server(("127.0.0.1", port), _Page) as server:
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:
             yield
         finally:
             server.shutdown()
+            for connection in accepted:
+                with suppress(OSError):
+                    connection.shutdown(socket.SHUT_RDWR)
 
 
 @pytest.fixture(scope="module")

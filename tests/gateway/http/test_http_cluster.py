@@ -77,6 +77,16 @@ def test_examples_of_the_page_print_shown_output(address: str) -> None:
             assert '"status"' not in run(block, address)  # no problem
 
 
+def test_cursor_of_another_table_gives_none_of_its_changes(cluster: Cluster, address: str) -> None:
+    with cluster.client() as client:
+        client.create_table("salaries", shards=1)
+        cursor = client.watch(table="salaries").cursor
+        client.put("ada", "secret", table="salaries")
+        client.put("ada", "public")
+    _, text = ask(address, "GET", f"/v1/tables/default/watch?after={cursor}")
+    assert ('"status":410' in text, "secret" in text) == (True, False)
+
+
 def test_a_read_waits_for_a_change(address: str) -> None:
     version = json.loads(ask(address, "PUT", f"{KEYS}/job", "queued")[1])["version"]
     known = {"If_None_Match": f'"{version}"'}

@@ -1,6 +1,7 @@
 """Several operations in one request: a batch, or a transaction."""
 
 import asyncio
+from collections import deque
 from typing import Any, assert_never
 
 import msgspec
@@ -33,12 +34,13 @@ async def batch(call: Call) -> Response:
     operations = a.from_json(call.request.body, _batch_body).operations
     client = open_tables(call, "batch", operations)
     requests = [_request(operation) for operation in operations]  # before the first is sent: one can be invalid
-    outcomes = await asyncio.gather(*map(client.ask, requests), return_exceptions=True)
-    results, budget = list[msgspec.Raw](), call.budget()
-    async for operation, outcome in in_turns(zip(operations, outcomes, strict=True)):
+    outcomes = deque(await asyncio.gather(*map(client.ask, requests), return_exceptions=True))
+    parts, budget = [b'{"results":['], call.budget()
+    async for operation in in_turns(operations):
+        outcome = outcomes.popleft()  # so that the memory of a value is free once it is encoded
         refusal = budget.excess() if isinstance(outcome, ops.VersionedValue) else None
-        results.append(rows.encoded(_result(operation, refusal or outcome), budget))
-    return Response(200, to_json({"results": results}))
+        parts += [b"," if len(parts) > 1 else b"", rows.encoded(_result(operation, refusal or outcome), budget)]
+    return Response(200, b"".join([*parts, b"]}\n"]))
 
 
 async def transaction(call: Call) -> Response:

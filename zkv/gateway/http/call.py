@@ -100,7 +100,8 @@ class Call:
         """Open the table of a request and send it. That needs neither a task nor a client, so it costs less."""
         is_read = request.kind == READ
         assert self.route.right is (Right.READ if is_read else Right.WRITE), "the route has declared another right"
-        self._open(Right.READ if is_read else Right.WRITE, request.table)
+        if self._shared.access.has_users:  # else there is no login, and `confirm` needs no table
+            self._open(Right.READ if is_read else Right.WRITE, request.table)
         future = self._shared.client.ask(request)
         return Pending(future, partial(self._confirmed, convert) if is_read else convert, failure)
 

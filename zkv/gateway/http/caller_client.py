@@ -21,6 +21,8 @@ from zkv.gateway.http.budget import Budget
 T = TypeVar("T")
 Use = tuple[Right, str]  # of a table
 _LEAST_S: Final = 0.001
+_FIRST_READS: Final = 32  # in flight, until the size of a value is known
+_IN_FLIGHT_BYTES: Final = 8 * 1024 * 1024  # nodes send about 1 MiB in a turn, and further reads must be repeated
 
 
 def uses_of(request: Request[object]) -> Sequence[Use]:
@@ -55,6 +57,7 @@ class CallerClient(AsyncClient):
         self._loop = asyncio.get_running_loop()
         self._queued: deque[tuple[Request[Any], float, asyncio.Future[Any]]] = deque()  # with their deadlines
         self._sent: dict[asyncio.Future[Any], None] = {}
+        self._largest = -1  # of the values so far; -1: no result has arrived
 
     def ask(self, request: Request[T], *, timeout_s: float | None = None) -> "asyncio.Future[T]":
         """Submit a request. A refusal is the outcome of the future, like any other error."""
@@ -70,7 +73,7 @@ class CallerClient(AsyncClient):
         if not self._sent:
             self._budget.release()
         result: asyncio.Future[T] = self._loop.create_future()
-        if len(self._sent) < limits.READS_IN_FLIGHT:
+        if self._has_room() and not self._queued:
             self._send(request, timeout_s, result)
         else:
             self._queued.append((request, self._loop.time() + (timeout_s or self._timeout_ms / 1_000), result))
@@ -85,6 +88,10 @@ class CallerClient(AsyncClient):
     async def close(self) -> None:
         """The connections stay open: other callers use them."""
         self.cancel_reads()
+
+    def _has_room(self) -> bool:
+        fitting = _FIRST_READS if self._largest < 0 else _IN_FLIGHT_BYTES // (self._largest or 1)
+        return len(self._sent) < min(fitting, limits.READS_IN_FLIGHT)
 
     def _send(self, request: Request[T], timeout_s: float | None, result: "asyncio.Future[T]") -> None:
         sent = self._client.ask(request, timeout_s=timeout_s)
@@ -101,7 +108,7 @@ class CallerClient(AsyncClient):
             _failed(result, error)
         elif not result.done():
             result.set_result(sent.result())
-        while self._queued and len(self._sent) < limits.READS_IN_FLIGHT:
+        while self._queued and self._has_room():
             request, deadline_s, waiting = self._queued.popleft()
             if waiting.done():
                 continue
@@ -116,6 +123,7 @@ class CallerClient(AsyncClient):
             self._check(())
         except ZkvError as error:
             return error
+        self._largest = max(self._largest, len(outcome.value) if isinstance(outcome, VersionedValue) else 0)
         if not isinstance(outcome, VersionedValue):
             return None
         if self._budget.excess() is None:

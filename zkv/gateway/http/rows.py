@@ -19,11 +19,11 @@ def row_of(key: bytes, value: bytes | None, version: int = 0) -> Row:
     return row | {"version": version} if version else row
 
 
-def encoded(row: Row, budget: Budget) -> msgspec.Raw:
+def encoded(row: Row, budget: Budget) -> bytes:
     """The row as a part of a reply. The budget gets its size, which can be six times that of the value."""
     data = _encode(row)
     budget.add(len(data))
-    return msgspec.Raw(data)
+    return data
 
 
 def named(name: str, data: bytes) -> Row:

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -40,7 +41,8 @@ def test_gateway_of_a_rebuilt_cluster_fails_its_probe_and_serves_no_client() -> 
             new.put("key", "of the new cluster")
         with pytest.raises(zkv.ClusterReplaced, match="restart the program or gateway"):
             client.get("key")
-        wait_until(lambda: "restart the program or gateway" in cluster.log("gateway1"), "the gateway logs it")
+        logged = re.compile("the gateway serves no client: .*restart the program or gateway")
+        wait_until(lambda: logged.search(cluster.log("gateway1")) is not None, "the gateway logs it")
         status, body = get(cluster, "/healthz")
         assert (status, json.loads(body)["error"]) == (503, "ClusterReplaced")
         assert get(cluster, "/v1/tables/default/keys/key")[0] == 503

@@ -14,7 +14,7 @@ from zkv.gateway.http import rows
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.messages import Response, to_json
 from zkv.gateway.http.problems import members, status_of
-from zkv.gateway.http.transactions import TransactionBody, in_turns, once_of, open_tables, run
+from zkv.gateway.http.transactions import TransactionBody, once_of, open_tables, run
 
 
 class BatchBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -36,10 +36,10 @@ async def batch(call: Call) -> Response:
     requests = [_request(operation) for operation in operations]  # before the first is sent: one can be invalid
     outcomes = deque(await asyncio.gather(*map(client.ask, requests), return_exceptions=True))
     parts, budget = [b'{"results":['], call.budget()
-    async for operation in in_turns(operations):
+    for operation in operations:
         outcome = outcomes.popleft()  # so that the memory of a value is free once it is encoded
         refusal = budget.excess() if isinstance(outcome, ops.VersionedValue) else None
-        parts += [b"," if len(parts) > 1 else b"", rows.encoded(_result(operation, refusal or outcome), budget)]
+        parts += [b"," if len(parts) > 1 else b"", await rows.encoded(_result(operation, refusal or outcome), budget)]
     return Response(200, b"".join([*parts, b"]}\n"]))
 
 

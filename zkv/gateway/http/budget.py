@@ -1,16 +1,21 @@
 """Counts the bytes that requests collect for their replies, before these are built."""
 
+import asyncio
+
 from zkv.errors import Overloaded, TooLarge, ZkvError
 from zkv.gateway.http import limits
 
 _RETRY_MS = 1_000
+_TURN_BYTES = 256 * 1024
+_PAUSE_S = 0.003  # before a large value: a request of another client needs several turns of the event loop
 
 
 class SharedBudget:
-    """The bytes of all requests in progress."""
+    """The bytes of all requests in progress. `turns`: those with much to encode get it one after the other."""
 
     def __init__(self) -> None:
         self.size = 0
+        self.turns = asyncio.Lock()
 
 
 class Budget:
@@ -19,11 +24,20 @@ class Budget:
     def __init__(self, shared: SharedBudget) -> None:
         self._shared = shared
         self._size = 0
+        self._turn_bytes = 0  # since other clients were served
 
     def add(self, size: int) -> None:
         """Count more bytes."""
         self._size += size
         self._shared.size += size
+
+    async def before_work(self, size: int) -> None:
+        """Call it before encoding so many bytes. If that makes much work in a row, other clients are served first."""
+        self._turn_bytes += size
+        if self._turn_bytes > _TURN_BYTES:
+            self._turn_bytes = 0
+            async with self._shared.turns:
+                await asyncio.sleep(_PAUSE_S if size > _TURN_BYTES else 0)
 
     def release(self) -> None:
         """Count from zero again."""

@@ -19,9 +19,9 @@ IDLE_S_MAX = 75.0
 # Replies
 # The rows in the reply of a batch, a transaction or a page of a list. Above it, further reads of a batch get 413, a
 # transaction gets 413 and has no effect, and a page ends with a cursor.
-REPLY_BYTES_MAX = 32 * 1024 * 1024
+REPLY_BYTES_MAX = 16 * 1024 * 1024
 # The rows of all batches, transactions and pages in progress. Above it, large ones get 429, and a page ends early.
-REPLIES_IN_PROGRESS_BYTES_MAX = 256 * 1024 * 1024
+REPLIES_IN_PROGRESS_BYTES_MAX = 128 * 1024 * 1024
 SMALL_REPLY_BYTES = 64 * 1024  # a reply up to this size is not refused because of the replies of other clients
 READS_IN_FLIGHT = 128  # of one batch or transaction; further reads wait for these
 

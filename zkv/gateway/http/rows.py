@@ -19,8 +19,9 @@ def row_of(key: bytes, value: bytes | None, version: int = 0) -> Row:
     return row | {"version": version} if version else row
 
 
-def encoded(row: Row, budget: Budget) -> bytes:
+async def encoded(row: Row, budget: Budget) -> bytes:
     """The row as a part of a reply. The budget gets its size, which can be six times that of the value."""
+    await budget.before_work(sum([len(one) for one in row.values() if isinstance(one, str | bytes)]))
     data = _encode(row)
     budget.add(len(data))
     return data

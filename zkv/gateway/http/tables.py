@@ -94,7 +94,7 @@ async def scan(call: Call, table: bytes) -> Response:
         return Response(200, content_type=NDJSON, stream=_lines(found, rows, first))
     page, budget = list[msgspec.Raw](), call.budget()
     async for row in rows:
-        page.append(msgspec.Raw(encoded(row_of(row.key, row.value, row.version), budget)))
+        page.append(msgspec.Raw(await encoded(row_of(row.key, row.value, row.version), budget)))
         if budget.excess() is not None:
             break
     return Response(200, to_json({"rows": page, "cursor": found.cursor}))

@@ -5,10 +5,10 @@ All rows are read first and become conditions of the commit. So the whole respon
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import Sequence
 from hashlib import blake2b
 from itertools import chain
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -23,10 +23,9 @@ from zkv.gateway.http.messages import Request
 from zkv.gateway.http.problems import KeyReused
 from zkv.limits import BATCH_OPERATIONS_MAX
 
-T = TypeVar("T")
 REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key
 KEPT_S: Final = 86_400.0
-_OPERATIONS_IN_A_TURN: Final = 16
+_OPERATION_BYTES: Final = 16 * 1024  # take as long to encode as an operation can: it applies earlier writes again
 _TIMEOUT_S: Final = 5.0
 
 
@@ -42,7 +41,7 @@ class Result(msgspec.Struct):
     """The response. `succeeded`: whether the conditions held. `results` are those of the executed operations."""
 
     succeeded: bool
-    results: list[rows.Row]
+    results: list[Any]  # rows, or their JSON
 
 
 class Stored(msgspec.Struct):
@@ -85,14 +84,6 @@ def open_tables(call: Call, what: str, *lists: Sequence[rows.Operation | rows.Co
         raise TooLarge(f"the {what} has {count} operations; the maximum is {BATCH_OPERATIONS_MAX}")
     reads = (rows.Get, rows.Condition)
     return call.open_all([(Right.READ if isinstance(one, reads) else Right.WRITE, one.table) for one in chain(*lists)])
-
-
-async def in_turns(items: Iterable[T]) -> AsyncIterator[T]:
-    """The items. Other clients are served between every few of them."""
-    for count, item in enumerate(items, 1):
-        yield item
-        if count % _OPERATIONS_IN_A_TURN == 0:
-            await asyncio.sleep(0)
 
 
 async def run(call: Call, body: TransactionBody, once: Once | None) -> Result:
@@ -138,9 +129,11 @@ class _Attempts:
         await _read(txn, [one for one in operations if not isinstance(one, rows.Put)])
         result = Result(succeeded, [])
         self._budget.release()
-        async for operation in in_turns(operations):
-            result.results.append(await _execute(txn, operation))
-            rows.encoded(result.results[-1], self._budget)
+        for operation in operations:
+            await self._budget.before_work(_OPERATION_BYTES)
+            row = await _execute(txn, operation)
+            data = await rows.encoded(row, self._budget)
+            result.results.append(msgspec.Raw(data) if once is None else row)  # a stored response is not JSON
             if error := self._budget.excess():
                 raise error
         if once is not None:

@@ -1,0 +1,265 @@
+"""Clients that exceed a limit of a gateway, or whose request never ends. Each returns when the gateway has ended it."""
+
+import json
+import socket
+import struct
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, suppress
+from itertools import repeat
+
+import bson
+import pymongo
+import redis
+
+from zkv.testing.gateway import Gateway
+
+MB = 1_000_000
+_STUCK_S = 1.0  # a gateway that takes or gives no byte for this long has stopped the connection
+_REPLY_S = 60.0
+
+Misuse = Callable[["Misuser"], None]
+MISUSES: dict[str, Misuse] = {}
+
+
+def misuse(run: Misuse) -> Misuse:
+    MISUSES[run.__name__] = run
+    return run
+
+
+class Misuser(ExitStack):
+    """Connections to one gateway. They stay open until the block ends."""
+
+    def __init__(self, gateway: Gateway) -> None:
+        super().__init__()
+        self.gateway = gateway
+        self.redis = self.enter_context(redis.Redis(port=gateway.redis_port, socket_timeout=_REPLY_S))
+        self.mongo = self.enter_context(pymongo.MongoClient(gateway.mongo_uri, socketTimeoutMS=_REPLY_S * 1_000)).test
+
+    def send(self, port: int, parts: Iterable[bytes]) -> socket.socket:
+        """Send on a new connection until the gateway takes no more. Reads nothing."""
+        link = self.enter_context(socket.create_connection(("127.0.0.1", port), timeout=_STUCK_S))
+        with suppress(TimeoutError, ConnectionError):
+            for part in parts:
+                link.sendall(part)
+        return link
+
+    def ask(self, port: int, request: bytes, *, connections: int = 1) -> None:
+        """Send on each connection, and wait for the first byte of each reply."""
+        for link in [self.send(port, [request]) for _ in range(connections)]:
+            link.settimeout(_REPLY_S)
+            with suppress(ConnectionError):
+                link.recv(1)
+
+    def drain(self, port: int, parts: Iterable[bytes], last: bytes) -> None:
+        """Send everything, and then read until the replies end with `last`."""
+        link, received = self.send(port, parts), b""
+        link.settimeout(_REPLY_S)
+        with suppress(ConnectionError):
+            while not received.endswith(last) and (part := link.recv(MB)):
+                received = received[-100:] + part
+
+
+def command(*words: bytes | str | int) -> bytes:
+    parts = [word if isinstance(word, bytes) else str(word).encode() for word in words]
+    return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%b\r\n" % (len(part), part) for part in parts)
+
+
+def message(document: dict) -> bytes:
+    body = bson.encode(document | {"$db": "test"})
+    return struct.pack("<iiiiIB", 21 + len(body), 1, 0, 2013, 0, 0) + body
+
+
+def request(method: str, path: str, body: bytes = b"") -> bytes:
+    return f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+
+
+def _after(first: bytes, part: bytes, count: int) -> Iterator[bytes]:
+    yield first
+    yield from repeat(part, count)
+
+
+# Redis ---------------------------------------------------------------------------------------------------------------
+
+
+@misuse
+def redis_long_pipeline(m: Misuser) -> None:
+    m.drain(m.gateway.redis_port, [command("PING") * 200_000, command("ECHO", "last")], b"last\r\n")
+
+
+@misuse
+def redis_endless_pipeline_without_reading(m: Misuser) -> None:
+    m.send(m.gateway.redis_port, repeat(command("ECHO", b"x" * 100) * 8_000, 1_500))
+
+
+@misuse
+def redis_unread_large_values(m: Misuser) -> None:
+    m.redis.set("large", b"x" * MB)
+    m.ask(m.gateway.redis_port, command("GET", "large") * 1_000, connections=20)
+
+
+@misuse
+def redis_command_of_empty_arguments(m: Misuser) -> None:
+    m.send(m.gateway.redis_port, _after(b"*100000000\r\n", b"$0\r\n\r\n" * 100_000, 1_000))
+
+
+@misuse
+def redis_unfinished_commands_of_many_connections(m: Misuser) -> None:
+    for _ in range(250):
+        m.send(m.gateway.redis_port, [command("MSET", *[b"x" * MB] * 6)[:-10]])
+
+
+@misuse
+def redis_endless_transaction(m: Misuser) -> None:
+    m.send(m.gateway.redis_port, _after(command("MULTI"), command("SET", "k", b"x" * MB), 1_500))
+
+
+@misuse
+def redis_endless_subscriptions(m: Misuser) -> None:
+    names = ([b"%d %d %b" % (one, other, b"x" * 1_000) for other in range(1_000)] for one in range(1_200))
+    m.send(m.gateway.redis_port, (command("SUBSCRIBE", *some) for some in names))
+
+
+@misuse
+def redis_subscribers_that_do_not_read(m: Misuser) -> None:
+    m.ask(m.gateway.redis_port, command("SUBSCRIBE", "news"), connections=50)
+    for _ in range(400):
+        m.redis.publish("news", b"x" * 200_000)
+
+
+@misuse
+def redis_huge_replies(m: Misuser) -> None:
+    m.redis.set("large", b"x" * MB)
+    m.redis.sadd("members", b"x" * 1_000)
+    m.ask(m.gateway.redis_port, command("SRANDMEMBER", "members", -(2**31)))
+    m.ask(m.gateway.redis_port, command("MGET", *["large"] * 2_000))
+    m.ask(m.gateway.redis_port, command("SETRANGE", "large", 2**29 - 2, "x"))
+
+
+@misuse
+def redis_costly_commands(m: Misuser) -> None:
+    m.redis.mset({"a" * 200: 1, "ab": "ab" * 20_000, "ba": "ba" * 20_000})
+    m.ask(m.gateway.redis_port, command("KEYS", "a*" * 30 + "b"))
+    m.ask(m.gateway.redis_port, command("LCS", "ab", "ba"))
+
+
+@misuse
+def redis_endless_scripts(m: Misuser) -> None:
+    m.ask(m.gateway.redis_port, command("EVAL", "while 1 do pcall(function() while 1 do end end) end", 0))
+    m.ask(m.gateway.redis_port, command("EVAL", "return string.find(('a'):rep(99), ('a*'):rep(30) .. 'b')", 0))
+    m.ask(m.gateway.redis_port, command("EVAL", "while 1 do redis.call('get', 'k') end", 0))
+
+
+@misuse
+def redis_scripts_that_fill_memory(m: Misuser) -> None:
+    m.redis.set("large", b"x" * MB)
+    for script in (
+        "local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(1e6) .. i end",
+        "local t = {} for i = 1, 40 do t = {t, t} end return t",
+        "local s = ('x'):rep(5e5) for i = 1, 1e9 do redis.call('set', 'k' .. i, s .. i) end",
+        "local t = {} for i = 1, 1e9 do t[i] = redis.call('get', 'large') end",
+    ):
+        m.ask(m.gateway.redis_port, command("EVAL", script, 0))
+
+
+# MongoDB -------------------------------------------------------------------------------------------------------------
+
+_NUMBERS = {"$range": [0, 100_000]}
+_ENDLESS = {
+    "$reduce": {
+        "input": _NUMBERS,
+        "initialValue": 0,
+        "in": {"$reduce": {"input": _NUMBERS, "initialValue": 0, "in": {"$add": ["$$value", 1]}}},
+    }
+}
+
+
+def _pipeline(*stages: dict) -> bytes:
+    return message({"aggregate": "one", "pipeline": stages, "cursor": {}, "maxTimeMS": 4_000})
+
+
+def _with_one_document(m: Misuser) -> None:
+    m.mongo.one.replace_one({"_id": 1}, {"text": "a" * 100_000}, upsert=True)
+
+
+@misuse
+def mongodb_endless_expressions(m: Misuser) -> None:
+    _with_one_document(m)
+    m.ask(m.gateway.mongo_port, _pipeline({"$project": {"a": _ENDLESS}}), connections=20)
+    m.ask(m.gateway.mongo_port, message({"find": "one", "filter": {"$expr": _ENDLESS}, "maxTimeMS": 2_000}))
+
+
+@misuse
+def mongodb_values_that_fill_memory(m: Misuser) -> None:
+    _with_one_document(m)
+    growing = {"$map": {"input": _NUMBERS, "in": _NUMBERS}}
+    m.ask(m.gateway.mongo_port, _pipeline({"$project": {"a": growing}}), connections=20)
+    unwinding = [{"$set": {"a": _NUMBERS, "b": _NUMBERS}}, {"$unwind": "$a"}, {"$unwind": "$b"}]
+    m.ask(m.gateway.mongo_port, _pipeline(*unwinding, {"$sort": {"b": -1}}))
+
+
+@misuse
+def mongodb_costly_patterns(m: Misuser) -> None:
+    _with_one_document(m)
+    for pattern in (r"(a+)+\d", r"^(a|aa)*\1\d", r"a*a*a*a*\d", r"(?=a*$)\d"):
+        m.ask(m.gateway.mongo_port, message({"find": "one", "filter": {"text": {"$regex": pattern}}, "maxTimeMS": 999}))
+
+
+@misuse
+def mongodb_unread_large_documents(m: Misuser) -> None:
+    m.mongo.large.replace_one({"_id": 1}, {"text": "a" * 900_000}, upsert=True)
+    m.ask(m.gateway.mongo_port, message({"find": "large"}) * 1_000, connections=20)
+
+
+@misuse
+def mongodb_open_cursors(m: Misuser) -> None:
+    for number in range(20):
+        m.mongo.sorted.replace_one({"_id": number}, {"n": number, "text": "a" * 500_000}, upsert=True)
+    for _ in range(150):
+        with suppress(pymongo.errors.OperationFailure):
+            m.mongo.command("find", "sorted", sort={"n": -1}, batchSize=1)
+
+
+@misuse
+def mongodb_unfinished_commands_of_many_connections(m: Misuser) -> None:
+    for _ in range(40):
+        m.send(m.gateway.mongo_port, _after(struct.pack("<iiii", 47 * MB, 1, 0, 2013), bytes(MB), 40))
+
+
+@misuse
+def mongodb_long_pipeline(m: Misuser) -> None:
+    m.drain(m.gateway.mongo_port, [message({"ping": 1}) * 30_000, message({"last": 1})[:8] + bytes(8)], b"never")
+
+
+# HTTP ----------------------------------------------------------------------------------------------------------------
+
+_LARGE = "/v1/tables/default/keys/large"
+
+
+@misuse
+def http_unread_large_values(m: Misuser) -> None:
+    m.ask(m.gateway.http_port, request("PUT", _LARGE, bytes(MB)))
+    m.ask(m.gateway.http_port, request("GET", _LARGE) * 1_000, connections=20)
+
+
+@misuse
+def http_huge_batches(m: Misuser) -> None:
+    m.ask(m.gateway.http_port, request("PUT", _LARGE, b"x" * MB))
+    body = json.dumps({"operations": [{"op": "get", "key": "large"}] * 1_000}).encode()
+    m.ask(m.gateway.http_port, request("POST", "/v1/batch", body), connections=20)
+
+
+@misuse
+def http_endless_trailers(m: Misuser) -> None:
+    head = b"PUT /v1/tables/default/keys/k HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n"
+    m.send(m.gateway.http_port, _after(head, b"A: %b\r\n" % (b"x" * 1_000) * 1_000, 1_500))
+
+
+@misuse
+def http_unfinished_bodies_of_many_connections(m: Misuser) -> None:
+    for _ in range(200):
+        m.send(m.gateway.http_port, [request("POST", "/v1/batch", bytes(7 * MB))[:-10]])
+
+
+@misuse
+def http_long_pipeline(m: Misuser) -> None:
+    m.drain(m.gateway.http_port, [request("GET", "/nothing") * 30_000, b"last\r\n\r\n"], b"never")

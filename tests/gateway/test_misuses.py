@@ -1,0 +1,47 @@
+"""Beside each misuse, a gateway with 1 GB of memory answers a second client. `-s` shows its waits and the memory."""
+
+import sys
+
+import pytest
+
+from tests.gateway.misuses import MISUSES, Misuser, command
+from tests.gateway.second_client import SecondClient, cap_memory, peak_bytes
+from zkv.testing import Cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.release, pytest.mark.skipif(sys.platform != "linux", reason="/proc")]
+
+PEAK_BYTES_MAX = 768 * 2**20  # docs/gateways.md states it
+STALL_S = 0.5  # of CPU time of the event loop, while the second client waits for one reply
+WAITS_MIN, REPEATS_MAX = 200, 15  # a short misuse is repeated, for enough waits
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(nodes=1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def pid(cluster):
+    cluster.start("gateway1")
+    cap_memory(cluster.pid("gateway1"))
+    yield cluster.pid("gateway1")
+    cluster.kill("gateway1")
+
+
+@pytest.mark.parametrize("name", MISUSES)
+def test_second_client_is_answered(cluster, pid, name):
+    gateway, logged = cluster.gateway(), len(cluster.log("gateway1"))
+    with Misuser(gateway) as misuser:
+        misuser.redis.set("second", "client")
+        with SecondClient(pid, gateway.redis_port, command("GET", "second"), b"client\r\n") as second:
+            for _ in range(REPEATS_MAX):
+                if len(second.waits_s) < WAITS_MIN:
+                    MISUSES[name](misuser)
+        peak = peak_bytes(pid)
+    waits = f"{len(second.waits_s)} waits, p99 {second.p99_s * 1e3:.0f} ms, longest {max(second.waits_s) * 1e3:.0f} ms"
+    sys.stdout.write(f"\n{name}: {waits}; {peak >> 20} MiB ")
+    assert second.error is None
+    assert second.stall_s < STALL_S
+    assert peak < PEAK_BYTES_MAX
+    assert [line for line in cluster.log("gateway1")[logged:].splitlines() if "unexpected error" in line] == []

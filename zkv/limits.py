@@ -1,46 +1,46 @@
-"""All limits of the system. Names end with the unit. Relations between limits are asserted on import."""
+"""The limits of clients, nodes and coordinators. Names end with the unit. Their relations are asserted on import."""
 
 # Requests. Checked by the client and again by the node.
-KEY_BYTES_MAX = 4 * 1024
-VALUE_BYTES_MAX = 1024 * 1024
-BATCH_OPERATIONS_MAX = 1_000
-BATCH_BYTES_MAX = 4 * 1024 * 1024
-TRANSACTION_SHARDS_MAX = 64
+KEY_BYTES_MAX = 4 * 1024  # of a key; above this: TooLarge
+VALUE_BYTES_MAX = 1024 * 1024  # of a value; above this: TooLarge
+BATCH_OPERATIONS_MAX = 1_000  # of one transaction, or of one request to a shard
+BATCH_BYTES_MAX = 4 * 1024 * 1024  # of the keys and values of one transaction, or of one request to a shard
+TRANSACTION_SHARDS_MAX = 64  # that one transaction uses
 PREPARED_PER_SHARD_MAX = 4_096  # transactions with locks; above this: Overloaded
-SCAN_PAGE_ROWS_MAX = 1_000
-SCAN_PAGE_BYTES_MAX = 1024 * 1024
-TABLE_NAME_CHARACTERS_MAX = 64
-SHARDS_PER_TABLE_MAX = 4_096
-REPLICAS_MAX = 7
+SCAN_PAGE_ROWS_MAX = 1_000  # of one page of a scan; the next page follows
+SCAN_PAGE_BYTES_MAX = 1024 * 1024  # of one page of a scan; a single row may be larger
+TABLE_NAME_CHARACTERS_MAX = 64  # of the name of a table
+SHARDS_PER_TABLE_MAX = 4_096  # of one table, also after splits
+REPLICAS_MAX = 7  # of each shard
 DEFAULT_REPLICAS = 3  # of each shard, if there are enough nodes
-SPLIT_POINTS_BYTES_MAX = 1024 * 1024  # of a new table
-DEADLINE_MS_MAX = 600_000
-USER_NAME_CHARACTERS_MAX = 64  # also of a role
+SPLIT_POINTS_BYTES_MAX = 1024 * 1024  # of the split points of a new table
+DEADLINE_MS_MAX = 600_000  # of one request of a client
+USER_NAME_CHARACTERS_MAX = 64  # of the name of a user or role
 ACCESS_POLICY_BYTES_MAX = 1024 * 1024  # of all users and roles, about 5,000 users; each node gets them in one frame
 AUDIT_TEXT_BYTES_MAX = 256  # of a name or another text in the audit log; a longer one is cut
-TTL_MS_MAX = 100 * 365 * 86_400_000  # of a row
+TTL_MS_MAX = 100 * 365 * 86_400_000  # of the TTL of a row
 ENDS_PER_SHARD_MAX = 100_000  # rows with an end; their ends are in memory
 KEEP_CHANGES_MS_MAX = 30 * 86_400_000  # how long a shard keeps changes for changefeeds
 KEPT_CHANGES_BYTES = 64 * 1024 * 1024  # of one shard; above this, the oldest ones are dropped
 KEPT_CHANGES_STEPS = 16  # a sixteenth of them is dropped at a time
 
 # Frames. libzmq refuses larger ones and closes the connection (MAXMSGSIZE, per frame).
-FRAME_BYTES_MAX = 8 * 1024 * 1024
+FRAME_BYTES_MAX = 8 * 1024 * 1024  # of one message between processes
 MAP_BYTES_MAX = 4 * 1024 * 1024  # of all shards; the whole map is sent in one frame
-FRAME_GROUPS_MAX = 4_096
+FRAME_GROUPS_MAX = 4_096  # of requests to shards in one message
 
 # Sessions: the results that a shard keeps for each client, so that a retry is applied once (rules 12, 13).
 WINDOW_SEQUENCES = 4_096
 # How far the timestamp of a client id may lie ahead of the leader's clock. It bounds how far a session floor can rise.
 CLIENT_ID_AHEAD_MS_MAX = 100 * 365 * 86_400_000
-SESSIONS_PER_SHARD_MAX = 4_096
-SESSION_BYTES_PER_SHARD_MAX = 8 * 1024 * 1024
+SESSIONS_PER_SHARD_MAX = 4_096  # clients whose results a shard keeps for their retries
+SESSION_BYTES_PER_SHARD_MAX = 8 * 1024 * 1024  # of the results that a shard keeps for retries
 
 # Replication.
 APPEND_BYTES_MAX = 1024 * 1024  # of the entries in one append; at least one entry is always sent
 INFLIGHT_BYTES_PER_PEER_MAX = 4 * 1024 * 1024  # sent by one replica and not acknowledged
-UNCOMMITTED_BYTES_PER_SHARD_MAX = 16 * 1024 * 1024  # above this: Overloaded
-ENTRY_BYTES_MAX = 5 * 1024 * 1024
+UNCOMMITTED_BYTES_PER_SHARD_MAX = 16 * 1024 * 1024  # of writes that wait for a majority; above this: Overloaded
+ENTRY_BYTES_MAX = 5 * 1024 * 1024  # of one entry of the Raft log
 # Applied entries kept for followers; a follower that needs older ones gets a snapshot
 LOG_CACHE_BYTES_PER_NODE_MAX = 32 * 1024 * 1024
 SNAPSHOT_CHUNK_BYTES = 128 * 1024
@@ -62,11 +62,13 @@ DRAIN_BYTES_MAX = 256 * 1024  # read from one socket in one turn, so that snapsh
 PEER_QUEUE_MESSAGES = 10_000
 CONNECTIONS_MAX = 10_000  # to a coordinator or node; half of them from one address
 CLIENT_QUEUE_MESSAGES = 512  # replies that one client has not read; further ones are dropped, and the client retries
-SEND_BUFFER_BYTES_PER_CLIENT_MAX = 8 * 1024 * 1024  # the same limit in bytes
-# Of all clients; above this, each client's buffer shrinks to SEND_BUFFER_BYTES_MIN
+SEND_BUFFER_BYTES_PER_CLIENT_MAX = 8 * 1024 * 1024  # of replies that one client has not read; further ones are dropped
+# Of the unread replies of all clients; above this, each client's buffer shrinks to SEND_BUFFER_BYTES_MIN
 SEND_BUFFER_BYTES_MAX = 256 * 1024 * 1024
 SEND_BUFFER_BYTES_MIN = 1024 * 1024  # or one larger reply
-SEND_BUFFER_BYTES_PER_PEER_MAX = 64 * 1024 * 1024  # further messages are dropped, and their sender retries
+SEND_BUFFER_BYTES_PER_PEER_MAX = (
+    64 * 1024 * 1024
+)  # of unsent messages to one node; further ones are dropped and retried
 SEND_BUFFER_TRACKED_BYTES = 256 * 1024  # precision with which unread bytes are tracked
 
 # Time, in milliseconds.
@@ -84,7 +86,7 @@ NODE_DOWN_MS = 1_500  # a node without heartbeats for this long is marked down
 GRACE_MS_MAX = 7 * 24 * 3_600_000  # how long a node may be down before its replicas are rebuilt elsewhere
 
 # Moving replicas.
-MOVES_PER_NODE_MAX = 64
+MOVES_PER_NODE_MAX = 64  # the highest setting for replicas that move to or from one node at a time
 REPAIRS_PER_NODE_MAX = 8  # lost replicas rebuilt on one node at a time, whatever the limit on moves
 
 # Splits of shards of range tables. The cluster settings can change these defaults.

@@ -17,7 +17,7 @@ PAGES_AHEAD = 64  # loaded together with the first page that a command needs; th
 DELETED_PAGES_MAX = 500  # in the commit that deletes a key; the sweeper deletes the others
 
 CACHE_BYTES = 32 * 1024 * 1024  # of the rows that a gateway keeps
-CACHED_ROW_BYTES_MAX = 64 * 1024
+CACHED_ROW_BYTES_MAX = 64 * 1024  # a larger row is not cached
 
 REQUEST_S = 4.0  # for a reply of the cluster; clients give up after 5 s and send the command again
 LOAD_ROWS_MAX = 1_000  # in one request
@@ -25,7 +25,7 @@ CHECKED_ROWS_MAX = 1_000  # absent rows of different commands in one transaction
 SCAN_ROWS_MAX = 1_000  # in one request
 COMMANDS_OF_KEY_MAX = 200  # commands of different clients on one key, in one commit
 PIPELINE_COMMANDS_MAX = 100  # commands of a pipeline in one commit
-PIPELINE_BYTES_MAX = 256 * 1024
+PIPELINE_BYTES_MAX = 256 * 1024  # of the commands of a pipeline in one commit
 PLAIN_COMMANDS_MAX = 1_000  # GETs or SETs of a pipeline in one request
 PLAIN_REPLY_BYTES = 4 * 1024 * 1024  # of the values of these GETs; with more, fewer GETs share a request
 PLAIN_REPLIES_BYTES = 64 * 1024 * 1024  # the same for all such requests in progress

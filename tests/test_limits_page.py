@@ -1,0 +1,23 @@
+"""docs/limits.md has all limits, as the code has them."""
+
+from tools import limits_page
+from tools.limits_page import PAGE, ROOT, SECTIONS, Limit, limits_of, shown
+
+
+def test_page_is_current():
+    assert PAGE.read_text() == limits_page.page(), "run `python -m tools.limits_page`"
+
+
+def test_page_has_each_module_of_limits():
+    modules = {path.relative_to(ROOT).as_posix() for path in (ROOT / "zkv").rglob("limits.py")}
+    assert {path for path in modules if any(limits_of(path))} == set(SECTIONS)
+
+
+def test_each_limit_says_what_it_limits():
+    assert [one.name for path in SECTIONS for one in limits_of(path) if len(one.meaning.split()) < 3] == []
+
+
+def test_values_have_units():
+    values = {"A_BYTES_MAX": 3 * 2**20, "B_BYTES_MAX": 48_000_000, "A_S_MAX": 0.5, "B_S_MAX": 600.0, "ROWS_MAX": 1_000}
+    expected = ["3 MiB", "48,000,000 bytes", "500 ms", "10 min", "1,000"]
+    assert [shown(Limit(name, value, "")) for name, value in values.items()] == expected

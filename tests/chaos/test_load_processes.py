@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from zkv.chaos import load_processes
-from zkv.chaos.errors import ChaosFailed
+from zkv.chaos.event_log import ChaosFailed
 from zkv.chaos.load import LoadSettings
 from zkv.chaos.run import history_of
 from zkv.checkers.history import Args, Call, Verb, to_lines

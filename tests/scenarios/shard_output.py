@@ -27,7 +27,7 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.expiry.records import CLOCK_RECORD, decode_advance, decode_ms, partition_key_of
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import unpack_row
-from zkv.core.shard.merge import (
+from zkv.core.shard.merge.entries import (
     BeginMerge,
     MergeChunk,
     PrepareMerge,
@@ -35,7 +35,7 @@ from zkv.core.shard.merge import (
     decode_finish_merge,
     decode_source_entry,
 )
-from zkv.core.shard.merge_messages import (
+from zkv.core.shard.merge.messages import (
     FetchMergeChunk,
     MergeChunkReply,
     MergeOutcome,

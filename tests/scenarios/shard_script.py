@@ -58,7 +58,7 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import unpack_row
-from zkv.core.shard.merge import (
+from zkv.core.shard.merge.entries import (
     Merge,
 )
 from zkv.core.shard.space_map import scan

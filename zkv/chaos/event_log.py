@@ -61,3 +61,7 @@ class RunLog:
     def close(self) -> None:
         """Close the file."""
         self._file.close()
+
+
+class ChaosFailed(Exception):
+    """The cluster, or the run itself, misbehaved. The message is a sentence. The run has failed."""

@@ -8,8 +8,7 @@ from random import Random
 from typing import NamedTuple
 
 import zkv
-from zkv.chaos.errors import ChaosFailed
-from zkv.chaos.event_log import FaultInterval, RunLog
+from zkv.chaos.event_log import ChaosFailed, FaultInterval, RunLog
 from zkv.chaos.keys import COUNTERS, REGISTERS, keys_of
 from zkv.chaos.load_processes import LoadProcesses
 from zkv.chaos.network import Network

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from zkv import limits
 from zkv.chaos import log_damage, membership_faults, split_merge_faults
-from zkv.chaos.errors import ChaosFailed
+from zkv.chaos.event_log import ChaosFailed
 from zkv.chaos.fault_context import FaultContext
 from zkv.chaos.garbage import Garbage
 from zkv.chaos.keys import HASH, RANGE

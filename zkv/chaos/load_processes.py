@@ -10,7 +10,7 @@ from typing import Self
 
 import msgspec
 
-from zkv.chaos.errors import ChaosFailed
+from zkv.chaos.event_log import ChaosFailed
 from zkv.chaos.gateway_load import GatewayLoadSettings
 from zkv.chaos.load import LoadSettings
 

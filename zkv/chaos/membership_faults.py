@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 
 import zkv
-from zkv.chaos.errors import ChaosFailed
+from zkv.chaos.event_log import ChaosFailed
 from zkv.chaos.fault_context import FaultContext
 from zkv.core.client import admin
 from zkv.core.shardmap.messages import NodeState

@@ -16,8 +16,7 @@ import msgspec
 import zkv
 from zkv.chaos import fault_schedule, timeline_plot, verdict
 from zkv.chaos.application_load import read_banks, records_of
-from zkv.chaos.errors import ChaosFailed
-from zkv.chaos.event_log import Listener, RunLog
+from zkv.chaos.event_log import ChaosFailed, Listener, RunLog
 from zkv.chaos.fault_context import FaultContext, Target
 from zkv.chaos.faults import FAULTS, Needs
 from zkv.chaos.final_reads import read_all

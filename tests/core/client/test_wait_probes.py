@@ -9,8 +9,8 @@ from zkv.core.client.transactions.waiting import wait_for_range, wait_for_row
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.shard.atomic_batch import CheckVersion
-from zkv.core.shard.change_messages import Changed, WaitForChange
 from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.waiting.messages import Changed, WaitForChange
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import Timeout, Unavailable
 

@@ -19,7 +19,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.versions import PROTOCOL_VERSION, VERSION_FLOOR_SINCE
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.merge import MergeState, merged_descriptor, source_reject_reason
+from zkv.core.shard.merge.entries import MergeState, merged_descriptor, source_reject_reason
 from zkv.core.shard.split import left_of, right_of, split_reject_reason
 from zkv.core.shardmap.follower import MapFollower
 from zkv.core.shardmap.messages import MapSnapshot, NodeState, Partitioner

@@ -9,7 +9,7 @@ from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serv
 from zkv.core.coordinator.schedulers.replicas import PIN_MS
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.ids import NodeId, ShardId

@@ -6,10 +6,10 @@ import pytest
 
 from tests.core.node.test_request_service import write
 from tests.core.node.three_nodes import SHARD, Trio
-from zkv.core.node import change_waiters
+from zkv.core.node.waiting import change_waiters
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
-from zkv.core.shard.change_messages import Changed, WaitForChange
 from zkv.core.shard.commands import Put
+from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 FIRST_ID = 1_000
 

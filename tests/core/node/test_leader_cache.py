@@ -14,9 +14,9 @@ from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, PeerMessa
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.atomic_batch import CheckVersion
-from zkv.core.shard.change_messages import WaitForChange
 from zkv.core.shard.commands import EFFECT_NONE, GetWithTtl, ReadGroup, Reason, Rejected, Values
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.messages import MapDelta, MapSnapshot, NodeInfo, TableInfo
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 from zkv.storage.memory import MemoryEngine

@@ -11,8 +11,8 @@ from zkv.core.raft.messages import Entry, EntryKind, Member
 from zkv.core.shard.commands import MAJORITY, Put, WriteGroup
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shard.key_layout import WriteBatch
-from zkv.core.shard.merge import MERGED_KEPT, Merge, PrepareMerge, encode
-from zkv.core.shard.merge_messages import MergeOutcome
+from zkv.core.shard.merge.entries import MERGED_KEPT, Merge, PrepareMerge, encode
+from zkv.core.shard.merge.messages import MergeOutcome
 from zkv.core.snapshot.messages import SnapshotChunk, SnapshotCredit, SnapshotOffer
 from zkv.ids import NodeId, ReplicaId, ShardId
 

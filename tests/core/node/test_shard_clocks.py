@@ -9,11 +9,11 @@ from tests.core.shard.atomic_groups import as_part, atomic_group
 from zkv import limits
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
-from zkv.core.shard.change_messages import Changed, WaitForChange
 from zkv.core.shard.commands import MAJORITY, GetWithTtl, Page, Put, Reason, Rejected, ScanGroup, Values
 from zkv.core.shard.expiry import row_ends
 from zkv.core.shard.key_layout import Row, unpack_row_with_ttl
 from zkv.core.shard.transactions.records import CommitShard, Participant
+from zkv.core.shard.waiting.messages import Changed, WaitForChange
 from zkv.ids import TableId
 
 

@@ -11,10 +11,10 @@ from zkv.core.message import Message
 from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest, UserRequest
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.shard.atomic_batch import CheckVersion
-from zkv.core.shard.change_messages import WaitForChange
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ReadGroup, Reason, Rejected, Values
 from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.wire import codec
 
 GRANT = Grant(Right.READ, "default")

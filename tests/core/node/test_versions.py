@@ -8,7 +8,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import EntryKind, Member, Membership, VoteRequest
-from zkv.core.shard.merge import Merge
+from zkv.core.shard.merge.entries import Merge
 from zkv.core.shard.split import Split
 from zkv.ids import NodeId, ReplicaId, ShardId
 

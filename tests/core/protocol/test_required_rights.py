@@ -15,14 +15,14 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.frames import RequestFrame
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
 from zkv.core.shard.atomic_batch import CheckVersion
-from zkv.core.shard.change_messages import WaitForChange
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
 from zkv.core.shard.transactions.snapshot_messages import PauseWrites, RenewSnapshot, ResumeWrites, SnapshotPage
+from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import NodeId, ShardId
 from zkv.wire import codec

@@ -5,6 +5,7 @@ from msgspec import structs
 
 from tests.core.shard.atomic_groups import atomic_group
 from tests.core.shard.test_state_machine import ALICE, Shard
+from zkv.core.node.read_service import read_page
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
 from zkv.core.shard.atomic_apply import atomic_group_bytes
@@ -31,7 +32,6 @@ from zkv.core.shard.commands import (
     Result,
     ScanGroup,
 )
-from zkv.core.shard.page_reader import read_page
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import ShardId
 

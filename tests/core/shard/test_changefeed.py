@@ -18,7 +18,7 @@ from zkv.core.shard.changefeed.records import KeptPart, SetChangeRetention, has_
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.expiry.records import AdvanceClock
 from zkv.core.shard.key_layout import SPACE_BYTES, WriteBatch, session_key
-from zkv.core.shard.merge import BeginMerge, FinishMerge, Merge, PrepareMerge
+from zkv.core.shard.merge.entries import BeginMerge, FinishMerge, Merge, PrepareMerge
 from zkv.core.shard.split import Split
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import CommitShard, ResolveTransactions

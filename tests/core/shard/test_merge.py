@@ -8,7 +8,7 @@ import pytest
 from zkv import limits
 from zkv.core.node.merge.merge_source import read_merge_chunk
 from zkv.core.raft.messages import Entry, EntryKind, Member, Membership
-from zkv.core.shard import merge, records
+from zkv.core.shard import records
 from zkv.core.shard.commands import (
     MAJORITY,
     Delete,
@@ -23,7 +23,8 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import WriteBatch, numbered_range, unpack_row
-from zkv.core.shard.merge import (
+from zkv.core.shard.merge import entries as merge
+from zkv.core.shard.merge.entries import (
     NOTHING,
     BeginMerge,
     FinishMerge,

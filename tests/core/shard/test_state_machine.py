@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from zkv import limits
+from zkv.core.node.read_service import read_page
 from zkv.core.raft.messages import Entry, EntryKind, Member, Membership
 from zkv.core.shard import records
 from zkv.core.shard.atomic_apply import write_bytes
@@ -29,7 +30,6 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import Row, WriteBatch, pack_row, unpack_row
-from zkv.core.shard.page_reader import read_page
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key, user_key

@@ -10,7 +10,7 @@ from zkv import limits
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import WriteBatch, numbered_range, row_key, session_key
-from zkv.core.shard.merge import Merge, MergeProgress, MergeState
+from zkv.core.shard.merge.entries import Merge, MergeProgress, MergeState
 from zkv.core.snapshot import sender
 from zkv.core.snapshot.messages import SnapshotChunk, SnapshotCredit, SnapshotInstalled, SnapshotOffer
 from zkv.core.snapshot.rate_limit import RateLimiter

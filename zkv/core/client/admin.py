@@ -12,7 +12,7 @@ from zkv.core.client.request import AdminRequest
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.messages import MapSnapshot, Name, Partitioner
 from zkv.errors import InvalidRequest

@@ -21,7 +21,6 @@ from zkv.core.client.shard_lookup import restart
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.snapshots import Snapshots
 from zkv.core.protocol.frames import ReplyFrame
-from zkv.core.shard.change_messages import Changed
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.commands import (
     EFFECT_DONE,
@@ -35,6 +34,7 @@ from zkv.core.shard.commands import (
     Written,
 )
 from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import NoSuchTable
 

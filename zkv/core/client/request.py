@@ -7,7 +7,7 @@ from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import InvalidRequest

@@ -3,7 +3,7 @@
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyChange, PolicyRequest, UserRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeMessage = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators

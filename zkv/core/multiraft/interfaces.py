@@ -7,7 +7,7 @@ from zkv.core.raft.messages import Entry, HardState
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import WriteBatch
-from zkv.core.shard.merge import MergeState
+from zkv.core.shard.merge.entries import MergeState
 from zkv.core.shard.split import SplitResult
 
 

@@ -19,7 +19,7 @@ from zkv.core.raft.replica import Replica
 from zkv.core.shard import records
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, numbered_range, prefixed_key
-from zkv.core.shard.merge import MergeState
+from zkv.core.shard.merge.entries import MergeState
 from zkv.core.snapshot.messages import SnapshotOffer
 from zkv.ids import ReplicaId, ShardId, Space
 

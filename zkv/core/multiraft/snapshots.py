@@ -13,7 +13,7 @@ from zkv.core.raft.membership import find
 from zkv.core.raft.messages import Member
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
-from zkv.core.shard.merge import MergeState
+from zkv.core.shard.merge.entries import MergeState
 from zkv.core.snapshot.messages import (
     MergeSnapshotOffer,
     ResumeCredit,

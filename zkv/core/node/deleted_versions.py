@@ -7,9 +7,10 @@ import msgspec
 
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.raft.messages import Entry, EntryKind, Membership
-from zkv.core.shard import merge, records
+from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import RaiseVersion
 from zkv.core.shard.key_layout import VERSION_BYTES, KvReader, WriteBatch
+from zkv.core.shard.merge import entries as merge
 from zkv.core.shard.recovery import counter_step
 from zkv.core.shard.state_machine import ShardStateMachine
 

@@ -24,7 +24,6 @@ from zkv.core.node.deleted_versions import DeletedVersions
 from zkv.core.node.leader_cache import LeaderCache
 from zkv.core.node.leader_drain import LeaderDrain
 from zkv.core.node.local_map import StoredMap, contains_node, local_map
-from zkv.core.node.machines import make_machine
 from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.pending_requests import ReplyRoute, add_to_peers, peer_address, to_clients
 from zkv.core.node.pending_writes import PendingWrites
@@ -54,8 +53,9 @@ from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.raft.messages import AppendReply, AppendRequest, TimeoutNow, VoteReply, VoteRequest
 from zkv.core.raft.ready import Rng, Timing
 from zkv.core.raft.replica import Role
+from zkv.core.shard import records
 from zkv.core.shard.key_layout import KvReader
-from zkv.core.shard.merge_messages import (
+from zkv.core.shard.merge.messages import (
     FetchMergeChunk,
     MergeChunkReply,
     MergeOutcome,
@@ -64,7 +64,8 @@ from zkv.core.shard.merge_messages import (
 )
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.follower import MapFollower
-from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
+from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion, Partitioner
+from zkv.core.shardmap.partitioner import partition_of, user_key
 from zkv.ids import NodeId, ReplicaId
 
 _THIS_NODE = NodeId("")
@@ -102,7 +103,7 @@ class Node:
         self.row_counter = RowCounter(rows)
         self.pending = PendingWrites()
         self.host: MultiRaft[ShardStateMachine] = MultiRaft(
-            rows=rows, rng=rng, timing=timing, make_machine=partial(make_machine, rows), apply=self.pending.apply
+            rows=rows, rng=rng, timing=timing, make_machine=partial(_make_machine, rows), apply=self.pending.apply
         )
         self.links = LinkMonitor()
         self._leader_cache = LeaderCache(self.host, self.links, self.follower)
@@ -399,3 +400,9 @@ class Node:
     def _count(self, message: Message) -> None:
         name = type(message).__name__
         self.counts[name] = self.counts.get(name, 0) + 1
+
+
+def _make_machine(rows: KvReader, replica: ReplicaId, descriptor: records.ReplicaRecord) -> ShardStateMachine:
+    """The state machine of one replica, from its rows."""
+    partitioner = Partitioner(descriptor.descriptor.partitioner)
+    return ShardStateMachine(replica, descriptor, rows, partition_of(partitioner), partial(user_key, partitioner))

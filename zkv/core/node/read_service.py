@@ -8,20 +8,20 @@ import msgspec
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
-from zkv.core.node.change_waiters import ChangeWaiters
 from zkv.core.node.changefeeds.change_reads import ChangeReads
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.transactions.locked_reads import LockedReads
+from zkv.core.node.waiting.change_waiters import ChangeWaiters
 from zkv.core.raft.replica import ReadState
-from zkv.core.shard.change_messages import Changed, WaitForChange
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import EFFECT_NONE, GetWithTtl, Page, ReadGroup, Reason, Rejected, ScanGroup, Values
 from zkv.core.shard.groups import ReadingGroup
-from zkv.core.shard.key_layout import WriteBatch
-from zkv.core.shard.page_reader import read_page
+from zkv.core.shard.key_layout import ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
+from zkv.core.shard.space_map import scan
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 _NEXT_TURN_MS = 5
 
@@ -172,3 +172,25 @@ class ReadService:
         self, group: ReadingGroup, route: ReplyRoute, reason: Reason, detail: str, *, retry_ms: int = 0
     ) -> None:
         self._reply(route, Rejected(group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms))
+
+
+def read_page(machine: ShardStateMachine, stored_rows: KvReader, group: ScanGroup) -> Page:
+    """One page within the shard's range."""
+    own = machine.descriptor
+    start = max(own.start, group.start)
+    end = min(filter(None, (own.end, group.end)), default=b"")
+    user, prefix, limit = machine.user, group.prefix, group.limit
+    rows: list[tuple[bytes, int, bytes]] = []
+    bytes_read, last = 0, b""
+    more = False
+    for key, stored in scan(stored_rows, machine.spaces.ranges(start, end), reverse=group.reverse):
+        if len(rows) == limit or bytes_read > limits.SCAN_PAGE_BYTES_MAX:
+            more = True
+            break
+        last = key[SPACE_BYTES:]
+        bytes_read += len(key) + len(stored)
+        user_key = user(last)
+        if not prefix or user_key.startswith(prefix):
+            rows.append((user_key, int.from_bytes(stored[:8], "big"), stored[ROW_HEADER_BYTES:]))
+    resume = last if group.reverse or not last else last + b"\0"
+    return Page(group.id, tuple(rows), more, resume)

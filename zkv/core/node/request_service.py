@@ -35,7 +35,6 @@ from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import AtomicGroup
-from zkv.core.shard.change_messages import WaitForChange
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import (
     ALL,
@@ -55,6 +54,7 @@ from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.snapshot_messages import PauseWrites, PinnedGroup, PinnedRequest
+from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.ids import ClientId, NodeId, ShardId
 
 _SWEEP_MS = 50

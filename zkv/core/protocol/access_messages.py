@@ -14,7 +14,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.frames import RequestFrame
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 
 SaslData = Annotated[bytes, Meta(max_length=MESSAGE_BYTES_MAX)]
 Token = Annotated[bytes, Meta(max_length=64)]

@@ -11,7 +11,7 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.merge import Merge
+from zkv.core.shard.merge.entries import Merge
 from zkv.core.shard.split import Split
 from zkv.core.shardmap.messages import Address, MapSnapshot, Name, Partitioner
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
@@ -205,6 +205,29 @@ class SetMergeThresholds(Message, tag=87, frozen=True, gc=False):
     id: int
     bytes: Annotated[int, Meta(ge=-1)]
     cold_ms: Annotated[int, Meta(ge=-1)] = -1
+
+
+class MoveReplica(Message, tag=94, frozen=True, gc=False):
+    """Client to coordinator: move the shard's replica on `source` to `target`.
+
+    Done once the move is planned. It then continues as an operator. Since protocol version 3.
+    """
+
+    id: int
+    shard: ShardId
+    source: NodeId
+    target: NodeId
+
+
+class MoveLeadership(Message, tag=95, frozen=True, gc=False):
+    """Client to coordinator: let the voter on `target` lead the shard. Done once the map shows it.
+
+    Since protocol version 3.
+    """
+
+    id: int
+    shard: ShardId
+    target: NodeId
 
 
 class PlanRequest(Message, tag=54, frozen=True, gc=False):

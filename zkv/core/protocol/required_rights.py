@@ -16,13 +16,13 @@ from zkv.core.protocol.coordinator_group import (
 )
 from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.key_migration import SetKeyStep
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.shard.atomic_batch import AtomicGroup, keys_written
-from zkv.core.shard.change_messages import WaitForChange
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
 from zkv.core.shard.transactions.snapshot_messages import PauseWrites, RenewSnapshot, ResumeWrites, SnapshotPage
+from zkv.core.shard.waiting.messages import WaitForChange
 
 
 class Sender(Enum):

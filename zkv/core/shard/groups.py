@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 
 from zkv.core.shard.atomic_batch import AtomicGroup, head_bytes
-from zkv.core.shard.change_messages import Changed, WaitForChange
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.commands import (
     GROUP_BYTES,
@@ -18,6 +17,7 @@ from zkv.core.shard.commands import (
     Written,
 )
 from zkv.core.shard.transactions.snapshot_messages import PauseWrites, PinnedGroup, SnapshotReply
+from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 WritingGroup = WriteGroup | AtomicGroup  # stands in a BATCH entry of the log
 ReadingGroup = ReadGroup | GetWithTtl | ScanGroup | WaitForChange | ReadChanges

@@ -12,7 +12,7 @@ import msgspec
 from zkv import limits
 from zkv.core.raft.messages import Entry, EntryKind, Membership
 from zkv.core.raft.ready import EntryId
-from zkv.core.shard import merge, records, split
+from zkv.core.shard import records, split
 from zkv.core.shard.atomic_apply import NOT_APPLIED, AtomicApplier, SingleWrite
 from zkv.core.shard.atomic_batch import Append, AtomicGroup, RaiseVersion, appended_key, has_only_puts
 from zkv.core.shard.changefeed.history import ChangeHistory
@@ -34,7 +34,8 @@ from zkv.core.shard.expiry.records import decode_advance, rebased
 from zkv.core.shard.expiry.row_ends import RowEnds
 from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import KvReader, WriteBatch, pack_row, prefixed_key, session_key
-from zkv.core.shard.merge_state import MergeResult, MergeStateMachine
+from zkv.core.shard.merge import entries as merge
+from zkv.core.shard.merge.state import MergeResult, MergeStateMachine
 from zkv.core.shard.metadata import ShardMetadata
 from zkv.core.shard.recovery import counter_step
 from zkv.core.shard.row_writes import ReadRow, apply_write

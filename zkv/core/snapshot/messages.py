@@ -7,7 +7,7 @@ from msgspec import Meta
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.merge import MergeState
+from zkv.core.shard.merge.entries import MergeState
 from zkv.ids import ReplicaId, ShardId
 
 _DIGESTS = Meta(max_length=4 * limits.SNAPSHOT_DIGESTS_PER_CHUNK)  # twice the possible number

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from zkv import limits
 from zkv.core.shard.key_layout import KvReader, WriteBatch, change_key, row_key, session_key
-from zkv.core.shard.merge import MergeState
+from zkv.core.shard.merge.entries import MergeState
 from zkv.core.snapshot.messages import (
     ResumeCredit,
     SnapshotChunk,

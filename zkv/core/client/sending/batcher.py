@@ -19,10 +19,10 @@ from zkv.core.client.state import ClientState
 from zkv.core.protocol.messages import Hello
 from zkv.core.protocol.versions import PROTOCOL_VERSION, TRANSACTIONS_SINCE
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion
-from zkv.core.shard.change_messages import WaitForChange
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
+from zkv.core.shard.waiting.messages import WaitForChange
 
 _REPLY_MS: Final = 100  # reserved for the reply of a node that did not reach the write level in time
 _CHANGES_REPLY_MS: Final = 500  # nodes look for late readers of changes a few times a second

@@ -18,8 +18,7 @@ from zkv.core.coordinator.schedulers.requested_moves import (
 )
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol.messages import AdminError, AdminOk, TransferLeader
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import AdminError, AdminOk, MoveLeadership, MoveReplica, TransferLeader
 from zkv.core.protocol.versions import MOVES_SINCE
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.ids import NodeId

@@ -23,7 +23,7 @@ from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import ChangeGrant, PutUser, RemoveUser
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.raft.ready import Rng
 
 

@@ -14,7 +14,7 @@ from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records
 from zkv.core.shard.key_layout import KvReader, WriteBatch, numbered_range, prefixed_key, row_key
-from zkv.core.shard.merge import MergeState
+from zkv.core.shard.merge.entries import MergeState
 from zkv.ids import ReplicaId
 
 _NO_FLOOR = b"\0" * 6

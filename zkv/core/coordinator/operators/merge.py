@@ -9,7 +9,7 @@ from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import MergePlan, shards_in_merge
 from zkv.core.coordinator.state.replace_plan import has_begun
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shard.merge import Merge
+from zkv.core.shard.merge.entries import Merge
 
 MERGE_MS_MAX: Final = 60_000  # a merge plan older than this is aborted
 

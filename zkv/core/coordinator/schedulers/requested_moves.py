@@ -4,7 +4,7 @@ from zkv.core.coordinator.nodes.node_view import NodeView, zone_of_node
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
-from zkv.core.protocol.move_requests import MoveLeadership, MoveReplica
+from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import NodeAdminState, NodeState

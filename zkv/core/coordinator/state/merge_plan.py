@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from zkv.core.message import Message
 from zkv.core.protocol.messages import MergeShard
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shard.merge import Merge
+from zkv.core.shard.merge.entries import Merge
 from zkv.ids import ShardId
 
 

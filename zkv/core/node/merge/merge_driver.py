@@ -15,7 +15,7 @@ from zkv.core.node.merge.merge_source import MergeSource
 from zkv.core.node.merge.merge_target import MergeTarget
 from zkv.core.protocol.messages import MergeShard
 from zkv.core.raft.replica import Role
-from zkv.core.shard.merge_messages import (
+from zkv.core.shard.merge.messages import (
     FetchMergeChunk,
     MergeChunkReply,
     MergeMessage,

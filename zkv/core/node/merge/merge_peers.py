@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.pending_requests import peer_address
-from zkv.core.shard.merge_messages import MergeMessage
+from zkv.core.shard.merge.messages import MergeMessage
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ShardId

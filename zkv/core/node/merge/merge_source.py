@@ -15,7 +15,7 @@ from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, numbered_range
-from zkv.core.shard.merge import (
+from zkv.core.shard.merge.entries import (
     CopiedRow,
     Merge,
     MergeCursor,
@@ -25,7 +25,7 @@ from zkv.core.shard.merge import (
     outcome_may_be_unknown,
     source_reject_reason,
 )
-from zkv.core.shard.merge_messages import (
+from zkv.core.shard.merge.messages import (
     FetchMergeChunk,
     MergeChunkReply,
     MergeOutcome,

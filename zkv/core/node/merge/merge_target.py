@@ -10,7 +10,7 @@ from zkv.core.protocol.messages import MergeShard
 from zkv.core.protocol.versions import MERGES_SINCE
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.replica import Role
-from zkv.core.shard.merge import (
+from zkv.core.shard.merge.entries import (
     BeginMerge,
     FinishMerge,
     Merge,
@@ -21,7 +21,7 @@ from zkv.core.shard.merge import (
     merge_outcome,
     target_reject_reason,
 )
-from zkv.core.shard.merge_messages import FetchMergeChunk, MergeChunkReply, MergeOutcomeRequest, MergeRejected
+from zkv.core.shard.merge.messages import FetchMergeChunk, MergeChunkReply, MergeOutcomeRequest, MergeRejected
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId
 

@@ -12,7 +12,7 @@ from msgspec import structs
 
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import WriteBatch, change_key, numbered_range, row_key, session_key
-from zkv.core.shard.merge import (
+from zkv.core.shard.merge.entries import (
     MERGED_KEPT,
     BeginMerge,
     FinishMerge,

@@ -5,7 +5,7 @@ delayed or duplicated.
 """
 
 from zkv.core.message import Message
-from zkv.core.shard.merge import CopiedRow, Merge, MergeCursor
+from zkv.core.shard.merge.entries import CopiedRow, Merge, MergeCursor
 from zkv.ids import ShardId
 
 

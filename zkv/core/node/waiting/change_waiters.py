@@ -11,11 +11,11 @@ from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import CheckVersion
-from zkv.core.shard.change_messages import Changed, WaitForChange
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shard.waiting.messages import Changed, WaitForChange
 from zkv.ids import ShardId
 
 EngineRange = tuple[bytes, bytes]

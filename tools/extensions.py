@@ -27,7 +27,7 @@ _HOT: Final = (
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
-    r"node/merge/|/(changefeeds|users|leases|snapshots)/|^zkv/client/(async_|transaction|locks)"
+    r"node/merge/|/(changefeeds|users|leases|snapshots)/|^zkv/client/(async_|transaction|locks|runners)"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|replica_lifecycle|restart|settings|snapshot_requests)\.py"
 )
 # mypyc adds slots itself and rejects `slots=True`.
@@ -49,6 +49,7 @@ _CALLED: Final = (
     "client/pipeline.py",
     "core/client/operations.py",
     "core/client/admin.py",
+    "core/client/durations.py",
     "core/client/changefeeds/cursor.py",
     "core/client/scan.py",
     "core/client/transactions/open_snapshot.py",

@@ -22,6 +22,7 @@ from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.append import append
 from zkv.core.client.changefeeds.changefeed import KEEP_S, Changefeed
+from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Level, Receipt, VersionedValue
 from zkv.core.client.range_delete import RangeDelete
 from zkv.core.client.request import KeyRequest, Request
@@ -313,7 +314,7 @@ class AsyncClient:
         rules.wall_s = machine.wall_s
         return rules
 
-    def ask(self, request: Request[T], *, timeout_s: float | None = None) -> "asyncio.Future[T]":
+    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> "asyncio.Future[T]":
         """Submit a request from `zkv.requests`. All requests of one iteration of the event loop are sent together."""
         if not isinstance(request, Request):
             raise InvalidRequest(f"the request must come from zkv.requests, not {request!r}")

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from zkv import limits
+from zkv.core.client.durations import Duration, seconds
 from zkv.core.protocol.addresses import invalid_listen_address
 from zkv.core.protocol.connection_string import FORM
 from zkv.errors import InvalidRequest
@@ -33,14 +34,12 @@ def parse_addresses(given: Iterable[Given]) -> tuple[str, ...]:
     return addresses
 
 
-def deadline_after(timeout_s: float, now: int) -> int:
+def deadline_after(timeout_s: Duration, now: int) -> int:
     """The time `timeout_s` after `now`, in ms. Raises InvalidRequest unless 0 < timeout <= limits.DEADLINE_MS_MAX."""
-    try:
-        is_valid = 0 < timeout_s <= _TIMEOUT_S_MAX
-    except TypeError:  # not a number
-        is_valid = False
-    if not is_valid:
-        raise InvalidRequest(f"timeout_s must be above 0 and at most {_TIMEOUT_S_MAX:g}, not {timeout_s!r}")
+    if type(timeout_s) is not float:
+        timeout_s = seconds(timeout_s, "timeout_s")
+    if not 0 < timeout_s <= _TIMEOUT_S_MAX:
+        raise InvalidRequest(f"timeout_s must be above 0 and at most {_TIMEOUT_S_MAX:g}, not {timeout_s:g}")
     return now + max(1, int(timeout_s * 1_000))
 
 

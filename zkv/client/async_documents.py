@@ -9,6 +9,7 @@ from zkv.client.async_metering import run_metered
 from zkv.client.documents import BATCH_DOCUMENTS, Document, Within
 from zkv.client.transaction import pauses
 from zkv.core.client.request import Request
+from zkv.core.client.steps import Together
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import (
     CollectionMethods,
@@ -23,7 +24,6 @@ from zkv.documents.methods import (
 from zkv.documents.store.bson_codec import decode
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.parallel import Together
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.net import machine

@@ -3,8 +3,9 @@
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from zkv.client.async_steps import RenewalTask, run_steps_async
+from zkv.client.async_steps import RenewalTask
 from zkv.client.locks import LockAttributes, lock_owner
+from zkv.client.runners import run_async
 from zkv.core.client import operations as ops
 from zkv.core.client.lock_rules import LockState, lock_timeout
 from zkv.core.client.operations import Bytes
@@ -26,24 +27,24 @@ class AsyncLock(LockAttributes):
     async def acquire(self, *, wait_s: float | None = None) -> bool:
         """Take the lock. Returns False if it is not free within `wait_s` (default: that of `client.lock`)."""
         steps = self._state.acquire(lock_owner(), self._wait_s if wait_s is None else wait_s)
-        return await run_steps_async(self._client, steps)
+        return await run_async(self._client.ask, steps)
 
     async def acquire_as(self, owner: bytes, wait_s: float) -> bool:
         """As `acquire`, with this value for the entry. A repeated call gets the lock that the first one has taken."""
-        return await run_steps_async(self._client, self._state.acquire(owner, wait_s, may_hold=True))
+        return await run_async(self._client.ask, self._state.acquire(owner, wait_s, may_hold=True))
 
     async def extend(self, ttl_s: float | None = None) -> None:
         """The lock expires `ttl_s` from now (default: that of `client.lock`). Raises ConditionFailed if it was lost."""
         steps = self._state.renew() if ttl_s is None else self._state.extend(ops.ttl_ms(ttl_s))
-        await run_steps_async(self._client, steps)
+        await run_async(self._client.ask, steps)
 
     async def release(self) -> None:
         """Free the lock. Raises ConditionFailed if it was lost before."""
-        await run_steps_async(self._client, self._state.release())
+        await run_async(self._client.ask, self._state.release())
 
     async def owned(self) -> bool:
         """Whether this object holds the lock now."""
-        return await run_steps_async(self._client, self._state.owned())
+        return await run_async(self._client.ask, self._state.owned())
 
     async def __aenter__(self) -> "AsyncLock":
         if not await self.acquire():

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
-from zkv.client.async_steps import run_steps_async
+from zkv.client.runners import run_async
 from zkv.client.transaction import pauses
 from zkv.core.client import operations as ops
 from zkv.core.client.operations import Bytes, key_bytes
@@ -94,14 +94,14 @@ class AsyncTransaction(TransactionWrites):
     async def has_conflict(self) -> bool:
         """Whether something that was read has changed since."""
         try:
-            await run_steps_async(self._client, self._buffer.validation(), self._timeout_s)
+            await run_async(self._client.ask, self._buffer.validation(), self._timeout_s)
         except Conflict:
             return True
         return False
 
     async def _validate(self, error: BaseException | None) -> None:
         if self._buffer.needs_validation(error):
-            await run_steps_async(self._client, self._buffer.validation(), self._timeout_s)
+            await run_async(self._client.ask, self._buffer.validation(), self._timeout_s)
 
 
 async def transact(client: "AsyncClient", run: Callable[[AsyncTransaction], Awaitable[T]], timeout_s: float) -> T:

@@ -25,6 +25,7 @@ from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.append import append
 from zkv.core.client.changefeeds.changefeed import KEEP_S, Changefeed
+from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Level, Receipt, VersionedValue
 from zkv.core.client.range_delete import RangeDelete
 from zkv.core.client.request import KeyRequest, Request
@@ -354,7 +355,7 @@ class Client(ClusterMethods):
         """Return an object with the same methods, each of which returns a future at once."""
         return Pipeline(self.ask)
 
-    def ask(self, request: Request[T], *, timeout_s: float | None = None) -> ResultFuture[T]:
+    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]:
         """Submit a request from `zkv.requests` and return its future at once."""
         if not isinstance(request, Request):
             raise InvalidRequest(f"the request must come from zkv.requests, not {request!r}")

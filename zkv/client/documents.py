@@ -10,6 +10,7 @@ from bson import ObjectId
 
 from zkv.client.transaction import pauses
 from zkv.core.client.request import Request
+from zkv.core.client.steps import Together
 from zkv.documents.environment import Environment
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
 from zkv.documents.meter import CURRENT, Meter
@@ -26,7 +27,6 @@ from zkv.documents.methods import (
 from zkv.documents.store.bson_codec import decode
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.parallel import Together
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.transactions.transaction import DocumentTransaction

@@ -6,11 +6,12 @@ import threading
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar
 
-from zkv.client.steps import RenewalThread, run_steps
+from zkv.client.runners import run
+from zkv.client.steps import RenewalThread
 from zkv.core.client import operations as ops
 from zkv.core.client.lock_rules import LockState, lock_timeout
 from zkv.core.client.operations import Bytes
-from zkv.core.client.transactions.steps import Steps
+from zkv.core.client.steps import Steps
 from zkv.errors import ZkvError
 from zkv.net import machine
 from zkv.net.clock import now_ms
@@ -99,4 +100,4 @@ class Lock(LockAttributes):
                 raise
 
     def _run(self, steps: Steps[T]) -> T:
-        return run_steps(self._client, steps, mutex=self._mutex)
+        return run(self._client.ask, steps, mutex=self._mutex)

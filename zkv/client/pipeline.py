@@ -3,23 +3,19 @@
 from collections import deque
 from collections.abc import Iterable, Mapping
 from types import TracebackType
-from typing import Final, Protocol, TypeVar
+from typing import Final, TypeVar
 
 from zkv.client.future import ResultFuture
+from zkv.client.runners import Ask
 from zkv.core.client import operations as ops
 from zkv.core.client.append import append
+from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Level, Receipt, VersionedValue
 from zkv.core.client.request import KeyRequest, Request
 from zkv.errors import InvalidRequest
 
 T = TypeVar("T")
 OUTSTANDING_MAX: Final = 8_192  # to bound memory, a method then waits for the oldest result
-
-
-class Ask(Protocol):
-    """The signature of `Client.ask`."""
-
-    def __call__(self, request: Request[T], *, timeout_s: float | None = None) -> ResultFuture[T]: ...
 
 
 class Pipeline:
@@ -43,21 +39,21 @@ class Pipeline:
         if_version: int | None = None,
         if_absent: bool = False,
         w: Level = "majority",
-        ttl_s: float | None = None,
-        timeout_s: float | None = None,
+        ttl_s: Duration | None = None,
+        timeout_s: Duration | None = None,
     ) -> ResultFuture[int]:
         """See Client.put."""
         request = ops.put(key, value, table=table, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s)
         return self._add(request, timeout_s)
 
     def get(
-        self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: float | None = None
+        self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
     ) -> ResultFuture[bytes | None]:
         """See Client.get."""
         return self._add(ops.get(key, table=table, r=r), timeout_s)
 
     def get_entry(
-        self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: float | None = None
+        self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
     ) -> ResultFuture[VersionedValue | None]:
         """See Client.get_entry."""
         return self._add(ops.get_entry(key, table=table, r=r), timeout_s)
@@ -69,7 +65,7 @@ class Pipeline:
         table: str = "default",
         if_version: int | None = None,
         w: Level = "majority",
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> ResultFuture[bool]:
         """See Client.delete."""
         return self._add(ops.delete(key, table=table, if_version=if_version, w=w), timeout_s)
@@ -81,19 +77,25 @@ class Pipeline:
         *,
         table: str = "default",
         if_version: int | None = None,
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> ResultFuture[bool]:
         """See Client.expire."""
         return self._add(ops.expire(key, ttl_s, table=table, if_version=if_version), timeout_s)
 
     def increment(
-        self, key: Bytes, by: int = 1, *, table: str = "default", w: Level = "majority", timeout_s: float | None = None
+        self,
+        key: Bytes,
+        by: int = 1,
+        *,
+        table: str = "default",
+        w: Level = "majority",
+        timeout_s: Duration | None = None,
     ) -> ResultFuture[int]:
         """See Client.increment."""
         return self._add(ops.increment(key, by, table=table, w=w), timeout_s)
 
     def append(
-        self, prefix: Bytes, value: Bytes, *, table: str = "default", timeout_s: float | None = None
+        self, prefix: Bytes, value: Bytes, *, table: str = "default", timeout_s: Duration | None = None
     ) -> ResultFuture[bytes]:
         """See Client.append."""
         return self._add(append(prefix, value, table=table), timeout_s)
@@ -104,24 +106,29 @@ class Pipeline:
         *,
         table: str = "default",
         w: Level = "majority",
-        timeout_s: float | None = None,
+        timeout_s: Duration | None = None,
     ) -> ResultFuture[dict[bytes, int]]:
         """See Client.mput."""
         return self._add(ops.mput(rows, table=table, w=w), timeout_s)
 
     def mget(
-        self, keys: Iterable[Bytes], *, table: str = "default", r: str = "linearizable", timeout_s: float | None = None
+        self,
+        keys: Iterable[Bytes],
+        *,
+        table: str = "default",
+        r: str = "linearizable",
+        timeout_s: Duration | None = None,
     ) -> ResultFuture[dict[bytes, bytes | None]]:
         """See Client.mget."""
         return self._add(ops.mget(keys, table=table, r=r), timeout_s)
 
     def mdelete(
-        self, keys: Iterable[Bytes], *, table: str = "default", w: Level = "majority", timeout_s: float | None = None
+        self, keys: Iterable[Bytes], *, table: str = "default", w: Level = "majority", timeout_s: Duration | None = None
     ) -> ResultFuture[dict[bytes, bool]]:
         """See Client.mdelete."""
         return self._add(ops.mdelete(keys, table=table, w=w), timeout_s)
 
-    def receipt(self, request: KeyRequest[T], *, timeout_s: float | None = None) -> ResultFuture[Receipt[T]]:
+    def receipt(self, request: KeyRequest[T], *, timeout_s: Duration | None = None) -> ResultFuture[Receipt[T]]:
         """See Client.receipt."""
         return self._add(ops.with_receipt(request), timeout_s)
 
@@ -146,7 +153,7 @@ class Pipeline:
         if unretrieved and error is None:
             unretrieved[0].result()
 
-    def _add(self, request: Request[T], timeout_s: float | None) -> ResultFuture[T]:
+    def _add(self, request: Request[T], timeout_s: Duration | None) -> ResultFuture[T]:
         outstanding = self._outstanding
         while outstanding and (outstanding[0].is_done or len(outstanding) >= OUTSTANDING_MAX):
             self._finish_oldest()

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from zkv.client.steps import run_steps
+from zkv.client.runners import run
 from zkv.core.client import operations as ops
 from zkv.core.client.operations import Bytes, key_bytes
 from zkv.core.client.scan import Scan, ScanPage
@@ -99,14 +99,14 @@ class Transaction(TransactionWrites):
     def has_conflict(self) -> bool:
         """Whether something that was read has changed since."""
         try:
-            run_steps(self._client, self._buffer.validation(), self._timeout_s)
+            run(self._client.ask, self._buffer.validation(), self._timeout_s)
         except Conflict:
             return True
         return False
 
     def _validate(self, error: BaseException | None) -> None:
         if self._buffer.needs_validation(error):
-            run_steps(self._client, self._buffer.validation(), self._timeout_s)
+            run(self._client.ask, self._buffer.validation(), self._timeout_s)
 
 
 def transact(client: "Client", run: Callable[[Transaction], T], timeout_s: float) -> T:

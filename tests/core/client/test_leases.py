@@ -3,9 +3,9 @@
 import pytest
 
 from zkv.core.client.operations import VersionedValue
-from zkv.core.client.request import CommitRequest, KeyRequest, ReplyInfo
+from zkv.core.client.request import CommitRequest, KeyRequest, ReplyInfo, Request
+from zkv.core.client.steps import Steps, TimeLimited, Together
 from zkv.core.client.transactions.leases import KEYS_MAX, LeaseKeys
-from zkv.core.client.transactions.steps import Step, Steps
 from zkv.core.shard.atomic_batch import ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete
 from zkv.errors import ConditionFailed, Timeout, TooLarge, ZkvError
@@ -21,8 +21,25 @@ class Clock:
         return self.ms
 
 
-def put(keys: LeaseKeys, name: str) -> Steps[int]:
-    return keys.put(name, "v", "default", None, if_absent=False)
+def by_lists(steps: Steps[object]) -> Steps[object]:
+    """The same operation, for a test that answers each step with a list of results and errors."""
+    try:
+        step = next(steps)
+        while True:
+            answers = yield step
+            if isinstance(step, Together):
+                step = steps.send(answers)
+            else:
+                (answer,) = answers
+                step = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
+    except StopIteration as end:
+        return end.value
+    finally:
+        steps.close()
+
+
+def put(keys: LeaseKeys, name: str) -> Steps[object]:
+    return by_lists(keys.put(name, "v", "default", None, if_absent=False))
 
 
 def finish(steps: Steps[object], *results: object) -> object:
@@ -42,9 +59,10 @@ def lease_with(clock: Clock, *names: str, ttl_s: float = 10) -> LeaseKeys:
     return keys
 
 
-def operations(step: Step) -> list[object]:
+def operations(step: Request[object]) -> list[object]:
     found: list[object] = []
-    for request in step.requests:
+    step = step.request if isinstance(step, TimeLimited) else step
+    for request in step.requests if isinstance(step, Together) else [step]:
         assert isinstance(request, KeyRequest | CommitRequest)
         found += [item[1] for item in request.items] if isinstance(request, CommitRequest) else request.items
     return found

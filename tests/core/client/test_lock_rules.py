@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.core.client.test_leases import GONE, Clock, finish, operations
+from tests.core.client.test_leases import GONE, Clock, by_lists, finish, operations
 from zkv.core.client.lock_rules import LockState
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import ReplyInfo
@@ -18,7 +18,7 @@ def new_lock(clock: Clock, ttl_s: float = 9) -> LockState:
 
 def held_lock(clock: Clock, ttl_s: float = 9) -> LockState:
     lock = new_lock(clock, ttl_s)
-    steps = lock.acquire(b"me", 0)
+    steps = by_lists(lock.acquire(b"me", 0))
     next(steps)
     assert finish(steps, 5) is True
     return lock
@@ -34,7 +34,7 @@ def lost_reply() -> Timeout:
 
 def test_acquire_with_a_lost_reply_finds_its_own_entry() -> None:
     lock = new_lock(Clock())
-    steps = lock.acquire(b"me", 0)
+    steps = by_lists(lock.acquire(b"me", 0))
     assert operations(next(steps)) == operations(steps.send([lost_reply()])) == [TAKE]
     assert operations(steps.send([taken(5)])) == [b"job"]
     assert operations(steps.send([VersionedValue(b"me", 5, ReplyInfo(1, "n1"))])) == [ExtendTtl(b"job", 9_000, 5)]
@@ -43,13 +43,13 @@ def test_acquire_with_a_lost_reply_finds_its_own_entry() -> None:
 
 def test_acquire_with_a_lost_reply_leaves_the_entry_of_another_client() -> None:
     lock = new_lock(Clock())
-    steps = lock.acquire(b"me", 0)
+    steps = by_lists(lock.acquire(b"me", 0))
     next(steps), steps.send([lost_reply()]), steps.send([taken(5)])
     assert (finish(steps, VersionedValue(b"other", 5, ReplyInfo(1, "n1"))), lock.token) == (False, None)
 
 
 def test_error_after_a_lost_reply_has_an_unknown_effect() -> None:
-    steps = new_lock(Clock()).acquire(b"me", None)
+    steps = by_lists(new_lock(Clock()).acquire(b"me", None))
     next(steps), steps.send([lost_reply()])
     with pytest.raises(Unavailable, match="expires after its TTL") as caught:
         steps.send([Unavailable("no leader")])
@@ -59,7 +59,7 @@ def test_error_after_a_lost_reply_has_an_unknown_effect() -> None:
 def test_late_reply_gives_no_lock_that_has_expired() -> None:
     clock = Clock()
     lock = new_lock(clock)
-    steps = lock.acquire(b"me", 60)
+    steps = by_lists(lock.acquire(b"me", 60))
     next(steps)
     clock.ms += 10_000
     assert operations(steps.send([5])) == [ExtendTtl(b"job", 9_000, 5)]
@@ -71,7 +71,7 @@ def test_time_of_a_lock_counts_from_the_request() -> None:
     clock = Clock()
     lock = held_lock(clock)
     clock.ms += 3_000
-    steps = lock.keep_alive()
+    steps = by_lists(lock.keep_alive())
     next(steps)
     clock.ms += 2_000
     finish(steps, True)
@@ -82,7 +82,7 @@ def test_failed_renewal_is_repeated_before_the_lock_expires() -> None:
     clock = Clock()
     lock = held_lock(clock)
     clock.ms += 3_000
-    steps = lock.keep_alive()
+    steps = by_lists(lock.keep_alive())
     next(steps)
     clock.ms += 3_000
     finish(steps, lost_reply())
@@ -95,7 +95,7 @@ def test_renewal_of_a_long_ttl_has_a_valid_timeout() -> None:
 
 def test_lost_lock_has_no_time_left() -> None:
     lock = held_lock(Clock())
-    steps = lock.keep_alive()
+    steps = by_lists(lock.keep_alive())
     next(steps)
     finish(steps, GONE)
     assert lock.left_ms == 0
@@ -106,7 +106,7 @@ def test_lost_lock_has_no_time_left() -> None:
 def test_second_late_reply_gives_no_lock_that_has_expired() -> None:
     clock = Clock()
     lock = new_lock(clock)
-    steps = lock.acquire(b"me", 60)
+    steps = by_lists(lock.acquire(b"me", 60))
     next(steps)
     clock.ms += 5_000
     steps.send([5])

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from zkv.core.client.changefeeds.changefeed import ChangeBatch, Changefeed, ChangePage, ChangesRequest
 from zkv.core.client.request import READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
+from zkv.core.client.steps import TimeLimited, Together
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
 from zkv.core.client.transactions.snapshot_requests import (
     CloseRequest,
@@ -24,7 +25,6 @@ from zkv.core.shard.key_layout import pack_row
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store import limits
 from zkv.documents.store.keys import TABLE
-from zkv.documents.store.parallel import TimeLimited, Together
 from zkv.errors import NoSuchTable, SnapshotGone, ZkvError
 
 T = TypeVar("T")

@@ -3,7 +3,8 @@
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from zkv.client.async_steps import RenewalTask, run_steps_async
+from zkv.client.async_steps import RenewalTask
+from zkv.client.runners import run_async
 from zkv.core.client.operations import Bytes
 from zkv.core.client.transactions.leases import LeaseKeys
 from zkv.errors import ZkvError
@@ -38,15 +39,15 @@ class AsyncLease:
     ) -> int:
         """Store `value` under `key` until the lease ends. See Lease.put."""
         steps = self._keys.put(key, value, table, if_version, if_absent=if_absent)
-        return await run_steps_async(self._client, steps, timeout_s)
+        return await run_async(self._client.ask, steps, timeout_s)
 
     async def renew(self, *, timeout_s: float | None = None) -> None:
         """The lease and all of its keys expire `ttl_s` from now."""
-        await run_steps_async(self._client, self._keys.renew(), timeout_s)
+        await run_async(self._client.ask, self._keys.renew(), timeout_s)
 
     async def revoke(self, *, timeout_s: float | None = None) -> None:
         """End the lease now, and delete its keys together."""
-        await run_steps_async(self._client, self._keys.revoke(), timeout_s)
+        await run_async(self._client.ask, self._keys.revoke(), timeout_s)
 
     async def __aenter__(self) -> "AsyncLease":
         self._renewal = RenewalTask(self._client, self._keys)

@@ -4,7 +4,8 @@ import threading
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from zkv.client.steps import RenewalThread, run_steps
+from zkv.client.runners import run
+from zkv.client.steps import RenewalThread
 from zkv.core.client.operations import Bytes
 from zkv.core.client.transactions.leases import LeaseKeys
 from zkv.errors import ZkvError
@@ -47,15 +48,15 @@ class Lease:
         If another client then writes or deletes the key, it does not belong to the lease any more.
         """
         steps = self._keys.put(key, value, table, if_version, if_absent=if_absent)
-        return run_steps(self._client, steps, timeout_s, self._mutex)
+        return run(self._client.ask, steps, timeout_s, self._mutex)
 
     def renew(self, *, timeout_s: float | None = None) -> None:
         """The lease and all of its keys expire `ttl_s` from now."""
-        run_steps(self._client, self._keys.renew(), timeout_s, self._mutex)
+        run(self._client.ask, self._keys.renew(), timeout_s, self._mutex)
 
     def revoke(self, *, timeout_s: float | None = None) -> None:
         """End the lease now, and delete its keys together."""
-        run_steps(self._client, self._keys.revoke(), timeout_s, self._mutex)
+        run(self._client.ask, self._keys.revoke(), timeout_s, self._mutex)
 
     def __enter__(self) -> "Lease":
         self._renewal = RenewalThread(self._client, self._keys, self._mutex)

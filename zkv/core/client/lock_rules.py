@@ -7,7 +7,8 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv.core.client import operations as ops
-from zkv.core.client.transactions.steps import Steps, result_of
+from zkv.core.client.durations import Duration
+from zkv.core.client.steps import Steps, TimeLimited, result_of
 from zkv.core.client.transactions.waiting import wait_for_row
 from zkv.errors import ConditionFailed, InvalidRequest, Timeout, ZkvError
 
@@ -21,7 +22,7 @@ class Renewable:
     A TTL counts from the moment at which the request was sent, because the shard cannot have applied it earlier.
     """
 
-    def __init__(self, ttl_s: float, clock: Callable[[], int]) -> None:
+    def __init__(self, ttl_s: Duration, clock: Callable[[], int]) -> None:
         self.ttl_ms = ops.ttl_ms(ttl_s)
         self._clock = clock
         self._renewed_ms = clock()
@@ -37,28 +38,43 @@ class Renewable:
         """The timeout for the requests of `keep_alive`."""
         return min(self.ttl_ms / 1_000, _REQUEST_S_MAX)
 
+    @property
+    def is_held(self) -> bool:
+        """Whether the holder has it, and has not given it up."""
+        raise NotImplementedError
+
     def renew(self) -> Steps[None]:
         """Begin the TTL again."""
         raise NotImplementedError
 
     def keep_alive(self) -> Steps[None]:
-        """Renew. After an error, the next attempt follows soon; the holder's own calls report a loss."""
+        """Renew. After an error, the next attempt follows soon; the holder's own calls report a loss.
+
+        Raises InvalidRequest if the client is closed.
+        """
         try:
             yield from self.renew()
-        except ZkvError:
+        except ZkvError as error:
+            if isinstance(error, InvalidRequest) and self.is_held:
+                raise
             self._retry_ms = self._clock() + min(self.ttl_ms // 30, _RETRY_MS_MAX)
 
 
 class LockState(Renewable):
     """One lock, as its holder knows it. `token` None: it is not held."""
 
-    def __init__(self, name: bytes, table: str, ttl_s: float, clock: Callable[[], int]) -> None:
+    def __init__(self, name: bytes, table: str, ttl_s: Duration, clock: Callable[[], int]) -> None:
         super().__init__(ttl_s, clock)
         self.name = name
         self.token: int | None = None
         self._table = table
         self._expires_ms = 0
         self._lost_token = 0
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the lock was acquired and not released. It may be lost."""
+        return self.token is not None
 
     @property
     def left_ms(self) -> int:
@@ -152,7 +168,7 @@ class LockState(Renewable):
 
     def _wait(self, version: int, timeout_s: float) -> Steps[None]:
         try:
-            yield from result_of(wait_for_row(self._table, self.name, version), timeout_s)
+            yield TimeLimited(wait_for_row(self._table, self.name, version), timeout_s)
         except Timeout:
             return  # the next attempt shows whether the shard answers
 

@@ -9,6 +9,7 @@ from math import ceil
 from typing import Final, Generic, NamedTuple, TypeVar, cast
 
 from zkv import limits
+from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.request import (
     ANY_REPLICA,
     LINEARIZABLE,
@@ -89,7 +90,7 @@ def put(
     if_version: int | None = None,
     if_absent: bool = False,
     w: Level = "majority",
-    ttl_s: float | None = None,
+    ttl_s: Duration | None = None,
 ) -> KeyRequest[int]:
     """Store `value`. The result is the new version, or ConditionFailed if a condition does not hold.
 
@@ -114,7 +115,7 @@ def put(
 
 
 def expire(
-    key: Bytes, ttl_s: float | None, *, table: str = "default", if_version: int | None = None
+    key: Bytes, ttl_s: Duration | None, *, table: str = "default", if_version: int | None = None
 ) -> KeyRequest[bool]:
     """Delete the entry after `ttl_s`; None: never. Its value and version stay. The result: whether there is one."""
     key = key_bytes(key)
@@ -128,12 +129,12 @@ def expire(
     return AtomicRequest(WRITE, table, MAJORITY, (operation,), convert, len(key) + OPERATION_BYTES)
 
 
-def ttl_ms(ttl_s: float) -> int:
+def ttl_ms(ttl_s: Duration) -> int:
     """A time to live in milliseconds, rounded up. Raises InvalidRequest."""
-    is_number = isinstance(ttl_s, int | float) and not isinstance(ttl_s, bool)
-    if not is_number or not 0 < ttl_s <= limits.TTL_MS_MAX // 1_000:
+    time_s = seconds(ttl_s, "ttl_s")
+    if isinstance(ttl_s, bool) or not 0 < time_s <= limits.TTL_MS_MAX // 1_000:
         raise InvalidRequest(f"ttl_s must be a number of seconds above 0, at most 100 years, not {ttl_s!r}")
-    return ceil(ttl_s * 1_000)
+    return ceil(time_s * 1_000)
 
 
 def delete(

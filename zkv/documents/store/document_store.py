@@ -49,7 +49,7 @@ class DocumentStore:
     A new store has all rights, since the nodes check those of its client. A gateway uses `acting_for`.
 
     `environment` is called once for each operation. A refused request raises DocumentError with MongoDB's code. Other
-    errors of zkv pass through. `runs_together`: the caller also accepts `parallel.Together` as a request, so that a
+    errors of zkv pass through. `runs_together`: the caller also accepts `Together` as a request, so that a
     sharded collection is read in one round trip.
     """
 

@@ -1,6 +1,6 @@
-"""Steps that only some runners know: several requests at once, and waiting.
+"""Runs several operations on documents: one after the other, or at once.
 
-See DocumentStore: without them, an operation yields one request after the other.
+See DocumentStore: only some runners accept `Together`.
 """
 
 from collections.abc import Callable, Sequence
@@ -8,31 +8,10 @@ from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from zkv.core.client.request import Request
-from zkv.documents.store.requests import Steps
+from zkv.core.client.steps import Steps, Together
 from zkv.errors import ZkvError
 
 T = TypeVar("T")
-
-
-class Together(Request[Any]):
-    """Requests that do not depend on each other. The result is a list with the result or the ZkvError of each."""
-
-    __slots__ = ("requests",)
-
-    def __init__(self, requests: Sequence[Request[Any]]) -> None:
-        super().__init__()
-        self.requests = requests
-
-
-class TimeLimited(Request[Any]):
-    """A request that waits for something. At its own time limit, its result says that nothing has happened."""
-
-    __slots__ = ("request", "timeout_s")
-
-    def __init__(self, request: Request[Any], timeout_s: float) -> None:
-        super().__init__()
-        self.request = request
-        self.timeout_s = timeout_s
 
 
 def at_once(run: Callable[[], T]) -> Steps[T]:

@@ -1,7 +1,7 @@
 """The zkv requests that the store yields: reads of rows, pages of a scan, atomic batches."""
 
-from collections.abc import Callable, Generator, Sequence
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar, cast
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, TypeVar, cast
 
 from zkv import limits
 from zkv.core.client import admin
@@ -17,6 +17,7 @@ from zkv.core.client.request import (
     Request,
 )
 from zkv.core.client.scan import ScanPage, ScanWindow
+from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
@@ -26,7 +27,6 @@ from zkv.documents.store.keys import DELIMITER, SLASH, SPLITS, TABLE, group_of
 from zkv.errors import NoSuchTable, TooLarge, ZkvError
 
 T = TypeVar("T")
-Steps: TypeAlias = Generator[Request[Any], Any, T]
 
 LOCKED: Final = -1
 

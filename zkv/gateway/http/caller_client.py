@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar
 from zkv.client.aio import AsyncClient
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.client.changefeeds.changefeed import ChangesRequest
+from zkv.core.client.durations import Duration, optional_seconds
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, Request
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
@@ -59,9 +60,9 @@ class CallerClient(AsyncClient):
         self._sent: dict[asyncio.Future[Any], None] = {}
         self._largest = -1  # of the values so far; -1: no result has arrived
 
-    def ask(self, request: Request[T], *, timeout_s: float | None = None) -> "asyncio.Future[T]":
+    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> "asyncio.Future[T]":
         """Submit a request. A refusal is the outcome of the future, like any other error."""
-        uses = uses_of(request)
+        uses, timeout_s = uses_of(request), optional_seconds(timeout_s, "timeout_s")
         if not uses:
             return self._client.ask(request, timeout_s=timeout_s)
         try:

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from zkv.client.aio import AsyncClient
 from zkv.client.async_metering import run_metered
 from zkv.core.client.request import Request
-from zkv.documents.store.parallel import TimeLimited, Together
+from zkv.core.client.steps import TimeLimited, Together
 from zkv.documents.store.requests import Steps
 from zkv.errors import Timeout, Unavailable
 from zkv.gateway.mongo import limits

@@ -7,10 +7,11 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from zkv.core.client import operations as ops
+from zkv.core.client.durations import Duration
 from zkv.core.client.lock_rules import Renewable
 from zkv.core.client.operations import Bytes, VersionedValue, key_bytes
 from zkv.core.client.request import KeyRequest
-from zkv.core.client.transactions.steps import Step, Steps, result_of
+from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.transaction import RowKey, commit_request
 from zkv.errors import ConditionFailed, Conflict, TooLarge, ZkvError
 
@@ -28,13 +29,18 @@ class LeasedRow(NamedTuple):
 class LeaseKeys(Renewable):
     """The keys of a lease. A key leaves the lease if another client deletes it or writes it again."""
 
-    def __init__(self, ttl_s: float, clock: Callable[[], int]) -> None:
+    def __init__(self, ttl_s: Duration, clock: Callable[[], int]) -> None:
         super().__init__(ttl_s, clock)
         self._expires_ms = self._renewed_ms + self.ttl_ms  # by the last renewal that has begun
         self._adding = 0  # puts of new keys in progress
         self._is_lost = False
         self.is_revoked = False
         self.rows: dict[RowKey, LeasedRow] = {}
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the lease was not revoked. It may have expired."""
+        return not self.is_revoked
 
     @property
     def left_ms(self) -> int:
@@ -60,7 +66,7 @@ class LeaseKeys(Renewable):
         finally:
             self._adding -= before is None
         if self.is_revoked:
-            yield Step([_deletion(*place, {place: version})])
+            yield Together([_deletion(*place, {place: version})])
             return version
         known = self.rows.get(place)
         if known is None or known == before or known.version < version:  # else a later put has replied first
@@ -86,16 +92,16 @@ class LeaseKeys(Renewable):
         rows = {place: row.version for place, row in self.rows.items()}
         for _ in range(_ATTEMPTS if rows else 0):
             deletions = [(table, ops.operation_of(_deletion(table, key, rows))) for table, key in rows]
-            (result,) = yield Step([commit_request([], deletions)])
+            (result,) = yield Together([commit_request([], deletions)])
             if not isinstance(result, ZkvError):
                 rows = {}
             if not isinstance(result, ConditionFailed | Conflict):
                 break
-            entries = yield Step([ops.get_entry(key, table=table) for table, key in rows])
+            entries = yield Together([ops.get_entry(key, table=table) for table, key in rows])
             for place, entry in zip(list(rows), entries, strict=True):
                 if not isinstance(entry, ZkvError) and _version(entry) != rows[place]:
                     del rows[place]
-        results = yield Step([_deletion(table, key, rows) for table, key in rows])
+        results = yield Together([_deletion(table, key, rows) for table, key in rows])
         self.rows.clear()
         for result in results:
             if isinstance(result, ZkvError) and not isinstance(result, ConditionFailed):
@@ -106,7 +112,7 @@ class LeaseKeys(Renewable):
     def _extend(self, rows: dict[RowKey, LeasedRow]) -> Steps[list[ZkvError]]:
         """Give these rows the whole TTL. Returns the errors of rows that need another attempt."""
         expires_ms, ttl_s = self._clock() + self.ttl_ms, self.ttl_ms / 1_000
-        results = yield Step(
+        results = yield Together(
             [ops.expire(key, ttl_s, table=table, if_version=row.version) for (table, key), row in rows.items()]
         )
         now_ms, errors = self._clock(), list[ZkvError]()

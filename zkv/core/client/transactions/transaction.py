@@ -16,7 +16,7 @@ from zkv.core.client.operations import Bytes, key_bytes
 from zkv.core.client.request import CommitRequest, ReplyInfo
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import ScanPage
-from zkv.core.client.transactions.steps import Steps, result_of
+from zkv.core.client.steps import Steps, result_of
 from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import (
     OPERATION_BYTES,

@@ -10,6 +10,7 @@ from bson.datetime_ms import DatetimeMS
 
 from zkv.core.access.rules import Right
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
+from zkv.core.client.steps import TimeLimited
 from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
@@ -24,7 +25,6 @@ from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_
 from zkv.documents.store.change_streams.row_events import DROP, Event, RowEvents
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.keys import KEEP_CHANGES_S, TABLE
-from zkv.documents.store.parallel import TimeLimited
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.large_documents import complete_content
 from zkv.documents.store.requests import Steps

@@ -14,12 +14,12 @@ from typing import Any, Final, TypeVar, cast
 
 from zkv.core.client.request import READ, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
+from zkv.core.client.steps import Together
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest
 from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.keys import CATALOGUE, COUNT, INDEXES, MARKERS, PIECE, SLASH, TABLE, group_of, kind_of
-from zkv.documents.store.parallel import Together
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
 from zkv.documents.store.reading.snapshot_rows import SnapshotRows, TooCostly, cost_of
 from zkv.documents.store.requests import Steps

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from zkv import limits
 from zkv.core.client.request import READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow
+from zkv.core.client.steps import Together
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Failed, Increment, Put
@@ -18,7 +19,6 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import requests
 from zkv.documents.store.keys import TABLE
-from zkv.documents.store.parallel import Together
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId, Sessions
 from zkv.documents.store.state import attempts

@@ -1,0 +1,94 @@
+"""Runs operations that need several requests (`Steps`): `run` blocks, `run_async` is for asyncio.
+
+asyncio is imported at its first use, so that the synchronous client does not load it.
+"""
+
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any, Final, Protocol, TypeVar, cast
+
+from zkv.client.future import ResultFuture
+from zkv.core.client.durations import Duration
+from zkv.core.client.request import Request
+from zkv.core.client.steps import Pause, Steps, TimeLimited, Together
+from zkv.errors import ZkvError
+
+T = TypeVar("T")
+_NO_MUTEX: Final = nullcontext()
+
+
+class Ask(Protocol):
+    """The signature of `Client.ask`."""
+
+    def __call__(self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]: ...
+
+
+class AsyncAsk(Protocol):
+    """The signature of `AsyncClient.ask`."""
+
+    def __call__(self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]: ...
+
+
+def run(
+    ask: Ask, steps: Steps[T], timeout_s: Duration | None = None, mutex: AbstractContextManager[object] = _NO_MUTEX
+) -> T:
+    """Run an operation. `timeout_s` applies to each step. `mutex` is held while the generator runs."""
+    resume: Callable[[Any], Request[Any]] = steps.send
+    answer: Any = None
+    try:
+        while True:
+            with mutex:
+                step = resume(answer)
+            try:
+                resume, answer = steps.send, _answer(ask, step, timeout_s)
+            except ZkvError as error:
+                resume, answer = steps.throw, error
+    except StopIteration as end:
+        return cast(T, end.value)
+    finally:
+        with mutex:
+            steps.close()
+
+
+async def run_async(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
+    """Run an operation. `timeout_s` applies to each step. A cancellation ends the operation."""
+    resume: Callable[[Any], Request[Any]] = steps.send
+    answer: Any = None
+    try:
+        while True:
+            step = resume(answer)
+            try:
+                resume, answer = steps.send, await submit(ask, step, timeout_s)
+            except ZkvError as error:
+                resume, answer = steps.throw, error
+    except StopIteration as end:
+        return cast(T, end.value)
+    finally:
+        steps.close()
+
+
+def submit(ask: AsyncAsk, step: Request[Any], timeout_s: Duration | None = None) -> Awaitable[Any]:
+    """Submit the requests of one step to an asyncio client."""
+    if isinstance(step, TimeLimited):
+        return ask(step.request, timeout_s=step.timeout_s)
+    if not isinstance(step, Together | Pause):
+        return ask(step, timeout_s=timeout_s)
+    import asyncio
+
+    if isinstance(step, Pause):
+        return asyncio.sleep(step.pause_s)
+    if not step.requests:
+        return asyncio.sleep(0, [])
+    return asyncio.gather(*[ask(one, timeout_s=timeout_s) for one in step.requests], return_exceptions=True)
+
+
+def _answer(ask: Ask, step: Request[Any], timeout_s: Duration | None) -> Any:
+    if isinstance(step, TimeLimited):
+        return ask(step.request, timeout_s=step.timeout_s).result()
+    if isinstance(step, Together):
+        futures = [ask(one, timeout_s=timeout_s) for one in step.requests]
+        return [future.error() or future.result() for future in futures]
+    if isinstance(step, Pause):
+        return time.sleep(step.pause_s)
+    return ask(step, timeout_s=timeout_s).result()

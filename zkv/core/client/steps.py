@@ -1,0 +1,49 @@
+"""Operations that need several requests, as generators. Both clients run them, so each is written once.
+
+An operation yields a request. Its runner sends it the result, or raises the ZkvError at the `yield`.
+"""
+
+from collections.abc import Generator, Sequence
+from typing import Any, TypeAlias, TypeVar
+
+from zkv.core.client.request import Request
+
+T = TypeVar("T")
+Steps: TypeAlias = Generator[Request[Any], Any, T]
+
+
+class Together(Request[Any]):
+    """Requests that do not depend on each other. The result is a list with the result or the ZkvError of each."""
+
+    __slots__ = ("requests",)
+
+    def __init__(self, requests: Sequence[Request[Any]]) -> None:
+        super().__init__()
+        self.requests = requests
+
+
+class TimeLimited(Request[Any]):
+    """A request that waits for something. At its own time limit, its result says that nothing has happened."""
+
+    __slots__ = ("request", "timeout_s")
+
+    def __init__(self, request: Request[Any], timeout_s: float) -> None:
+        super().__init__()
+        self.request = request
+        self.timeout_s = timeout_s
+
+
+class Pause(Request[None]):
+    """Continue after this time."""
+
+    __slots__ = ("pause_s",)
+
+    def __init__(self, pause_s: float) -> None:
+        super().__init__()
+        self.pause_s = pause_s
+
+
+def result_of(request: Request[T]) -> Steps[T]:
+    """Send one request: `yield request` with the type of its result."""
+    result: T = yield request
+    return result

@@ -208,7 +208,7 @@ def test_a_killed_script_fails_alone_in_a_shared_commit(connect, ada, monkeypatc
     replies = [client.finish(task) for client, task in zip(clients, tasks, strict=True)]
     assert "ran for too long" in str(replies.pop(2))
     assert (replies, ada("GET", "n")) == ([1, 2, 3, 4, 5], b"5")
-    assert len(workers) <= 3  # it ran on the cached row and on the loaded one, but not with each half
+    assert len(workers) == 2  # it ran once, not with each half
 
 
 @pytest.mark.parametrize(("kind", "other"), [("SCRIPT", "FUNCTION"), ("FUNCTION", "SCRIPT")])
@@ -238,6 +238,16 @@ def test_a_worker_has_nothing_of_the_gateway_and_is_replaced(ada, loop, monkeypa
     workers[0]._process.kill()
     run_until(loop, lambda: not workers[0].is_usable)
     assert ada("EVAL", "return 2", 0) == 2
+
+
+def test_a_worker_outlives_a_script_that_must_run_again_or_has_a_wrong_result(ada, monkeypatch, workers):
+    monkeypatch.setattr(limits, "SCRIPT_MESSAGE_BYTES_MAX", 100_000)
+    ada("RPUSH", "list", *["x" * 3_000] * 3)
+    assert ada("EVAL_RO", "return #redis.call('LINDEX', KEYS[1], 1)", 1, "list") == 3_000  # needs a page
+    assert ada("EVAL", "return redis.call('KEYS', '*')", 0) == [b"list"]
+    assert "contains itself" in ada("EVAL", "local t = {} t[1] = t return t", 0)
+    assert "too large" in ada("EVAL", "return ('x'):rep(2e5)", 0)
+    assert len(workers) == 1
 
 
 def framed(data):

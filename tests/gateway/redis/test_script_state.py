@@ -9,6 +9,7 @@ from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from zkv.core.access.rules import Right
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.key_queues import KeyQueues, ScriptLocks
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.scripts import runner
 from zkv.gateway.redis.service import RedisServer
@@ -59,6 +60,31 @@ def test_the_least_recently_used_state_is_dropped(users, monkeypatch):
     users["app"]("FUNCTION", "LOAD", COUNTER)
     callers = ("app", "reader", "app", "writer", "reader")
     assert [users[name]("FCALL_RO", "count", 0) for name in callers] == [1, 1, 2, 1, 1]
+
+
+def test_a_function_that_reads_a_cached_key_runs_again_only_if_the_key_has_changed(redis, remote):
+    body = "n = n + 1 return {n, redis.call('GET', keys[1])}"
+    redis("FUNCTION", "LOAD", f"#!lua name=lib\nlocal n = 0 redis.register_function('get', function(keys) {body} end)")
+    redis("SET", "k", "old")
+    assert redis("FCALL", "get", 1, "k") == [1, b"old"]
+    remote("SET", "k", "new")
+    assert redis("FCALL", "get", 1, "k") == [3, b"new"]
+
+
+def test_a_slow_script_keeps_its_keys_for_its_second_run(loop, clock):
+    queues = KeyQueues(None)
+    locks = ScriptLocks(queues, ["k"])
+
+    async def run():
+        await locks.lock()
+        with locks.running():
+            while queues.waiting:
+                await asyncio.sleep(0.001)
+            clock.now_s += 1
+        await locks.ended()
+
+    loop.run_until_complete(run())
+    assert (locks.hold_s, [*queues.waiting]) == (2, ["k"])
 
 
 def test_a_seed_does_not_reach_the_next_script(users):

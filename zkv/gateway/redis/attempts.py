@@ -1,7 +1,7 @@
 """Repeats the execution of commands until its result rests on rows of one moment.
 
 Every result takes the same way out: replies, writes, and exceptions. A result that rests on a cached or guessed row is
-used only after a commit that required the version of that row.
+used only after a commit that required the version of that row, or a load that found it.
 
 An execution with a script waits for a worker, and the cache can change meanwhile. The rule still holds: a view keeps
 each row as it first saw it, and the commit requires the versions of all rows from the cache.
@@ -87,7 +87,9 @@ class Attempts(Generic[T]):
             except (TooLarge, NotPossible) as error:
                 if error.effect != "none":
                     raise
-                if await self._finish(view, None):
+                if used.assumed:  # loaded pages need no check, which makes the commit smaller
+                    used.restart()
+                elif await self._finish(view, None):
                     raise RedisError(f"ERR zkv: {error.what}") from error
 
     def version(self, address: RowAddress, *, after_commit: bool) -> int:
@@ -126,8 +128,11 @@ class Attempts(Generic[T]):
         if not used.accept(view.guessed, has_writes=self._has_writes):
             return False
         if used.assumed and (writes is None or view.expired):
+            seen = used.loaded | used.assumed
             used.restart()
-            return False
+            await self._load()
+            if view.expired or not used.has_loaded(seen):
+                return False
         if view.expired and not self._snapshot_ms:
             await self._delete_expired(view)
         elif await (self._holds(view) if writes is None else self._commit(view, writes)):

@@ -18,7 +18,6 @@ from zkv.gateway.redis.replies import Reply
 from zkv.net import machine
 
 QUEUED_S: Final = 0.5  # a command that has waited longer for one that got no reply of the cluster fails too
-_HOLD_GROWTH: Final = 4
 
 
 class _Waiter(NamedTuple):
@@ -94,14 +93,15 @@ class KeyQueues:
 class ScriptLocks:
     """The keys of scripts, in the queues of all commands. A script that takes long releases them while it runs.
 
-    Other commands can then cause a conflict. So each time that the script has ended late, it keeps its keys longer.
+    Other commands can then cause a conflict. So a script that has ended late keeps its keys longer in its next run.
     """
 
     def __init__(self, queues: KeyQueues, keys: Sequence[Hashable]) -> None:
         self._queues = queues
         self._keys = keys
         self._locked: list[Hashable] = []
-        self._hold_s = limits.SCRIPT_HOLD_S
+        self._began_s = 0.0  # of the last run
+        self.hold_s = limits.SCRIPT_HOLD_S
 
     async def lock(self) -> None:
         """Wait for the keys. Raises Unavailable."""
@@ -118,7 +118,8 @@ class ScriptLocks:
     @contextmanager
     def running(self) -> Iterator[None]:
         """The scripts run, or wait for a worker."""
-        timer = asyncio.get_running_loop().call_later(self._hold_s, self.release) if self._locked else None
+        self._began_s = machine.monotonic_s()
+        timer = asyncio.get_running_loop().call_later(self.hold_s, self.release) if self._locked else None
         try:
             yield
         finally:
@@ -128,6 +129,7 @@ class ScriptLocks:
     async def ended(self) -> None:
         """The scripts have returned. Wait for the keys if they were released."""
         if len(self._locked) < len(self._keys):
-            self._hold_s = min(self._hold_s * _HOLD_GROWTH, 2 * limits.SCRIPT_S_MAX)
+            took_s = max(machine.monotonic_s() - self._began_s, self.hold_s)
+            self.hold_s = min(2 * took_s, limits.SCRIPT_S_MAX + limits.SCRIPT_COMMANDS_S_MAX)
             with suppress(Unavailable):  # the commit needs no lock, and reports the outage by itself
                 await self.lock()

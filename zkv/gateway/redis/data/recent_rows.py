@@ -1,7 +1,7 @@
 """The rows that a gateway has used a short time ago.
 
 They save the commands that write a round trip. Another gateway can have changed a row since, so the commit requires
-the versions. If it fails, or if there is nothing to write, the rows are loaded and the commands run again.
+the versions. If it fails, or if there is nothing to write, the rows are loaded. The commands run again if one differs.
 """
 
 from collections import OrderedDict

@@ -79,6 +79,11 @@ class UsedRows:
             self._new_keys.found(self._command, is_new=not any(rows.values()))
         return not has_changed
 
+    def has_loaded(self, rows: RowsByAddress) -> bool:
+        """Whether all these rows were loaded, with the same versions."""
+        loaded = self.loaded
+        return all(one in loaded and version_of(loaded[one]) == version_of(row) for one, row in rows.items())
+
     def replace(self, snapshot: RowsByAddress) -> None:
         """Use the rows of a snapshot, and no others."""
         self.loaded, self.assumed, self.wanted = dict(snapshot), {}, ()

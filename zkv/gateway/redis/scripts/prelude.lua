@@ -259,7 +259,7 @@ local function guarded(handle)
     local is_done, first, second = pcall(handle, ...)
     sethook()
     kinds, values = nil, nil
-    if not is_done then pcall(stop, 'memory') end -- the handlers catch all other errors
+    if not is_done and not ending then pcall(stop, 'memory') end -- the handlers catch all other errors
     if ending == 'aborted' then return nil, '_', {0} end
     return ending, first, second
   end

@@ -157,12 +157,19 @@ function coroutine.wrap(run)
   return function(...) return raised(unless_ending(resume(thread, ...))) end
 end
 
+-- As in Redis, pcall returns the error of redis.call as a string.
+local function with_error_text(is_done, ...)
+  local text = not is_done and type((...)) == 'table' and rawget(..., 'err')
+  if type(text) == 'string' then return false, text end
+  return is_done, ...
+end
+
 local globals = {
   redis = redis, server = redis, cjson = library(host.cjson, {null = host.null}), cmsgpack = library(host.cmsgpack, {}),
   bit = library(host.bit, {}), struct = library(host.struct, {}), os = read_only({clock = os.clock, time = os.time}),
   string = read_only(string), table = read_only(table), math = read_only(math), coroutine = read_only(coroutine),
   rawset = raw_writer(rawset),
-  pcall = function(...) return unless_ending(pcall(...)) end,
+  pcall = function(...) return with_error_text(unless_ending(pcall(...))) end,
   xpcall = function(run, handle)
     return unless_ending(xpcall(run, function(failure) return ending or handle(failure) end))
   end,

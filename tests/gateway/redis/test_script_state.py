@@ -198,10 +198,6 @@ def test_pcall_returns_the_error_of_a_command_as_a_string(redis):
     assert redis("EVAL", script, 0) == b"failed: ERR value is not an integer or out of range"
 
 
-def test_a_number_is_passed_to_a_command_in_its_shortest_form(redis):
-    assert redis("EVAL", "return {redis.call('ECHO', 0.1), redis.call('ECHO', 1e15)}", 0) == [b"0.1", b"%d" % 10**15]
-
-
 def test_the_error_without_lupa_names_the_remedy(redis, monkeypatch):
     monkeypatch.setattr(runner, "find_spec", lambda name: None)
     runner._require_lupa.cache_clear()

@@ -141,5 +141,5 @@ def _argument(word: Any) -> bytes:
     if isinstance(word, bytes):
         return word
     if isinstance(word, int | float) and not isinstance(word, bool):
-        return b"%d" % word if abs(word) < 2**63 and word == int(word) else b"%r" % word
+        return b"%d" % word if abs(word) < 2**63 and word == int(word) else b"%.17g" % word
     raise RedisError("ERR Lua redis lib command arguments must be strings or integers")

@@ -1,10 +1,10 @@
-"""Tests of the checks of transfers, locks and rows with an end, on good records and on records with one violation."""
+"""Tests of the checks of transfers, locks and rows with a TTL, on good records and on records with one violation."""
 
 from pathlib import Path
 
 import pytest
 
-from zkv.chaos.application_checks import Record, Statement, Transfer, check_applications, outcomes
+from zkv.chaos.application_checks import ROWS_WITH_TTL, Record, Statement, Transfer, check_applications, outcomes
 from zkv.chaos.application_load import records_of, write_records
 from zkv.checkers.expiry import ExpiringRow, Hold, RowRead
 from zkv.checkers.verdict import Status
@@ -70,9 +70,9 @@ VIOLATIONS: dict[str, tuple[str, Record]] = {
     "one token": ("locks", Hold("range", 2, 1_000, 5 * MS, 15 * MS)),
     "later holder was replaced": ("locks", Hold("range", 4, 1_000, 20 * MS, 30 * MS, replaced=6)),
     "lost before its time": ("locks", Hold("range", 4, 1_000, 20 * MS, 30 * MS, lost_ns=900 * MS)),
-    "after its end": ("rows with an end", row("done", read(1_500, found=False), read(3_000, found=True))),
-    "never written": ("rows with an end", row("none", read(500, found=True))),
-    "ended before its time": ("rows with an end", row("done", read(500, found=False))),
+    "after its expiry": (ROWS_WITH_TTL, row("done", read(1_500, found=False), read(3_000, found=True))),
+    "never written": (ROWS_WITH_TTL, row("none", read(500, found=True))),
+    "expired before its time": (ROWS_WITH_TTL, row("done", read(500, found=False))),
 }
 
 

@@ -34,7 +34,7 @@ REJECTED = Call("x", "k", Verb.PUT, Args("never"), 20, 25, None, "none")
 # name: (with the fault, without it). Before, the row is "5" at version 100000, and all earlier calls have ended.
 PLANTED = {
     "stale read": ([put(20, "a", 100_001), get(30, "5", 100_000)], [put(20, "a", 100_001), get(30, "a", 100_001)]),
-    "stale read behind another": (
+    "stale read after another": (
         [put(20, "a", 100_001), get(30, "a", 100_001), get(40, "5", 100_000)],
         [put(20, "a", 100_001), get(30, "a", 100_001), get(40, "a", 100_001)],
     ),

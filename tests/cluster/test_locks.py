@@ -1,4 +1,4 @@
-"""Entries with an end, and locks, on a real cluster."""
+"""Rows with a TTL, and locks, on a real cluster."""
 
 import asyncio
 import time
@@ -28,7 +28,7 @@ def run_until(condition: Callable[[], bool], *, within_s: float) -> float:
     return time.monotonic() - began
 
 
-def test_entry_is_there_until_its_end(client: zkv.Client) -> None:
+def test_row_exists_until_it_expires(client: zkv.Client) -> None:
     began = time.monotonic()
     version = client.put("session", "data", ttl_s=1)
     assert client.get("session") == b"data"
@@ -43,7 +43,7 @@ def test_entry_is_there_until_its_end(client: zkv.Client) -> None:
     assert not client.expire("session", 5)
 
 
-def test_expire_moves_and_removes_the_end(client: zkv.Client) -> None:
+def test_expire_changes_and_removes_the_ttl(client: zkv.Client) -> None:
     version = client.put("moved", "1", ttl_s=0.5)
     assert client.expire("moved", None)
     assert not client.wait("moved", version=version, timeout_s=1)
@@ -120,7 +120,7 @@ def test_lease_keeps_its_keys_and_deletes_them_together(client: zkv.Client) -> N
         lease.put("late", "1")
 
 
-def test_keys_of_a_silent_client_end(client: zkv.Client, zkv_cluster: Cluster) -> None:
+def test_keys_of_a_silent_client_expire(client: zkv.Client, zkv_cluster: Cluster) -> None:
     async def main() -> None:
         async with await zkv.connect_async(zkv_cluster.address, timeout_s=20) as own:
             async with own.lease(ttl_s=30) as kept:

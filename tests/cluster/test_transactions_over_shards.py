@@ -113,7 +113,7 @@ def test_read_after_commit_returns_the_new_values(client: zkv.Client) -> None:
             assert client.get(key, table=table) == str(number).encode()
 
 
-def test_transaction_gives_rows_an_end(client: zkv.Client) -> None:
+def test_transaction_gives_rows_a_ttl(client: zkv.Client) -> None:
     with client.transaction() as txn:
         txn.put("a", "1", table="north", ttl_s=100)
         txn.put("z", "1", table="north", ttl_s=100)

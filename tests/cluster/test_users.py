@@ -125,7 +125,7 @@ def test_lists_show_no_secret(cluster: Cluster) -> None:
     assert json.loads(roles.stdout) == {"grants": [{"role": "shop", "right": "write", "tables": "orders"}]}
 
 
-def test_a_token_can_have_an_end(cluster: Cluster) -> None:
+def test_a_token_can_have_a_ttl(cluster: Cluster) -> None:
     token = command(cluster, "user", "token", "ann", "--ttl", "30d").stdout
     with cluster.client() as client:
         assert client.access_rules().user_of(bytes.fromhex(token)) == "ann"

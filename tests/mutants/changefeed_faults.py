@@ -25,9 +25,9 @@ FAULTS = (
         why=_UNTRIED,
     ),
     Mutant(
-        "ended row has the version of another change",
+        "expired row has the version of another change",
         "36",
-        "a consumer that continues misses the end of a row",
+        "a consumer that continues misses the expiry of a row",
         (
             Edit(
                 "zkv/core/shard/state_machine.py",

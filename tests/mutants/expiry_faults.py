@@ -1,19 +1,19 @@
-"""Faults in the shard clock and in the ends of rows."""
+"""Faults in the shard clock and in the expiry of rows."""
 
 from tests.mutants.mutant import Edit, Mutant
 
-_ROW_ENDS = "zkv/core/shard/expiry/row_ends.py"
+_EXPIRATIONS = "zkv/core/shard/expiry/expirations.py"
 _CLOCKS = "zkv/core/node/shard_clocks.py"
-_LATE = "the simulator does not bound the time for which a row stays after its end"
+_LATE = "the simulator does not bound the time for which a row stays after its expiry"
 
 FAULTS = (
     Mutant(
-        "renewal leaves the end of a lock",
+        "renewal leaves the expiry time of a lock",
         "34",
         "a client gets a lock that its holder has renewed",
         (
             Edit(
-                _ROW_ENDS,
+                _EXPIRATIONS,
                 "if type(result) is Failed or",
                 "if type(result) is Failed or type(operation) is ExtendTtl or",
             ),
@@ -22,10 +22,10 @@ FAULTS = (
         include=("expiry", "quiet"),
     ),
     Mutant(
-        "clock is not advanced before an end is set",
+        "clock is not advanced before a TTL is set",
         "34",
-        "a row ends early",
-        (Edit(_CLOCKS, "if not machine.ends.by_key and hosted.shard not in self._setting_ends:", "if True:"),),
+        "a row expires early",
+        (Edit(_CLOCKS, "if not machine.expirations.by_key and hosted.shard not in self._setting_ttls:", "if True:"),),
         seeds=10,
         include=("expiry", "quiet"),
     ),
@@ -33,7 +33,7 @@ FAULTS = (
         "shard clock goes back",
         "34",
         "a row that was written later stays too long",
-        (Edit(_ROW_ENDS, "if clock_ms <= self.clock_ms:", "if clock_ms == self.clock_ms:"),),
+        (Edit(_EXPIRATIONS, "if clock_ms <= self.clock_ms:", "if clock_ms == self.clock_ms:"),),
         seeds=0,
         tests=("tests/core/shard/test_expiry.py",),
         why=_LATE,
@@ -41,7 +41,7 @@ FAULTS = (
     Mutant(
         "read does not wait for the shard clock",
         "34",
-        "a client reads a row after its end",
+        "a client reads a row after its expiry",
         (
             Edit(
                 "zkv/core/node/request_service.py",

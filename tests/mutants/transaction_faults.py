@@ -133,13 +133,13 @@ FAULTS = (
         "a snapshot has a part of a transaction",
         (
             Edit(
-                "zkv/core/node/transactions/shard_snapshots.py",
+                "zkv/core/node/read_views/read_views.py",
                 " or hosted.replica.last != pin.shard.last:",
                 ":",
             ),
         ),
         seeds=0,
-        tests=("tests/core/node/test_shard_snapshots.py",),
+        tests=("tests/core/node/test_read_views.py",),
         why=_RARE,
     ),
 )

@@ -154,8 +154,8 @@ def _places(pieces: tuple[int, ...]) -> str:
 def _row(kind: bytes, key: bytes, value: bytes) -> str:
     if kind == b"s" and key == CLOCK_RECORD:
         return f"clock {decode_ms(value)}"
-    if kind == b"s" and (ended := partition_key_of(key)) is not None:
-        return f"end of {ended.decode()} {decode_ms(value)}"
+    if kind == b"s" and (row_key := partition_key_of(key)) is not None:
+        return f"expiry of {row_key.decode()} {decode_ms(value)}"
     if kind == b"s":
         return f"transaction {_name(transaction_of(key))}" if is_metadata(key) else f"session {key[-1:].decode()}"
     row = unpack_row(value)

@@ -1,4 +1,4 @@
-"""Checks transfers, locks and rows with an end, from the records of `application_load`.
+"""Checks transfers, locks and rows with a TTL, from the records of `application_load`.
 
 Each check is a pure function of the records. All times are of one clock. A record begins before its first request is
 sent, and ends after the last reply.
@@ -13,6 +13,8 @@ import msgspec
 from zkv.checkers.expiry import ExpiringRow, Hold, lock_findings, row_findings
 from zkv.checkers.verdict import Evidence, Status, Verdict, worst
 from zkv.errors import Effect
+
+ROWS_WITH_TTL = "rows with an end"  # a key in the output of `zkv chaos --json`, so it cannot change
 
 
 class Transfer(msgspec.Struct, frozen=True, tag=True):
@@ -39,14 +41,14 @@ R = TypeVar("R", Transfer, Statement, Hold, ExpiringRow)
 
 
 def check_applications(records: Sequence[Record]) -> tuple[Verdict, ...]:
-    """The verdicts on transfers, locks and rows with an end."""
+    """The verdicts on transfers, locks and rows with a TTL."""
     transfers, statements = _of_type(records, Transfer), _of_type(records, Statement)
     holds, rows = _of_type(records, Hold), _of_type(records, ExpiringRow)
     banks = [f"bank {one.bank}" for one in transfers if one.effect == "done"]
     return (
         _verdict("transfers", banks, _transfer_findings(transfers, statements)),
         _verdict("locks", [one.lock for one in holds], lock_findings(holds)),
-        _verdict("rows with an end", [one.key for one in rows if one.effect == "done"], row_findings(rows)),
+        _verdict(ROWS_WITH_TTL, [one.key for one in rows if one.effect == "done"], row_findings(rows)),
     )
 
 

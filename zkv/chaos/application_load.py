@@ -1,4 +1,4 @@
-"""What applications build on the store, as a small part of the load: transfers, locks and rows with an end.
+"""What applications build on the store, as a small part of the load: transfers, locks and rows with a TTL.
 
 A bank has accounts in several shards of both tables, and is used for half a minute. An account is a row with its
 entries, so it shows which transfers have taken effect. `application_checks` has the records and the checks.
@@ -144,7 +144,7 @@ class ApplicationLoad:
             return
 
     async def _use_row(self) -> None:
-        """Write a row with an end, and read it before and after that."""
+        """Write a row with a TTL, and read it before and after that."""
         rng, table = self._rng, self._rng.choice(self._tables)
         key, ttl_s = rng.choice(_ROW_PREFIXES) + self._new_name().encode(), round(rng.uniform(*_ROW_TTL_S), 3)
         began_ns, reads = now_ns(), list[RowRead]()

@@ -1,6 +1,6 @@
 """One load process, `python -m zkv.chaos.load JSON`: runs a mix of all operations until stdin ends, and records each.
 
-`application_load` adds transactions, locks and rows with an end.
+`application_load` adds transactions, locks and rows with a TTL.
 
 Several tasks share one client. Each waits for its reply before the next request. Every written value is unique, so a
 history shows which write a read returned. Conditional writes use a version that this process read recently.

@@ -1,4 +1,4 @@
-"""Checks locks and rows with an end (rule 34).
+"""Checks locks and rows with a TTL (rule 34).
 
 All times are of one clock. A record begins before its first request is sent, and ends after the last reply.
 """
@@ -34,7 +34,7 @@ class Hold(msgspec.Struct, tag=True):
 
 
 class RowRead(msgspec.Struct, frozen=True, array_like=True):
-    """A linearizable read of a row with an end."""
+    """A linearizable read of a row with a TTL."""
 
     began_ns: int
     ended_ns: int
@@ -52,7 +52,7 @@ class ExpiringRow(msgspec.Struct, frozen=True, tag=True):
 
 
 def lock_findings(holds: Sequence[Hold]) -> Iterator[Evidence]:
-    """The locks that had two holders at a time, a token that did not rise, or an early end."""
+    """The locks that had two holders at a time, a token that did not rise, or an early expiry."""
     for lock, group in groupby(sorted(holds, key=lambda one: (one.lock, one.token)), lambda one: one.lock):
         tokens = set[int]()
         latest: Hold | None = None  # of the holders with lower tokens, the one that held the lock until the latest time
@@ -76,16 +76,16 @@ def _held_until_ns(hold: Hold) -> int:
 
 
 def row_findings(rows: Sequence[ExpiringRow]) -> Iterator[Evidence]:
-    """The rows that ended early, or existed again after their end."""
+    """The rows that expired early, or existed again after their expiry."""
     for row in rows:
-        existed, ended = row.effect == "done", False
+        existed, expired = row.effect == "done", False
         for read in row.reads:
-            if read.found and (ended or row.effect == "none"):
-                yield _violation(row.key, f"the row exists after its end, or was never written: {read} of {row}")
+            if read.found and (expired or row.effect == "none"):
+                yield _violation(row.key, f"the row exists after its expiry, or was never written: {read} of {row}")
             if not read.found and existed and _ended_early(read.ended_ns, row.began_ns, row.ttl_ms):
-                yield _violation(row.key, f"the row ended before its time: {read} of {row}")
+                yield _violation(row.key, f"the row expired before its time: {read} of {row}")
             existed = existed or read.found
-            ended = existed and not read.found
+            expired = existed and not read.found
 
 
 def _ended_early(ended_ns: int, began_ns: int, ttl_ms: int) -> bool:

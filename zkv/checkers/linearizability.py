@@ -243,5 +243,5 @@ def _depends(step: Step, state: State) -> bool:
 
 
 def _version_rank(step: Step) -> int:
-    """Sort key: writes by version, and each read behind the write that made its version."""
+    """Sort key: writes by version, and each read after the write that made its version."""
     return (step.version or 0) * 2 + (not step.writes) - _BEFORE_ALL_ENDS

@@ -28,8 +28,8 @@ def watch(
 ) -> None:
     """Print each change of the keys with PREFIX until Ctrl-C.
 
-    A line is put, key and value, or delete and key, with a TAB between them. An entry that has ended is a delete. The
-    changes of a key are in order. With --json, a deleted entry has the value null.
+    A line is put, key and value, or delete and key, with a TAB between them. A row that has expired is a delete. The
+    changes of a key are in order. With --json, a deleted row has the value null.
 
     Example: zkv watch user: --json
     """

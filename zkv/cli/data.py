@@ -101,8 +101,8 @@ def get(
     if as_json:
         receipt = entry.receipt
         source = {"version": entry.version, "shard": receipt.shard, "node": receipt.node}
-        end = {"ttl_s": entry.ttl_s} if entry.ttl_s is not None else {}
-        print_json(row_json(name, entry.value) | source | end | ({"stale_ms": receipt.stale_ms} if r == "any" else {}))
+        ttl = {"ttl_s": entry.ttl_s} if entry.ttl_s is not None else {}
+        print_json(row_json(name, entry.value) | source | ttl | ({"stale_ms": receipt.stale_ms} if r == "any" else {}))
     elif file is not None:
         _write_bytes(file, entry.value)
     else:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 LOCK_LOST: Final = 75  # EX_TEMPFAIL; few commands exit with it
 _REPORT_S_MAX: Final = 0.1  # between two checks of the lock's remaining time
-_WAIT_S: Final = 60.0  # of one request that waits for a change of the lock's entry; it is repeated
+_WAIT_S: Final = 60.0  # of one request that waits for a change of the lock's row; it is repeated
 # The supervisor needs no other package, and must not import files of the working directory.
 _SUPERVISOR: Final = (
     f"import sys; sys.path.append({str(Path(__file__).parents[2])!r});"
@@ -35,7 +35,7 @@ _SUPERVISOR: Final = (
 
 
 def lock(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the lock: the key of its entry.")],
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the lock: the key of its row.")],
     command: Annotated[list[str], typer.Argument(metavar="-- COMMAND...", help="Command to run.")],
     ttl: Annotated[
         str, typer.Option(metavar="TIME", help="The lock expires this long after its last renewal.")
@@ -81,7 +81,7 @@ class _Holding:
         return now_ms() + int(self._held.remaining_s * 1_000)
 
     def is_lost(self) -> bool:
-        """A deleted entry is noticed at once, and not only at the next renewal."""
+        """A deleted row is noticed at once, and not only at the next renewal."""
         if self._changed.is_done:
             if self._changed.error() is None and self._changed.result():
                 return True

@@ -24,14 +24,14 @@ def sim_placement(
     ] = _DAY.skew,
     still: Annotated[
         float,
-        typer.Option(metavar="HOURS", min=0, callback=o.finite, help="Duration of the constant load ticks the start."),
+        typer.Option(metavar="HOURS", min=0, callback=o.finite, help="Duration of the constant load at the start."),
     ] = _DAY.still,
     moving: Annotated[
         float, typer.Option(metavar="HOURS", min=0, callback=o.finite, help="Duration of the changing load after it.")
     ] = _DAY.moving,
     rest: Annotated[
         float,
-        typer.Option(metavar="HOURS", min=0, callback=o.finite, help="Duration of the constant load ticks the end."),
+        typer.Option(metavar="HOURS", min=0, callback=o.finite, help="Duration of the constant load at the end."),
     ] = _DAY.rest,
     plot: Annotated[
         Path | None, typer.Option(metavar="FILE", callback=o.picture, help="Plot the result (PNG, SVG, PDF).")

@@ -120,7 +120,9 @@ def list_users(
 @user_app.command("token")
 def print_token(
     name: NameArgument,
-    ttl: Annotated[str | None, typer.Option(metavar="TIME", help="The token ends after this time: 12h, 30d.")] = None,
+    ttl: Annotated[
+        str | None, typer.Option(metavar="TIME", help="The token expires after this time: 12h, 30d.")
+    ] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:

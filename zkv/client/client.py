@@ -85,7 +85,7 @@ class Client(ClusterMethods):
         `if_version`: only if the entry has this version (0: only if there is no entry). `if_absent`: only if there is
         no entry. Otherwise it raises ConditionFailed. `w`: the number of replicas that must have the write on disk
         before this returns: "majority", "all" or a count. `ttl_s`: delete the entry after this time, unless it is
-        written again. A put without `ttl_s` removes the end.
+        written again. A put without `ttl_s` removes the TTL.
         """
         request = ops.put(key, value, table=table, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s)
         return self.ask(request, timeout_s=timeout_s).result()
@@ -277,7 +277,7 @@ class Client(ClusterMethods):
     def lock(self, name: Bytes, ttl_s: float = 10, wait_s: float | None = 60, *, table: str = "default") -> Lock:
         """Return a lock that all clients of the cluster share: `with client.lock("jobs/nightly") as lock: ...`.
 
-        The block waits up to `wait_s` for the lock (None: without end), else it raises Timeout. The lock is renewed
+        The block waits up to `wait_s` for the lock (None: no limit), else it raises Timeout. The lock is renewed
         while the block runs, and expires `ttl_s` after the last renewal. It is the entry `name` of the table.
         """
         return Lock(self, name, ttl_s=ttl_s, wait_s=wait_s, table=table)

@@ -159,7 +159,7 @@ class Flusher:
     Such a flush is cheaper than a thread switch, above all at p99 (see the module docstring). With 0 the thread always
     flushes. With `has_other_clients` the thread flushes and `submit` waits for it, for at most WAIT_S.
 
-    After a failed call, `done` raises its error. Calls submitted behind the failed one are dropped, since the log must
+    After a failed call, `done` raises its error. Calls submitted after the failed one are dropped, since the log must
     have no gaps. After DiskFull the owner submits them again, beginning with the failed one.
     """
 

@@ -92,7 +92,7 @@ class Consumer:
         self._cursor = batch.cursor
 
     def _restart(self) -> None:
-        """Lose the last changes, and continue behind the one before them."""
+        """Lose the last changes, and continue after the one before them."""
         kept = len(self.changes) - self._rng.randrange(min(20, len(self.changes)))
         del self.changes[kept:]
         self._cursor = self.changes[-1].cursor

@@ -1,8 +1,8 @@
-"""Simulated locks, rows with an end, and waits for their changes (rule 34).
+"""Simulated locks, rows with a TTL, and waits for their changes (rule 34).
 
 Clients compete for one lock in each table. A holder writes its token in a transaction that requires the lock. It renews
-the lock, and releases it or leaves it to its end. Other rows are written once, alone or by a transaction over two
-tables. They are read before and after their end, by gets, scans and waits.
+the lock, and releases it or lets it expire. Other rows are written once, alone or by a transaction over two
+tables. They are read before and after their expiry, by gets, scans and waits.
 """
 
 from collections.abc import Generator, Sequence
@@ -33,7 +33,7 @@ _PAUSE_US: Final = 100 * MS
 _OUTSTANDING: Final = 3
 _LOCKS: Final = 0.4  # of the scripts
 _TRANSACTIONS: Final = 0.3  # of the rows
-_ENDLESS: Final = 0.1  # of the waits for the end of a row
+_ENDLESS: Final = 0.1  # of the waits for the expiry of a row
 _READS_AT = (0.5, 0.95, 1.05, 1.3)  # times the time to live
 
 # A script yields a request with its deadline and gets the result or a ZkvError. Without a request, it pauses.
@@ -45,7 +45,7 @@ class ExpiryLoad:
     """The locks and rows of one client, with what their requests have returned.
 
     `clock_rate_max`: how much faster than the simulated time the clock of a node may run. None: clocks may jump ahead,
-    so a row may end at any time.
+    so a row may expire at any time.
     """
 
     def __init__(self, world: World, client: SimClient, clock_rate_max: float | None) -> None:
@@ -59,8 +59,8 @@ class ExpiryLoad:
         self._written = 0
         self.schedule = Schedule(world, self._rng, _PAUSE_US, self._next)
 
-    def await_ends(self, client: SimClient) -> None:
-        """Wait with another client until each row has ended, after the last fault."""
+    def await_expiry(self, client: SimClient) -> None:
+        """Wait with another client until each row has expired, after the last fault."""
         self._client = client
         for (table, key), row in self.rows.items():
             self._begin(self._await_end(table, key, row))
@@ -134,7 +134,7 @@ class ExpiryLoad:
             hold.confirmed_ns = asked_ns
 
     def _use_row(self) -> Script:
-        """Write a row with an end, and read it before and after that."""
+        """Write a row with a TTL, and read it before and after that."""
         rng, table, ttl_ms = self._rng, self._rng.choice(_TABLES), self._rng.choice(_TTLS_MS)
         self._written += 1
         key = rng.choice(_PREFIXES) + f"{self._client.name}.{self._written}/".encode()
@@ -161,7 +161,7 @@ class ExpiryLoad:
         asked_ns = self._client.moment_ns()
         entry = yield op.get_entry(key, table=table), deadline_ms
         if isinstance(entry, VersionedValue) and entry.ttl_s is None:
-            raise InvariantViolation(f"the row {row.key} has lost its end")
+            raise InvariantViolation(f"the row {row.key} has lost its TTL")
         if not isinstance(entry, ZkvError):
             row.reads.append(RowRead(asked_ns, self._client.moment_ns(), entry is not None))
         return entry
@@ -177,7 +177,7 @@ class ExpiryLoad:
         row.reads.append(RowRead(asked_ns, self._client.moment_ns(), is_found))
 
     def _wait(self, table: str, key: bytes, version: int, row: ExpiringRow) -> Script:
-        """Wait for a change. The only change of the row is its end."""
+        """Wait for a change. The only change of the row is its expiry."""
         asked_ns, request = self._client.moment_ns(), wait_for_row(table, key, version)
         has_changed = yield (request, _ENDLESS_MS) if self._rng.random() < _ENDLESS else self._step(request)
         if has_changed is True:
@@ -190,17 +190,17 @@ class ExpiryLoad:
 
 
 def check_expiry(world: World, client: SimClient, loads: Sequence[ExpiryLoad], wait_us: int) -> list[str]:
-    """What is wrong in the locks and rows of all clients. Waits until each row has ended."""
+    """What is wrong in the locks and rows of all clients. Waits until each row has expired."""
 
     def run_scripts() -> bool:
         return world.run(world.now_us + wait_us, lambda: not any(load.running for load in loads))
 
     if not run_scripts():
-        return ["requests for locks or rows with an end have not ended"]
+        return ["requests for locks or rows with a TTL have not ended"]
     for load in loads:
-        load.await_ends(client)
+        load.await_expiry(client)
     if not run_scripts():
-        return ["a row exists long after its end"]
+        return ["a row exists long after its expiry"]
     holds = [hold for load in loads for hold in load.holds]
     rows = [row for load in loads for row in load.rows.values()]
     return [str(finding) for finding in (*lock_findings(holds), *row_findings(rows))]

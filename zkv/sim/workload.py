@@ -46,7 +46,7 @@ class ClientWorkload:
     `swarm` has the kinds of load that the seed draws. "batches" writes, deletes or reads several keys in one request.
     "levels" uses other `w` and `r` levels. "haste" sets short deadlines. "pages" scans a set in small pages.
     "transactions" transfers amounts between accounts, and reads and writes a few rows in many ways. "changefeeds" reads
-    the changes of a table. "expiry" takes locks, writes rows with an end, and waits for changes.
+    the changes of a table. "expiry" takes locks, writes rows with a TTL, and waits for changes.
     """
 
     def __init__(

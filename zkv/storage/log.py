@@ -5,7 +5,7 @@ is written under the suffix `.new`. It is renamed after its header and first rec
 its final name has an intact first record, and only the newest segment can have a torn tail. The first record of a
 checkpoint segment contains everything that is still needed. The older segments are deleted after it was renamed.
 
-Damage at the end of the newest segment, without a record header behind it, is a torn tail. Its batch was never
+Damage at the end of the newest segment, without a record header after it, is a torn tail. Its batch was never
 acknowledged, so it is cut off. All other damage is a `CorruptionError`, and the process does not start. Damage inside
 the last batch looks like a torn tail until a later record exists. An idle log therefore gets one more record from
 `write_durability_mark`. (A disk that tears a sector while it rewrites it may damage the previous record. That is

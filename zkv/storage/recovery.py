@@ -18,7 +18,7 @@ _decoder = msgspec.msgpack.Decoder(LogBatch)
 
 @dataclass(frozen=True, slots=True)
 class StoredSegment:
-    """A segment that is still needed. `end` is the offset behind its last record."""
+    """A segment that is still needed. `end` is the offset after its last record."""
 
     path: Path
     header: SegmentHeader
@@ -30,7 +30,7 @@ class Found:
     """The content of a log directory.
 
     `needed`: the segments from the last checkpoint to the newest. `obsolete`: the older ones. `checkpoint_end`:
-    position behind the last checkpoint. `torn_bytes`: bytes behind the last record, to be cut off. `ends_with_mark`:
+    position after the last checkpoint. `torn_bytes`: bytes after the last record, to be cut off. `ends_with_mark`:
     the last record is an empty durability mark, so all earlier damage is corruption and not a torn tail.
     """
 
@@ -73,11 +73,11 @@ class _Reader:
             raise _corruption(before.path, before.end, f"{path.name} begins at {header.base}, so records are missing")
         data = self._disk.read(path)
         end = HEADER_BYTES
-        for behind, body in segment_format.records(data, header):
+        for record_end, body in segment_format.records(data, header):
             self._apply(path, end, body)
             if end == HEADER_BYTES and header.head:
-                self.checkpoint_end = header.position_of(behind)
-            end = behind
+                self.checkpoint_end = header.position_of(record_end)
+            end = record_end
         if end == HEADER_BYTES:
             raise _corruption(
                 path, end, "the first record is damaged, although it was flushed before the segment was renamed"

@@ -84,7 +84,7 @@ def prefix(sealed: bytes, position: int, salt: int) -> bytes:
 
 
 def records(data: bytes, header: SegmentHeader) -> Iterator[tuple[int, bytes]]:
-    """The intact records from the first on, each with the offset behind it. Stops at the first damaged one."""
+    """The intact records from the first on, each with the offset after it. Stops at the first damaged one."""
     offset = HEADER_BYTES
     while True:
         length = _length_at(data, offset, header)
@@ -100,7 +100,7 @@ def records(data: bytes, header: SegmentHeader) -> Iterator[tuple[int, bytes]]:
 
 
 def next_record_header(data: bytes, header: SegmentHeader, offset: int) -> int | None:
-    """The offset of an intact record header behind `offset`, or None.
+    """The offset of an intact record header after `offset`, or None.
 
     Such a header proves that everything before it was on disk. A header at `offset` itself does not count, because its
     own body may be torn.

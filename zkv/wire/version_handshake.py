@@ -63,7 +63,7 @@ _decoder: msgspec.msgpack.Decoder[_Hello | _Welcome | _Register | _PeerFrame | _
 def decode_incompatible_hello(frame: bytes) -> AnyHello | None:
     """Return the hello message of an undecodable frame that states an incompatible version, or None.
 
-    Fields behind the version are empty.
+    Fields after the version are empty.
     """
     try:
         stated = _decoder.decode(frame)

@@ -72,7 +72,7 @@ def entry(version: int) -> VersionedValue:
     return VersionedValue(b"v", version, ReplyInfo(1, "n1"))
 
 
-def test_put_ends_with_the_lease_and_renewal_extends_all_rows() -> None:
+def test_put_expires_with_the_lease_and_renewal_extends_all_rows() -> None:
     clock = Clock()
     keys = lease_with(clock, "a")
     clock.ms += 4_000
@@ -107,7 +107,7 @@ def test_lease_with_an_ended_row_has_ended() -> None:
         next(put(keys, "c"))
 
 
-def test_failed_renewal_leaves_the_end_of_its_row() -> None:
+def test_failed_renewal_leaves_the_ttl_of_its_row() -> None:
     clock = Clock()
     keys = lease_with(clock, "a", "b")
     clock.ms += 3_000

@@ -10,8 +10,8 @@ from zkv.core.client.transactions.snapshot_requests import (
 )
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.read_views.messages import WritesPaused
 from zkv.core.shard.transactions.records import TransactionId
-from zkv.core.shard.transactions.snapshot_messages import WritesPaused
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.ids import NodeId, ShardId, TableId
 

@@ -11,8 +11,7 @@ from zkv.core.message import Message
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import pack_row
-from zkv.core.shard.transactions.records import TransactionId
-from zkv.core.shard.transactions.snapshot_messages import (
+from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     PauseWrites,
     RenewSnapshot,
@@ -22,6 +21,7 @@ from zkv.core.shard.transactions.snapshot_messages import (
     WritesPaused,
     WritesResumed,
 )
+from zkv.core.shard.transactions.records import TransactionId
 from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Unavailable
 from zkv.ids import NodeId, TableId
 

@@ -9,7 +9,7 @@ import pytest
 from tests.core.coordinator.fake_cluster import CLIENT, FakeCluster
 from zkv import limits
 from zkv.core.coordinator.nodes.node_view import NodeView
-from zkv.core.coordinator.schedulers import replica_moves, replicas
+from zkv.core.coordinator.schedulers import replica_targets, replicas
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause
 from zkv.core.message import Message
@@ -615,9 +615,9 @@ def test_leader_changes_cause_no_new_computation(monkeypatch: pytest.MonkeyPatch
     cluster = serving_cluster(*FOUR)
     computed: list[bool] = []
 
-    def record(changeset: Changeset, view: NodeView, *, balance: bool) -> list[replica_moves.Move]:
+    def record(changeset: Changeset, view: NodeView, *, balance: bool) -> list[replica_targets.Move]:
         computed.append(balance)
-        return replica_moves.wanted_moves(changeset, view, balance=balance)
+        return replica_targets.wanted_moves(changeset, view, balance=balance)
 
     monkeypatch.setattr(replicas, "wanted_moves", record)
     for group in list(cluster.groups.values()):

@@ -99,7 +99,7 @@ def test_restart_from_checkpoints_keeps_acknowledged_writes(trio: Trio) -> None:
 
 
 def test_late_entries_of_deleted_replica_can_follow_checkpoint(trio: Trio) -> None:
-    """Its tombstone is on disk. Its deletion from the log waits behind its last entries."""
+    """Its tombstone is on disk. Its deletion from the log waits after its last entries."""
     leader = trio.leader()
     name = trio.others(leader)[0]
     machine = trio.machines[name]

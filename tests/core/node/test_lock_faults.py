@@ -40,7 +40,7 @@ class Contest:
         number = len(self.sent_ms) + 1
         self.sent_ms[number] = self.trio.now_ms
         lock = PutWithTtl(b"lock", b"", TTL_MS, 0)
-        other = PutWithTtl(b"other", b"", 60_000)  # so that the shard always has a row with an end
+        other = PutWithTtl(b"other", b"", 60_000)  # so that the shard always has a row with a TTL
         self.trio.ask(name, *[batch(2 * number + place, one) for place, one in enumerate((lock, other))])
 
     def collect(self) -> None:

@@ -191,7 +191,7 @@ def test_retry_after_failover_is_not_applied_again(trio: Trio) -> None:
     assert rows(trio.answer(second, read(b"n"))[0]) == (Row(1, b"1"),)
 
 
-@pytest.mark.parametrize("touched", [False, True], ids=["between turns", "touched behind its last turn"])
+@pytest.mark.parametrize("touched", [False, True], ids=["between turns", "touched after its last turn"])
 def test_paused_leader_serves_no_stale_read(trio: Trio, *, touched: bool) -> None:
     """Also if the replica was changed between two turns, for example because its disk is full."""
     leader = trio.leader()

@@ -1,4 +1,4 @@
-"""Rows with an end on three nodes: the leader moves the shard clock, and reads never show a row that has ended."""
+"""Rows with a TTL on three nodes: the leader moves the shard clock, and reads never show an expired row."""
 
 import pytest
 from msgspec import structs
@@ -10,7 +10,7 @@ from zkv import limits
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, GetWithTtl, Page, Put, Reason, Rejected, ScanGroup, Values
-from zkv.core.shard.expiry import row_ends
+from zkv.core.shard.expiry import expirations
 from zkv.core.shard.key_layout import Row, unpack_row_with_ttl
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
@@ -28,10 +28,10 @@ def trio() -> Trio:
 
 def clocks(trio: Trio) -> list[int]:
     machines = [one.node.host.hosted[SHARD].machine for one in trio.machines.values()]
-    return [machine.ends.clock_ms for machine in machines if machine is not None]
+    return [machine.expirations.clock_ms for machine in machines if machine is not None]
 
 
-def test_row_ends_on_time_and_on_every_replica(trio: Trio) -> None:
+def test_row_expires_on_time_and_on_every_replica(trio: Trio) -> None:
     leader = trio.leader()
     assert results(trio.answer(leader, batch(1, PutWithTtl(b"k", b"v", 1_000)))[0]) == (1,)
     trio.pass_ms(900)
@@ -43,7 +43,7 @@ def test_row_ends_on_time_and_on_every_replica(trio: Trio) -> None:
         machine = one.node.host.hosted[SHARD].machine
         assert machine is not None
         assert machine.read((b"k",)) == [None]
-        assert not machine.ends.by_key
+        assert not machine.expirations.by_key
 
 
 def test_read_of_an_ended_row_waits_for_the_clock(trio: Trio) -> None:
@@ -66,7 +66,7 @@ def test_read_of_an_ended_row_waits_for_the_clock(trio: Trio) -> None:
     assert [answer.rows for answer in answers if isinstance(answer, Page)] == [()]
 
 
-def test_waiting_client_is_told_when_a_row_ends(trio: Trio) -> None:
+def test_waiting_client_is_told_when_a_row_expires(trio: Trio) -> None:
     leader = trio.leader()
     trio.answer(leader, batch(1, PutWithTtl(b"lock", b"", 1_000, 0)))
     trio.answers[leader].clear()
@@ -77,7 +77,7 @@ def test_waiting_client_is_told_when_a_row_ends(trio: Trio) -> None:
     assert trio.answers[leader] == [Changed(7, True)]
 
 
-def test_new_leader_never_ends_a_row_early(trio: Trio) -> None:
+def test_new_leader_never_expires_a_row_early(trio: Trio) -> None:
     leader = trio.leader()
     trio.answer(leader, batch(1, PutWithTtl(b"k", b"v", 10_000)))
     trio.pass_ms(4_000)
@@ -109,7 +109,7 @@ def test_read_with_ttl_returns_the_remaining_time(trio: Trio) -> None:
 
 
 def test_returning_leader_follows_the_clock_of_the_other(trio: Trio) -> None:
-    """The other leader was restarted, so its clock is behind. The first one must not end the row by its own clock."""
+    """The other leader was restarted, so its clock is behind. The first one must not expire the row by its clock."""
     leader = trio.leader()
     trio.answer(leader, batch(1, PutWithTtl(b"long", b"v", 60_000)))
     trio.pass_ms(8_000)
@@ -133,7 +133,7 @@ def transfer_to(trio: Trio, name: str) -> None:
 
 
 def test_many_ended_rows_are_deleted_in_steps(trio: Trio, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(row_ends, "DELETED_ROWS_MAX", 3)
+    monkeypatch.setattr(expirations, "DELETED_ROWS_MAX", 3)
     leader = trio.leader()
     puts = [PutWithTtl(b"%d" % number, b"", 1_000 + number) for number in range(30)]
     trio.answer(leader, batch(1, *puts))
@@ -152,7 +152,7 @@ def test_many_ended_rows_are_deleted_in_steps(trio: Trio, monkeypatch: pytest.Mo
     assert trio.machines[leader].node.host.hosted[SHARD].replica.applied >= before + 5
 
 
-def test_snapshot_contains_the_ends(trio: Trio) -> None:
+def test_snapshot_contains_the_ttls(trio: Trio) -> None:
     leader = trio.leader()
     behind = trio.others(leader)[0]
     for name in trio.others(behind):
@@ -168,12 +168,12 @@ def test_snapshot_contains_the_ends(trio: Trio) -> None:
     restored = trio.machines[behind].node.host.hosted[SHARD].machine
     assert restored is not None
     assert restored is not machine, "the log was enough"
-    assert list(restored.ends.by_key) == [b"k"]
+    assert list(restored.expirations.by_key) == [b"k"]
     trio.pass_ms(8_500)
     assert restored.read((b"k",)) == [None]
 
 
-def test_shard_with_too_many_ends_refuses_more(trio: Trio, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shard_with_too_many_ttls_refuses_more(trio: Trio, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ENDS_PER_SHARD_MAX", 1)
     leader = trio.leader()
     trio.answer(leader, batch(1, PutWithTtl(b"k", b"v", 10_000)))
@@ -184,7 +184,7 @@ def test_shard_with_too_many_ends_refuses_more(trio: Trio, monkeypatch: pytest.M
     assert results(trio.answer(leader, write(5, Put(b"l", b"v")))[0]) == (2,)
 
 
-def test_shard_without_ends_logs_no_clock(trio: Trio) -> None:
+def test_shard_without_ttls_logs_no_clock(trio: Trio) -> None:
     leader = trio.leader()
     trio.answer(leader, write(1, Put(b"k", b"v")))
     applied = trio.machines[leader].node.host.hosted[SHARD].replica.applied
@@ -193,7 +193,7 @@ def test_shard_without_ends_logs_no_clock(trio: Trio) -> None:
     assert trio.machines[leader].node.host.hosted[SHARD].replica.applied == applied
 
 
-def test_transaction_over_shards_cannot_move_an_end(trio: Trio) -> None:
+def test_transaction_over_shards_cannot_extend_a_ttl(trio: Trio) -> None:
     leader = trio.leader()
     part = atomic_group(
         1, SHARD, 1, 5_000, ME, 1, 1, MAJORITY, False, (ExtendTtl(b"k", 5),), None, (Participant(TableId(1), b"", b""),)
@@ -203,7 +203,7 @@ def test_transaction_over_shards_cannot_move_an_end(trio: Trio) -> None:
     assert answer.reason is Reason.BAD_REQUEST
 
 
-def test_prepared_row_gets_its_end_at_the_commit(trio: Trio) -> None:
+def test_prepared_row_gets_its_ttl_at_the_commit(trio: Trio) -> None:
     trio.split(b"m")
     leader = trio.leader()
     trio.run(lambda: trio.leads(leader, RIGHT))

@@ -21,7 +21,7 @@ from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
-from zkv.core.shard.transactions.snapshot_messages import PauseWrites, RenewSnapshot, ResumeWrites, SnapshotPage
+from zkv.core.shard.read_views.messages import PauseWrites, RenewSnapshot, ResumeWrites, SnapshotPage
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import NodeId, ShardId

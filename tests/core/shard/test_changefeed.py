@@ -118,7 +118,7 @@ def test_transaction_is_seen_when_it_is_committed() -> None:
     assert seen(shard)[1:] == [(first, b"d", b"new"), (first + 1, b"e", None)]
 
 
-def test_end_of_a_row_is_a_change() -> None:
+def test_expiry_of_a_row_is_a_change() -> None:
     shard = Shard(LEFT)
     keep(shard)
     batch(shard, 1, PutWithTtl(b"d", b"1", 50))

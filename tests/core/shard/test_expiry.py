@@ -1,4 +1,4 @@
-"""Rows with an end: they are ordinary rows until an entry moves the shard clock to their end."""
+"""Rows with a TTL: they are ordinary rows until an entry moves the shard clock to their expiry time."""
 
 from itertools import count
 
@@ -11,13 +11,13 @@ from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion, ExtendTtl, PutWithTtl, RaiseVersion
 from zkv.core.shard.commands import ConditionError, Delete, Failed, Increment, Incremented, Put, PutIf, Result
-from zkv.core.shard.expiry import row_ends
+from zkv.core.shard.expiry import expirations
 from zkv.core.shard.expiry.records import (
     AdvanceClock,
     decode_ms,
     encode,
     encode_ms,
-    end_key,
+    expiry_key,
     partition_key_of,
     rebased,
 )
@@ -41,7 +41,7 @@ def advance(shard: Shard, clock_ms: int) -> None:
     shard.entry(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))
 
 
-def test_row_ends_when_the_shard_clock_reaches_its_end() -> None:
+def test_row_expires_when_the_shard_clock_reaches_its_time() -> None:
     shard = Shard()
     advance(shard, 1_000)
     write(shard, PutWithTtl(b"a", b"1", 500), Put(b"b", b"2"))
@@ -54,13 +54,13 @@ def test_row_ends_when_the_shard_clock_reaches_its_end() -> None:
 
 
 def test_one_step_deletes_a_bounded_number_of_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(row_ends, "DELETED_ROWS_MAX", 3)
+    monkeypatch.setattr(expirations, "DELETED_ROWS_MAX", 3)
     shard = Shard()
     write(shard, *[PutWithTtl(b"k%d" % ttl_ms, b"", ttl_ms) for ttl_ms in (50, 20, 40, 10, 30)])
-    ends = shard.machine.ends
-    assert [ends.next_step(clock_ms) for clock_ms in (9, 25, 35, 60)] == [9, 25, 30, 30]
+    by_time = shard.machine.expirations
+    assert [by_time.next_step(clock_ms) for clock_ms in (9, 25, 35, 60)] == [9, 25, 30, 30]
     advance(shard, 30)
-    assert ends.next_step(60) == 60
+    assert by_time.next_step(60) == 60
 
 
 def test_shard_clock_never_goes_back() -> None:
@@ -84,7 +84,7 @@ def test_shard_clock_never_goes_back() -> None:
         (PutWithTtl(b"a", b"2", 1_001), True),
     ],
 )
-def test_later_write_changes_or_keeps_the_end(operation: AtomicOperation, is_kept: bool) -> None:
+def test_later_write_changes_or_keeps_the_ttl(operation: AtomicOperation, is_kept: bool) -> None:
     shard = Shard()
     write(shard, PutWithTtl(b"a", b"1", 1_000))
     write(shard, operation)
@@ -92,7 +92,7 @@ def test_later_write_changes_or_keeps_the_end(operation: AtomicOperation, is_kep
     assert (value(shard, b"a") is not None) == is_kept
 
 
-def test_end_of_a_deleted_row_does_not_end_a_new_one() -> None:
+def test_ttl_of_a_deleted_row_does_not_expire_a_new_one() -> None:
     shard = Shard()
     write(shard, PutWithTtl(b"a", b"1", 1_000), Delete(b"a"))
     write(shard, Put(b"a", b"2"))
@@ -111,7 +111,7 @@ def test_extension_keeps_the_version_and_checks_it() -> None:
     assert value(shard, b"lock") == b"me"
 
 
-def test_failed_batch_changes_no_end() -> None:
+def test_failed_batch_changes_no_ttl() -> None:
     shard = Shard()
     write(shard, PutWithTtl(b"a", b"1", 1_000))
     write(shard, ExtendTtl(b"a", 0), PutIf(b"a", b"x", 99))
@@ -119,7 +119,7 @@ def test_failed_batch_changes_no_end() -> None:
     assert value(shard, b"a") is None
 
 
-def test_repeated_write_does_not_remove_a_later_end() -> None:
+def test_repeated_write_does_not_remove_a_later_ttl() -> None:
     shard = Shard()
     shard.write(1, Put(b"a", b"1"))
     apply(shard, batch(2, PutWithTtl(b"a", b"2", 1_000)))
@@ -128,7 +128,7 @@ def test_repeated_write_does_not_remove_a_later_end() -> None:
     assert value(shard, b"a") is None
 
 
-def test_ends_survive_a_restart() -> None:
+def test_ttls_survive_a_restart() -> None:
     shard = Shard()
     advance(shard, 300)
     write(shard, PutWithTtl(b"a", b"1", 1_000), PutWithTtl(b"n", b"1", 2_000))
@@ -140,25 +140,25 @@ def test_ends_survive_a_restart() -> None:
 
 
 @pytest.mark.parametrize("length", [1, 14, 15, 16, 17])
-def test_record_of_an_end_is_never_a_session(length: int) -> None:
+def test_expiry_record_is_never_a_session(length: int) -> None:
     key = b"\0" * length
-    assert is_metadata(end_key(key))
-    assert partition_key_of(end_key(key)) == key
+    assert is_metadata(expiry_key(key))
+    assert partition_key_of(expiry_key(key)) == key
 
 
-def test_split_divides_the_ends_and_copies_the_clock() -> None:
-    metadata = ShardMetadata([(b"t", encode_ms(7)), (end_key(b"a"), encode_ms(8)), (end_key(b"m"), encode_ms(9))])
-    assert metadata.split(b"m") == {b"t": encode_ms(7), end_key(b"m"): encode_ms(9)}
-    assert dict(metadata.records()) == {b"t": encode_ms(7), end_key(b"a"): encode_ms(8)}
+def test_split_divides_the_ttls_and_copies_the_clock() -> None:
+    metadata = ShardMetadata([(b"t", encode_ms(7)), (expiry_key(b"a"), encode_ms(8)), (expiry_key(b"m"), encode_ms(9))])
+    assert metadata.split(b"m") == {b"t": encode_ms(7), expiry_key(b"m"): encode_ms(9)}
+    assert dict(metadata.records()) == {b"t": encode_ms(7), expiry_key(b"a"): encode_ms(8)}
 
 
 def test_merge_keeps_the_remaining_time_of_each_row() -> None:
-    source = {b"t": encode_ms(1_000_000), end_key(b"a"): encode_ms(1_000_500)}
+    source = {b"t": encode_ms(1_000_000), expiry_key(b"a"): encode_ms(1_000_500)}
     merged = rebased(source, 20)
-    assert {key: decode_ms(stored) for key, stored in merged.items()} == {end_key(b"a"): 520}
+    assert {key: decode_ms(stored) for key, stored in merged.items()} == {expiry_key(b"a"): 520}
 
 
-def test_raised_version_counter_changes_no_row_and_no_end() -> None:
+def test_raised_version_counter_changes_no_row_and_no_ttl() -> None:
     shard = Shard()
     write(shard, PutWithTtl(b"a", b"1", 500))
     assert write(shard, RaiseVersion(b"a", 1_000)) == [1_000]
@@ -182,7 +182,7 @@ def test_raised_version_counter_changes_no_row_and_no_end() -> None:
         ([Increment(b"a", 1), PutWithTtl(b"a", b"2", 2_000)], 2_000),
     ],
 )
-def test_part_of_a_transaction_changes_ends_as_a_plain_batch(
+def test_part_of_a_transaction_changes_ttls_as_a_plain_batch(
     operations: list[AtomicOperation], ttl_ms: int | None
 ) -> None:
     plain, prepared = Shard(), Shard()
@@ -195,4 +195,4 @@ def test_part_of_a_transaction_changes_ends_as_a_plain_batch(
     resolve = ResolveTransactions(outcomes=((part.batches[0].transaction(part.client), True),))
     prepared.entry(EntryKind.RESOLVE, records.encode(resolve))
     expected = {} if ttl_ms is None else {b"a": ttl_ms}
-    assert plain.machine.ends.by_key == prepared.machine.ends.by_key == expected
+    assert plain.machine.expirations.by_key == prepared.machine.expirations.by_key == expected

@@ -314,7 +314,7 @@ def start_resume(
         {"digests": ((b"a", 1, b""), (b"a", 1, b""))},
         {"start": b"zzz"},
     ],
-    ids=["empty", "descending", "equal keys", "start behind end"],
+    ids=["empty", "descending", "equal keys", "start after end"],
 )
 def test_invalid_digest_ends_stream(change: dict[str, object]) -> None:
     engine = engine_with(table(100))

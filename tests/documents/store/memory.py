@@ -39,7 +39,7 @@ class MemoryStore:
     def __init__(self) -> None:
         self.rows: dict[bytes, tuple[int, bytes]] = {}
         self.keys: list[bytes] = []  # sorted
-        self.ends: dict[bytes, int] = {}  # the times to live; none of them passes
+        self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
         self.version = 0
         self.requests = 0
@@ -191,9 +191,9 @@ class MemoryStore:
             return Failed(ConditionError.VERSION, version)
         if isinstance(operation, CheckVersion):
             return version
-        self.ends.pop(key, None)
+        self.ttls.pop(key, None)
         if isinstance(operation, PutWithTtl | ExtendTtl) and operation.ttl_ms:
-            self.ends[key] = operation.ttl_ms
+            self.ttls[key] = operation.ttl_ms
         if isinstance(operation, ExtendTtl):
             return version
         self.version += 1

@@ -90,7 +90,7 @@ def rest_of(cursor: Cursor, batch: int = 100) -> Steps[list[dict[str, Any]]]:
 def expire_leases(shop: Shop) -> None:
     """Let the time of all leases pass."""
     for key in [key for key in shop.memory.keys if key.startswith((CATALOGUE_LEASES, CATALOGUE_FAILURES))]:
-        assert shop.memory.ends[key]
+        assert shop.memory.ttls[key]
         shop.memory.store(key, None)
 
 
@@ -123,7 +123,7 @@ def checked_content(shop: Shop) -> dict[str, tuple[list[str], list[dict[str, Any
                 for values in entries_of(index, document).values
             }
     expiring = {
-        key for key in shop.memory.ends if key.startswith((CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_FORMER))
+        key for key in shop.memory.ttls if key.startswith((CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_FORMER))
     }
     assert set(shop.memory.keys) - expiring == expected
     return content

@@ -65,7 +65,7 @@ def test_dropped_collections_leave_no_rows() -> None:
     assert sum(b"/i" in key for key in shop.memory.keys) == 900
     assert shop.run(shop.client.drop_collection(USERS))["nIndexesWas"] == 2
     shop.run(shop.client.collect_garbage())
-    assert set(shop.memory.keys) == set(shop.memory.ends)  # only the name, for change streams, and it has an end
+    assert set(shop.memory.keys) == set(shop.memory.ttls)  # only the name, for change streams, and it has a TTL
 
 
 def test_statistics_count_documents() -> None:

@@ -158,7 +158,7 @@ def test_repeated_commit_agrees_with_the_one_in_progress() -> None:
         first = Paused(shop, transaction.commit(RETRY)).advance(done)
         again = Paused(shop, commit_again(RETRY)).advance(again_done)
         assert (first.finish() is None) == again.finish() == (shop.find()[0]["money"] == 5)
-        assert transaction_key(RETRY.session) in shop.memory.ends
+        assert transaction_key(RETRY.session) in shop.memory.ttls
         outcomes.add(again.result)
     assert outcomes == {False, True}
 

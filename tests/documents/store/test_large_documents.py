@@ -66,7 +66,7 @@ def test_replaced_document_is_read_again() -> None:
     assert shop.find() == [{"_id": 1, "photo": CONTENT[::-1]}]
 
 
-def test_pieces_of_an_interrupted_write_end() -> None:
+def test_pieces_of_an_interrupted_write_expire() -> None:
     shop = Shop()
     shop.insert({"_id": 1})
 
@@ -77,10 +77,10 @@ def test_pieces_of_an_interrupted_write_end() -> None:
     shop.memory.before = interrupt
     with pytest.raises(Unavailable):
         shop.insert({"_id": 2, "photo": CONTENT})
-    assert shop.memory.ends.keys() == {key for key in shop.memory.keys if b"/o" in key}
+    assert shop.memory.ttls.keys() == {key for key in shop.memory.keys if b"/o" in key}
     shop.memory.before = lambda request: None
     shop.insert({"_id": 2, "photo": CONTENT})
-    assert pieces(shop) == 2 * len(shop.memory.ends)
+    assert pieces(shop) == 2 * len(shop.memory.ttls)
 
 
 def test_write_to_several_buckets_leaves_no_pieces_wherever_it_stops(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,7 +102,7 @@ def test_write_to_several_buckets_leaves_no_pieces_wherever_it_stops(monkeypatch
             if fate != "killed":
                 running.finish()
             keep_house(shop)
-            for key in [key for key in shop.memory.ends if b"/o" in key]:
+            for key in [key for key in shop.memory.ttls if b"/o" in key]:
                 shop.memory.store(key, None)
             found = shop.find(sort={"_id": 1})
             assert found == documents or (fate != "paused" and found == documents[: len(found)])

@@ -122,6 +122,6 @@ def test_former_collections_cost_one_read_for_each_session_until_they_expire() -
         return shop.memory.requests - before
 
     assert [requests(RETRY.session, number) for number in range(3)] == [2, 1, 1]
-    [key] = [key for key in shop.memory.ends if key.startswith(CATALOGUE_FORMER)]
+    [key] = [key for key in shop.memory.ttls if key.startswith(CATALOGUE_FORMER)]
     shop.memory.store(key, None)
     assert [requests(session, 1) for session in (b"a", b"b", b"c")][-1] == 1

@@ -19,7 +19,7 @@ class MemoryRows:
 
     def __init__(self):
         self.rows = {}
-        self.ends_ms = {}
+        self.expires_at = {}
         self.now_ms = 0
         self.version = 0
         self.commits = self.loads = self.snapshots = 0
@@ -37,7 +37,7 @@ class MemoryRows:
         return Loaded(rows, len(addresses) <= limits.LOAD_ROWS_MAX)
 
     def _get(self, address):
-        return None if self.ends_ms.get(address, self.now_ms + 1) <= self.now_ms else self.rows.get(address)
+        return None if self.expires_at.get(address, self.now_ms + 1) <= self.now_ms else self.rows.get(address)
 
     async def snapshot(self, heads):
         await self.between()
@@ -60,13 +60,13 @@ class MemoryRows:
         for database, write in writes:
             address = RowAddress(database, write.key)
             self.version += 1
-            self.ends_ms.pop(address, None)
+            self.expires_at.pop(address, None)
             if isinstance(write, Delete):
                 self.rows.pop(address, None)
                 continue
             self.rows[address] = StoredRow(write.value, self.version)
             if isinstance(write, PutWithTtl):
-                self.ends_ms[address] = self.now_ms + write.ttl_ms
+                self.expires_at[address] = self.now_ms + write.ttl_ms
         return versions
 
     async def delete(self, versions):

@@ -104,7 +104,7 @@ def test_a_message_reaches_the_subscribers_of_other_gateways(clients):
     subscriber.close()
 
 
-def test_a_key_with_a_time_to_live_ends(clients):
+def test_a_key_with_a_ttl_expires(clients):
     one, other = clients
     one("SET", "short", "x", "PX", 200)
     while other("GET", "short") is not None:

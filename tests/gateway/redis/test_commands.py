@@ -32,7 +32,7 @@ def test_types(redis, steps):
     assert [redis(*command.split()) for command, _ in steps] == [reply for _, reply in steps]
 
 
-def test_a_key_with_a_time_to_live_ends(redis, rows):
+def test_a_key_with_a_ttl_expires(redis, rows):
     redis("SET", "session", "x", "EX", "30")
     assert redis("TTL", "session") == 30
     rows.now_ms += 30_000

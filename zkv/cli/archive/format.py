@@ -57,7 +57,7 @@ class Header(Message, tag=1, frozen=True, gc=False):
 
 
 class ArchivedRow(Message, frozen=True, gc=False):
-    """`ttl_ms`: the time that the row had left; 0: it has no end."""
+    """`ttl_ms`: the time that the row had left; 0: it has no TTL."""
 
     key: Key
     value: Value
@@ -113,7 +113,7 @@ class ArchiveWriter:
 
 
 def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Rows]]:
-    """The header, and all rows. The iterator ends only behind a valid End. Both raise InvalidRequest."""
+    """The header, and all rows. The iterator ends only after a valid End. Both raise InvalidRequest."""
     magic = file.read(len(MAGIC))
     if magic != MAGIC:
         is_other = magic.startswith(_NAME)

@@ -83,7 +83,7 @@ class AccessRules:
     """The decisions that follow from one policy.
 
     Until there is a user, `has_users` is False, and gateways serve every client. `permits` is always False then.
-    `wall_s` returns the seconds since 1970. None: no token with an end is valid.
+    `wall_s` returns the seconds since 1970. None: no token with a TTL is valid.
     """
 
     def __init__(self, policy: AccessPolicy = AccessPolicy()) -> None:  # noqa: B008 - it is immutable

@@ -76,7 +76,7 @@ class _ReadValue(NamedTuple):
 class VersionedValue(_ReadValue):
     """A value with its version and receipt.
 
-    `ttl_s`: the remaining time; None if the entry has no end, or if any replica could reply.
+    `ttl_s`: the remaining time; None if the row has no TTL, or if any replica could reply.
     """
 
     ttl_s: float | None = None

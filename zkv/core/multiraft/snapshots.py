@@ -218,7 +218,7 @@ class SnapshotStreams(Generic[M]):
             replica.snapshot_failed(member.replica)
 
     def _update_catch_up_floor(self, now_ms: int) -> None:
-        """Keep the log behind each snapshot, within a limit. Members of busy shards could not catch up without it."""
+        """Keep the log after each snapshot, within a limit. Members of busy shards could not catch up without it."""
         floors: dict[ReplicaId, int] = {}
         for hosted, _, stream in self._outgoing.values():
             floors[hosted.replica.id] = min(floors.get(hosted.replica.id, stream.offer.index), stream.offer.index)
@@ -262,7 +262,7 @@ class SnapshotStreams(Generic[M]):
         """The space to fill, and the last key of an earlier stream, if the sender supports a resume.
 
         `ended`: that stream, if it ended in this turn. Its last rows may not be in the engine yet. Only rows are
-        kept: the sessions and merge data behind them are small and are sent again.
+        kept: the sessions and merge data after them are small and are sent again.
         """
         partial_snapshots, changes = self._host.lifecycle.partial_snapshots, self._host.effects.changes
         for older in partial_snapshots.before(offer.target, offer.shard):

@@ -13,7 +13,7 @@ from zkv.core.shard.atomic_batch import (
     ExtendTtl,
     PutWithTtl,
     ReleaseLocks,
-    sets_ends,
+    sets_ttls,
 )
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_write_level
@@ -52,18 +52,18 @@ def needs_no_space(group: WritingGroup) -> bool:
     )
 
 
-def ends_reject_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
-    """Why the group cannot give rows an end, or "" if it can or does not."""
-    if not sets_ends(group):
+def ttl_reject_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
+    """Why the group cannot give rows a TTL, or "" if it can or does not."""
+    if not sets_ttls(group):
         return ""
     if group.is_part and any(isinstance(operation, ExtendTtl) for operation in group.operations):
-        return "a transaction over several shards cannot move the end of a row"
-    ends = machine.ends.by_key
-    if len(ends) >= limits.ENDS_PER_SHARD_MAX and any(
-        isinstance(operation, PutWithTtl | ExtendTtl) and machine.partition(operation.key) not in ends
+        return "a transaction over several shards cannot extend the TTL of a row"
+    by_key = machine.expirations.by_key
+    if len(by_key) >= limits.ENDS_PER_SHARD_MAX and any(
+        isinstance(operation, PutWithTtl | ExtendTtl) and machine.partition(operation.key) not in by_key
         for operation in group.operations
     ):
-        return f"the shard has {len(ends)} rows with an end, which is the maximum"
+        return f"the shard has {len(by_key)} rows with a TTL, which is the maximum"
     return ""
 
 

@@ -10,10 +10,10 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
 from zkv.core.node.admission import (
-    ends_reject_reason,
     group_bytes,
     level_reject_reason,
     needs_no_space,
+    ttl_reject_reason,
     unsupported_reason,
 )
 from zkv.core.node.conditions import NodeConditions
@@ -26,9 +26,9 @@ from zkv.core.node.pending_requests import (
 )
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.read_service import ReadService
+from zkv.core.node.read_views.read_views import ReadViews
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.stats.request_sampler import RequestSampler
-from zkv.core.node.transactions.shard_snapshots import ShardSnapshots
 from zkv.core.protocol.versions import TRANSACTIONS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
@@ -51,9 +51,9 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
+from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, PinnedRequest
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shard.transactions.snapshot_messages import PauseWrites, PinnedGroup, PinnedRequest
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.ids import ClientId, NodeId, ShardId
 
@@ -86,8 +86,8 @@ class RequestService:
         self.me = me
         self.disk_full = False
         self.forwards: dict[NodeId, dict[bytes, list[Group]]] = {}
-        self.snapshots = ShardSnapshots(host, me, pending.answer)
-        self.clocks = ShardClocks(host, pending.answer, self.snapshots)
+        self.read_views = ReadViews(host, me, pending.answer)
+        self.clocks = ShardClocks(host, pending.answer, self.read_views)
         self.reads = ReadService(host, pending, self.clocks)
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self._host = host
@@ -149,14 +149,14 @@ class RequestService:
                 self.reads.accept(hosted, group, route)
         elif isinstance(group, PauseWrites):
             self.clocks.advance(hosted, machine)
-            self.snapshots.pause(hosted, group, route)
+            self.read_views.pause(hosted, group, route)
         elif unsupported := unsupported_reason(group, machine.descriptor, self.me, self._protocol_of):
             self.refuse(group, route, Reason.UNAVAILABLE, unsupported, retry_ms=_UNSUPPORTED_RETRY_MS)
         elif isinstance(group, ReadChanges):
             self.reads.accept(hosted, group, route)
         elif group.prepares and len(machine.transactions.prepared) >= limits.PREPARED_PER_SHARD_MAX:
             self.refuse(group, route, Reason.OVERLOADED, "too many transactions have locks in the shard", retry_ms=50)
-        elif reason := ends_reject_reason(group, machine):
+        elif reason := ttl_reject_reason(group, machine):
             self.refuse(group, route, Reason.BAD_REQUEST if group.is_part else Reason.OVERLOADED, reason)
         else:
             self.clocks.accepted(group)
@@ -214,7 +214,7 @@ class RequestService:
     def _submit_pinned(self, group: PinnedGroup, route: ReplyRoute) -> None:
         """Only the node that has pinned the rows can serve the request, whichever node leads the shard by now."""
         if group.node == self.me:
-            self.snapshots.take(group, route)
+            self.read_views.take(group, route)
         elif not route.node and self._protocol_of(group.node) >= TRANSACTIONS_SINCE:
             self.forwards.setdefault(group.node, {}).setdefault(route.origin, []).append(group)
         else:
@@ -255,7 +255,7 @@ class RequestService:
         self._conditions = conditions
         now_ms = self._host.now_ms
         self.reads.begin()
-        self.snapshots.run()
+        self.read_views.run()
         if self.reads.changefeeds.waiting:
             self.reads.changefeeds.run()
         self.clocks.run()
@@ -278,7 +278,7 @@ class RequestService:
 
     def next_ms(self) -> int:
         """When `begin` must run next, if no message arrives before."""
-        due_ms = min(self._evict_at_ms, self.clocks.next_ms(), self.snapshots.next_ms())
+        due_ms = min(self._evict_at_ms, self.clocks.next_ms(), self.read_views.next_ms())
         due_ms = min(due_ms, self.reads.changefeeds.next_ms())
         if self._pending.queues:
             return min(due_ms, self._host.now_ms + _WAITING_MS)
@@ -304,7 +304,7 @@ class RequestService:
                     self.clocks.accepted(write.group)
         queues, self._shards_with_writes = self._shards_with_writes, {}
         for shard, queue in queues.items():
-            if shard in self._splitting_shards or shard in self.snapshots:
+            if shard in self._splitting_shards or shard in self.read_views:
                 self._shards_with_writes[shard] = queue
                 continue
             hosted = self._host.hosted.get(shard)
@@ -357,7 +357,7 @@ class RequestService:
 
     def _evict(self) -> None:
         for hosted in self._host.hosted.values():
-            if hosted.machine is None or hosted.replica.role is not Role.LEADER or hosted.shard in self.snapshots:
+            if hosted.machine is None or hosted.replica.role is not Role.LEADER or hosted.shard in self.read_views:
                 continue
             clients = hosted.machine.evictable()
             if clients:

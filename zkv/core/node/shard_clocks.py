@@ -1,7 +1,7 @@
-"""Moves the clocks of the shards that this node leads and that have rows with an end (rule 34).
+"""Moves the clocks of the shards that this node leads and that have rows with a TTL (rule 34).
 
-A shard clock moves on by the time that passes on its leader. No time of day counts, so a machine with a wrong date ends
-no row early. A new leader counts from the last clock that its replica has applied. So a row can stay longer after a
+A shard clock moves on by the time that passes on its leader. No time of day counts, so a wrong date lets no row
+expire early. A new leader counts from the last clock that its replica has applied. So a row can stay longer after a
 change of leader, and never shorter.
 """
 
@@ -14,7 +14,7 @@ from zkv.core.node.refusals import reject_reason
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
-from zkv.core.shard.atomic_batch import AtomicGroup, sets_ends
+from zkv.core.shard.atomic_batch import AtomicGroup, sets_ttls
 from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected
 from zkv.core.shard.expiry.records import AdvanceClock, encode
 from zkv.core.shard.groups import GroupReply, ReadingGroup, WritingGroup
@@ -36,7 +36,7 @@ class ClockReading(NamedTuple):
 
     `term`: this node proposed it as the leader of that term. 0: its replica had applied it.
     `range_version`: that of the shard. After a split or a merge, the clock continues from the applied one, because a
-    merge has set the ends of the new rows by it.
+    merge has set the expiry times of the new rows by it.
     """
 
     clock_ms: int
@@ -55,7 +55,7 @@ class DelayedRead(NamedTuple):
 
 
 class ShardClocks:
-    """The clocks of one node's shards. Shards without rows with an end have none here."""
+    """The clocks of one node's shards. Shards without rows with a TTL have none here."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class ShardClocks:
         paused: Container[ShardId] = (),
     ) -> None:
         """The clocks of `paused` shards do not move."""
-        self._setting_ends: set[ShardId] = set()  # shards with a write of this turn that gives a row an end
+        self._setting_ttls: set[ShardId] = set()  # shards with a write of this turn that gives a row a TTL
         self._host = host
         self._reply = reply
         self.paused = paused
@@ -96,41 +96,41 @@ class ShardClocks:
 
     def accepted(self, group: WritingGroup) -> None:
         """The group will be proposed at the end of this turn, perhaps again."""
-        if isinstance(group, AtomicGroup) and sets_ends(group):
-            self._setting_ends.add(group.shard)
+        if isinstance(group, AtomicGroup) and sets_ttls(group):
+            self._setting_ttls.add(group.shard)
 
     def advance(self, hosted: Hosted, machine: ShardStateMachine) -> None:
-        """Advance the clock now, if the shard has rows with an end and this node can propose it."""
-        if machine.ends.by_key:
+        """Advance the clock now, if the shard has rows with a TTL and this node can propose it."""
+        if machine.expirations.by_key:
             self._advance(hosted, machine)
 
     def before_writes(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """Advance the clock before writes are proposed, if the shard has ends or will have. False: it cannot move."""
-        if not machine.ends.by_key and hosted.shard not in self._setting_ends:
+        """Advance the clock before writes are proposed, if the shard has TTLs or will have. False: it cannot move."""
+        if not machine.expirations.by_key and hosted.shard not in self._setting_ttls:
             return True
         if not self._advance(hosted, machine):
-            return hosted.shard not in self._setting_ends
-        self._setting_ends.discard(hosted.shard)
+            return hosted.shard not in self._setting_ttls
+        self._setting_ttls.discard(hosted.shard)
         self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms + _RETRY_MS)
         clock = self._proposed[hosted.shard]
         self._proposed[hosted.shard] = EntryId(clock.index + 1, clock.term)  # the writes are the next entry
         return True
 
-    def before_ends(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """As `before_writes`, before an entry that gives rows an end. False: the entry must wait."""
-        self._setting_ends.add(hosted.shard)
+    def before_ttls(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
+        """As `before_writes`, before an entry that gives rows a TTL. False: the entry must wait."""
+        self._setting_ttls.add(hosted.shard)
         return self.before_writes(hosted, machine)
 
     def delay(self, hosted: Hosted, machine: ShardStateMachine, group: ReadingGroup, route: ReplyRoute) -> bool:
-        """Whether the read must wait, because a row that it may return has ended and is not deleted yet."""
+        """Whether the read must wait, because a row that it may return has expired and is not deleted yet."""
         clock_ms = self._clock_ms(hosted, machine)
         if isinstance(group, ReadGroup):
-            ends, applied_ms = machine.ends.by_key, machine.ends.clock_ms
-            is_due = any(applied_ms < ends.get(machine.partition(key), _NEVER_MS) <= clock_ms for key in group.keys)
+            by_key, applied_ms = machine.expirations.by_key, machine.expirations.clock_ms
+            is_due = any(applied_ms < by_key.get(machine.partition(key), _NEVER_MS) <= clock_ms for key in group.keys)
         else:
-            end = machine.ends.next_end()
-            is_due = end is not None and end <= clock_ms
-        if not is_due or clock_ms <= machine.ends.clock_ms:
+            expires_at = machine.expirations.next_expiry()
+            is_due = expires_at is not None and expires_at <= clock_ms
+        if not is_due or clock_ms <= machine.expirations.clock_ms:
             return False
         if self._advance(hosted, machine):
             clock_ms = self._readings[hosted.shard].clock_ms
@@ -142,14 +142,14 @@ class ShardClocks:
     def add_ttls(
         self, hosted: Hosted, machine: ShardStateMachine, keys: tuple[bytes, ...], rows: list[bytes | None]
     ) -> None:
-        """Add the remaining time to the rows that have an end."""
-        if not machine.ends.by_key:
+        """Add the remaining time to the rows that have a TTL."""
+        if not machine.expirations.by_key:
             return
         clock_ms = self._clock_ms(hosted, machine)
         for place, (key, stored) in enumerate(zip(keys, rows, strict=False)):
-            end = machine.ends.by_key.get(machine.partition(key))
-            if stored is not None and end is not None:
-                rows[place] = add_ttl(stored, max(0, end - clock_ms))
+            expires_at = machine.expirations.by_key.get(machine.partition(key))
+            if stored is not None and expires_at is not None:
+                rows[place] = add_ttl(stored, max(0, expires_at - clock_ms))
 
     def take_ready(self) -> list[tuple[Hosted, DelayedRead]]:
         """The delayed reads that can be served now. Rejects those that cannot be served any more."""
@@ -182,7 +182,7 @@ class ShardClocks:
             return True
         machine = hosted.machine
         return (
-            machine.ends.clock_ms >= read.clock_ms
+            machine.expirations.clock_ms >= read.clock_ms
             or read.deadline_ms <= self._host.now_ms
             or machine.merging.state.frozen is not None
             or machine.descriptor.range_version != read.group.range_version
@@ -190,24 +190,24 @@ class ShardClocks:
 
     def _observe(self) -> None:
         """Read the clocks of all replicas, so that a follower can continue them as the leader."""
-        with_ends = {
+        with_ttls = {
             shard: (hosted, hosted.machine)
             for shard, hosted in self._host.hosted.items()
-            if hosted.machine is not None and hosted.machine.ends.by_key
+            if hosted.machine is not None and hosted.machine.expirations.by_key
         }
-        self._readings = {shard: one for shard, one in self._readings.items() if shard in with_ends}
-        self._proposed = {shard: one for shard, one in self._proposed.items() if shard in with_ends}
-        for hosted, machine in with_ends.values():
+        self._readings = {shard: one for shard, one in self._readings.items() if shard in with_ttls}
+        self._proposed = {shard: one for shard, one in self._proposed.items() if shard in with_ttls}
+        for hosted, machine in with_ttls.values():
             self._clock_ms(hosted, machine)
             self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms)
 
     def _clock_ms(self, hosted: Hosted, machine: ShardStateMachine) -> int:
         """The shard clock as it would be now.
 
-        It continues from the last entry that moved the clock. Anything else could end a row early that another leader
-        has written since.
+        It continues from the last entry that moved the clock. Anything else could expire a row early that another
+        leader has written since.
         """
-        now_ms, applied_ms = self._host.now_ms, machine.ends.clock_ms
+        now_ms, applied_ms = self._host.now_ms, machine.expirations.clock_ms
         reading = self._readings.get(hosted.shard)
         if reading is not None and reading.range_version == machine.descriptor.range_version:
             clock_ms = reading.clock_ms + now_ms - reading.at_ms
@@ -227,11 +227,11 @@ class ShardClocks:
         clock_ms, term = self._clock_ms(hosted, machine), hosted.replica.term
         reading = self._readings[hosted.shard]
         if reading.term != term:
-            clock_ms = max(clock_ms, machine.ends.clock_ms + 1)
+            clock_ms = max(clock_ms, machine.expirations.clock_ms + 1)
         elif reading.clock_ms >= clock_ms:
             return True
-        # If too many rows have ended, the clock falls behind: rows stay longer, and the turn stays short.
-        clock_ms = max(machine.ends.next_step(clock_ms), machine.ends.clock_ms + 1)
+        # If too many rows have expired, the clock lags: rows stay longer, and the turn stays short.
+        clock_ms = max(machine.expirations.next_step(clock_ms), machine.expirations.clock_ms + 1)
         if reading.term == term:
             clock_ms = max(clock_ms, reading.clock_ms + 1)
         entry = self._host.activate(hosted).propose(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))
@@ -242,17 +242,19 @@ class ShardClocks:
         return True
 
     def _advance_if_due(self, hosted: Hosted, machine: ShardStateMachine) -> None:
-        end = machine.ends.next_end()
+        expires_at = machine.expirations.next_expiry()
         proposed = self._proposed.get(hosted.shard, EntryId(0, 0))
         is_pending = proposed.term == hosted.replica.term and proposed.index > hosted.replica.applied
         if is_pending:
             left_ms = 0
-        elif end is None:
+        elif expires_at is None:
             return
         else:
             idle_ms = self._host.now_ms - self._readings[hosted.shard].at_ms
-            is_locked = end <= machine.ends.clock_ms  # by a transaction, otherwise the row would be deleted
-            due_ms = _LOCKED_MS - idle_ms if is_locked else end - self._clock_ms(hosted, machine)
+            is_locked = (
+                expires_at <= machine.expirations.clock_ms
+            )  # by a transaction, otherwise the row would be deleted
+            due_ms = _LOCKED_MS - idle_ms if is_locked else expires_at - self._clock_ms(hosted, machine)
             left_ms = min(due_ms, _ADVANCE_MS - idle_ms)
             if left_ms <= 0:
                 self._advance(hosted, machine)

@@ -66,7 +66,7 @@ class CoordinatorSelector:
         if by != self.current:
             return
         self.next()
-        self.set_coordinators(self._coordinators)  # it is alive, so addresses of former coordinators stay behind it
+        self.set_coordinators(self._coordinators)  # it is alive, so addresses of former coordinators stay after it
         if leader and leader != by:
             self._prefer(leader)
 

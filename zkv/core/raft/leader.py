@@ -191,7 +191,7 @@ class LeaderState:
         return True
 
     def _next_index_after(self, rejection: AppendReply) -> int:
-        """The next index to probe after a rejection: behind the last entry on which the two logs may agree.
+        """The next index to probe after a rejection: after the last entry on which the two logs may agree.
 
         If that entry is compacted, the result is at or below the log's start, and the peer needs a snapshot.
         """

@@ -20,7 +20,7 @@ from zkv.core.shard.atomic_batch import (
 )
 from zkv.core.shard.commands import ConditionError, Delete, Deleted, Failed, Incremented, Operation, Put, PutIf, Result
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.expiry.row_ends import RowEnds
+from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, SPACE_BYTES, VERSION_BYTES, KvReader, WriteBatch
 from zkv.core.shard.row_writes import ReadRow
 from zkv.core.shard.space_map import SpaceMap, scan
@@ -58,13 +58,13 @@ class AtomicApplier:
         partition: Callable[[bytes], bytes],
         apply_write: Callable[[SingleWrite, WriteBatch, ReadRow], Result],
         transactions: TransactionTable,
-        ends: RowEnds,
+        expirations: Expirations,
     ) -> None:
         self._rows = rows
         self._partition = partition
         self._apply_write = apply_write
         self._transactions = transactions
-        self._ends = ends
+        self._expirations = expirations
 
     def apply(self, client: bytes, batch: AtomicBatch, spaces: SpaceMap, changes: WriteBatch) -> list[Result]:
         """The results, in order. If one operation fails, none takes effect, and the others have NOT_APPLIED.
@@ -99,7 +99,7 @@ class AtomicApplier:
         commit = batch.commit_shard
         if commit is not None:
             writes = {self._partition(put.key): put.value for put in puts}
-            ttls = self._changed_ends(puts) if self._ends.by_key else ()
+            ttls = self._changed_ttls(puts) if self._expirations.by_key else ()
             held = PreparedWrites(commit.table, commit.key, (), tuple(writes.items()), commit.map_version, ttls)
             self._transactions.prepare(transaction, held)
             return [0] * len(puts)
@@ -119,18 +119,18 @@ class AtomicApplier:
             elif key not in writes:
                 reads.append((key, key + b"\0"))
         values = ((key, None if value is None else value[ROW_HEADER_BYTES:]) for key, value in writes.items())
-        ttls = self._changed_ends(batch.operations)
+        ttls = self._changed_ttls(batch.operations)
         return PreparedWrites(commit.table, commit.key, tuple(reads), tuple(values), commit.map_version, ttls)
 
-    def _changed_ends(self, operations: Iterable[AtomicOperation]) -> tuple[tuple[bytes, int], ...]:
-        """`PreparedWrites.ttls`, with the rules of `RowEnds.written`. The locks keep the present ends until then."""
+    def _changed_ttls(self, operations: Iterable[AtomicOperation]) -> tuple[tuple[bytes, int], ...]:
+        """`PreparedWrites.ttls`, with the rules of `Expirations.written`. Until then, the locks keep the old TTLs."""
         ttls: dict[bytes, int] = {}
         for operation in operations:
             if isinstance(operation, PutWithTtl):
                 ttls[self._partition(operation.key)] = operation.ttl_ms
-            elif isinstance(operation, Put | PutIf | Delete) and (ttls or self._ends.by_key):
+            elif isinstance(operation, Put | PutIf | Delete) and (ttls or self._expirations.by_key):
                 ttls[self._partition(operation.key)] = 0
-        return tuple([(key, ttl_ms) for key, ttl_ms in ttls.items() if ttl_ms or key in self._ends.by_key])
+        return tuple([(key, ttl_ms) for key, ttl_ms in ttls.items() if ttl_ms or key in self._expirations.by_key])
 
     def _first_key(self, operation: AtomicOperation) -> bytes:
         return operation.start if isinstance(operation, CheckRange) else self._partition(operation.key)
@@ -159,7 +159,7 @@ class AtomicApplier:
         return results
 
     def _apply_with_ttl(self, operation: PutWithTtl | ExtendTtl, spaces: SpaceMap, overlay: Overlay) -> Result:
-        """Check the version and store the value. `RowEnds.written` sets the end if the whole batch takes effect."""
+        """Check the version and store the value. `Expirations.written` sets the TTL if the whole batch takes effect."""
         if isinstance(operation, ExtendTtl) or operation.version != ANY_VERSION:
             checked = self._check_version(CheckVersion(operation.key, operation.version), spaces, overlay)
             if isinstance(operation, ExtendTtl) or type(checked) is Failed:

@@ -55,7 +55,7 @@ class PutWithTtl(Message, tag=7, frozen=True, gc=False):
 
 
 class ExtendTtl(Message, tag=8, frozen=True, gc=False):
-    """The row ends `ttl_ms` from now; 0: it has no end. It keeps its value and version.
+    """The row expires `ttl_ms` from now; 0: it has no TTL. It keeps its value and version.
 
     Result: the version, or Failed if there is no row of this version.
     """
@@ -208,8 +208,8 @@ def has_only_puts(operations: tuple[AtomicOperation, ...]) -> bool:
     return {*map(type, operations)} == {Put}
 
 
-def sets_ends(group: AtomicGroup) -> bool:
-    """Whether the group gives a row an end, or changes one."""
+def sets_ttls(group: AtomicGroup) -> bool:
+    """Whether the group gives a row a TTL, or changes one."""
     return any(type(one) is PutWithTtl or type(one) is ExtendTtl for batch in group.batches for one in batch.operations)
 
 

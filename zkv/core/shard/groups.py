@@ -16,7 +16,7 @@ from zkv.core.shard.commands import (
     WriteGroup,
     Written,
 )
-from zkv.core.shard.transactions.snapshot_messages import PauseWrites, PinnedGroup, SnapshotReply
+from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, SnapshotReply
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 WritingGroup = WriteGroup | AtomicGroup  # stands in a BATCH entry of the log

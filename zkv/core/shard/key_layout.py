@@ -52,7 +52,7 @@ def add_ttl(stored: bytes, ttl_ms: int) -> bytes:
 
 
 def unpack_row_with_ttl(raw: bytes) -> tuple[Row, int | None]:
-    """Decode a row of the reply to GetWithTtl. Returns the row and its remaining time in ms; None: it has no end."""
+    """Decode a row of the reply to GetWithTtl. Returns the row and its remaining time in ms; None: it has no TTL."""
     row = unpack_row(raw)
     if not raw[VERSION_BYTES]:
         return row, None

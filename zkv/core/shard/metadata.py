@@ -60,11 +60,11 @@ class ShardMetadata:
         """Keep what belongs to the keys below `at`. Returns the records of the new shard."""
         others: dict[bytes, bytes] = {}
         for key, value in list(self._records.items()):
-            ended = partition_key_of(key)
-            if ended is None:
+            row_key = partition_key_of(key)
+            if row_key is None:
                 mine, other = split_record(key, value, at)
             else:
-                mine, other = (value, None) if ended < at else (None, value)
+                mine, other = (value, None) if row_key < at else (None, value)
             if other is not None:
                 others[key] = other
             if mine is None:

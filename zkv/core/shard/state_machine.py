@@ -30,8 +30,8 @@ from zkv.core.shard.commands import (
     WriteGroup,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.expiry.records import decode_advance, rebased
-from zkv.core.shard.expiry.row_ends import RowEnds
 from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import KvReader, WriteBatch, pack_row, prefixed_key, session_key
 from zkv.core.shard.merge import entries as merge
@@ -87,9 +87,9 @@ class ShardStateMachine:
             descriptor.merging, lambda space: stored_sessions(space, rows), lambda space: stored_metadata(space, rows)
         )
         self.transactions = TransactionTable(self.metadata, partition)
-        self.ends = RowEnds(self.metadata, partition)
+        self.expirations = Expirations(self.metadata, partition)
         self.history = ChangeHistory(self.metadata, rows, partition, self.session_space, descriptor.older)
-        self.atomic = AtomicApplier(rows, partition, self._apply_operation, self.transactions, self.ends)
+        self.atomic = AtomicApplier(rows, partition, self._apply_operation, self.transactions, self.expirations)
         self._rows = rows
         self._changed_sessions: dict[ClientId, Session] = {}
         self._record_changed = False
@@ -248,19 +248,19 @@ class ShardStateMachine:
         changed, deleted = self.sessions.merge(copied.sessions, copied.floor)
         self._changed_sessions.update((client, self.sessions.get(client)) for client in changed)
         self._delete_sessions(deleted, changes)
-        self.metadata.merge(rebased(copied.metadata, self.ends.clock_ms))
+        self.metadata.merge(rebased(copied.metadata, self.expirations.clock_ms))
         self.counter = self.history.merge(copied.at, copied.space, copied.metadata, copied.counter, self.counter)
         self._load_metadata()
 
     def _load_metadata(self) -> None:
         self.transactions.load()
-        self.ends.load()
+        self.expirations.load()
         self.history.load()
 
     def _advance_clock(self, clock_ms: int, changes: WriteBatch) -> None:
-        """Delete the rows that have ended. A frozen shard ignores the entry, as in `_resolve`."""
+        """Delete the expired rows. A frozen shard ignores the entry, as in `_resolve`."""
         if self.merging.state.frozen is None:
-            for key in self.ends.advance(clock_ms, self.transactions.is_locked):
+            for key in self.expirations.advance(clock_ms, self.transactions.is_locked):
                 changes[self.spaces.row_key(key)] = None
                 if self.history.keep_ms:
                     self.counter += 1
@@ -282,7 +282,7 @@ class ShardStateMachine:
                 if self.history.keep_ms:
                     self.history.add(changes, self.counter, key, value, last=last)
             for key, ttl_ms in ttls:
-                self.ends.start(key, ttl_ms)
+                self.expirations.start(key, ttl_ms)
         for transaction in entry.aborted:
             if abort_undecided(self.transactions, self.sessions, transaction):
                 client = ClientId(transaction.client)
@@ -291,9 +291,9 @@ class ShardStateMachine:
             self.transactions.release(transaction, participant)
 
     def _update_guard(self) -> None:
-        """`is_guarded`: the shard is frozen, keeps changes, or has locks or ends. Otherwise requests need no check."""
+        """`is_guarded`: the shard is frozen, keeps changes, or has locks or TTLs. Otherwise requests need no check."""
         self.is_guarded = bool(
-            self.merging.state.frozen or self.transactions.prepared or self.ends.by_key or self.history.keep_ms
+            self.merging.state.frozen or self.transactions.prepared or self.expirations.by_key or self.history.keep_ms
         )
 
     def _guard(self, group: WritingGroup) -> Rejected | None:
@@ -332,7 +332,7 @@ class ShardStateMachine:
         if first > session.highest:
             results = self._apply_all(group.operations, changes)
             if self.is_guarded:
-                self.ends.written(group.operations, results)
+                self.expirations.written(group.operations, results)
                 self.history.written(group.operations, results, changes)
             session.store(first, tuple(results))
             return results
@@ -352,7 +352,7 @@ class ShardStateMachine:
             else:
                 found = self.atomic.apply(group.client, batch, self.spaces, changes)
                 if batch.commit_shard is None and type(found[0]) is not Failed:
-                    self.ends.written(operations, found)
+                    self.expirations.written(operations, found)
                     self.history.written(operations, found, changes, last=self.counter)
                 self._update_guard()
             session.store(first, tuple(found))
@@ -380,7 +380,7 @@ class ShardStateMachine:
             result = known.get(sequence)
             if result is None:
                 result = self._apply_operation(operation, changes, self._rows.get)
-                self.ends.written((operation,), (result,))
+                self.expirations.written((operation,), (result,))
                 self.history.written((operation,), (result,), changes)
                 session.store(sequence, (result,))
             results.append(result)

@@ -105,7 +105,7 @@ class ResumeCredit(Message, tag=88, frozen=True, gc=False):
 class SnapshotDigest(Message, tag=89, frozen=True, gc=False):
     """Leader to member, instead of a SnapshotChunk: digests of rows that the member may have. Protocol version 2.
 
-    The first digest begins at the key `start`, each other one behind the one before it. Requested rows are sent as a
+    The first digest begins at the key `start`, each other one after the one before it. Requested rows are sent as a
     chunk of the same number. The checksum of that chunk covers its rows only. `checksum` is that of the stream, with
     the digests chained in.
     """

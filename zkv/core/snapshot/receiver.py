@@ -80,7 +80,7 @@ class SnapshotReceiver:
         self.last_key = reached  # last key of all rows that are stored or returned by `receive`
         self._partial_end = reached
         self._start = b""  # digests have covered all keys before it
-        self._compared: dict[int, _Compared] = {}  # digests with missing rows, or behind a missing chunk
+        self._compared: dict[int, _Compared] = {}  # digests with missing rows, or after a missing chunk
         self._next = 0
         self._checksum = 0
         self._now_ms = self._progress_ms = self._sent_ms = now_ms

@@ -3,7 +3,7 @@
 The rows may have changed since the earlier stream: updated, inserted, deleted, or moved by a split. The sender first
 sends digests of its rows up to the end of the partial snapshot. The member compares each digest with its own rows
 between the same keys. If they are equal, the rows stay and are not sent. If they differ, the sender sends its rows, and
-the member deletes all others between these keys. Behind the partial snapshot, the stream continues as usual.
+the member deletes all others between these keys. After the partial snapshot, the stream continues as usual.
 """
 
 import zlib

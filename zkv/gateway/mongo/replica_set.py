@@ -113,7 +113,7 @@ class ReplicaSet:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        with suppress(ZkvError):  # the rows end by themselves
+        with suppress(ZkvError):  # the rows expire by themselves
             if self._election:
                 await self._client.delete(_PRIMARY, table=TABLE, if_version=self._election, timeout_s=1)
             await self._client.delete(self._member, table=TABLE, timeout_s=1)
@@ -179,7 +179,7 @@ class ReplicaSet:
         await self._client.put(self._member, " ".join(self._addresses), table=TABLE, ttl_s=_TTL_S)
 
     async def _renew(self) -> None:
-        """Keep this gateway's rows. A failed renewal is followed by another before the row ends."""
+        """Keep this gateway's rows. A failed renewal is followed by another before the row expires."""
         is_failing = False
         while True:
             await asyncio.sleep(_RENEWAL_S)

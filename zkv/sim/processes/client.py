@@ -37,7 +37,7 @@ class PagedScan:
         return self._page.next_request() if self._page is not None else None
 
     def add_page(self, page: ScanPage) -> None:
-        """Add a received page. The next one starts behind its last row."""
+        """Add a received page. The next one starts after its last row."""
         assert self._page is not None
         self._page.add_page(page)
         if page.rows:

@@ -12,7 +12,7 @@ from zkv.core.protocol.versions import TRANSACTIONS_SINCE
 from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import GroupReply
-from zkv.core.shard.transactions.snapshot_messages import PauseWrites, PinnedGroup, SnapshotReply
+from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, SnapshotReply
 from zkv.errors import AccessDeniedError
 from zkv.ids import NodeId
 

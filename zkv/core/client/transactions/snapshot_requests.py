@@ -7,14 +7,14 @@ from zkv.core.client.request import Request
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import unpack_row_with_ttl
+from zkv.core.shard.read_views.messages import WritesPaused
 from zkv.core.shard.transactions.records import TransactionId
-from zkv.core.shard.transactions.snapshot_messages import WritesPaused
 from zkv.errors import InvalidRequest
 from zkv.ids import ShardId, TableId
 
 
 class SnapshotEntry(NamedTuple):
-    """A row of a snapshot. `ttl_s`: the time that it had left; None: it has no end."""
+    """A row of a snapshot. `ttl_s`: the time that it had left; None: it has no TTL."""
 
     key: bytes
     value: bytes

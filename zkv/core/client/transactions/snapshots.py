@@ -21,8 +21,7 @@ from zkv.core.client.transactions.snapshot_requests import (
 )
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
 from zkv.core.shard.groups import GroupReply
-from zkv.core.shard.transactions.records import TransactionId
-from zkv.core.shard.transactions.snapshot_messages import (
+from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     PauseWrites,
     RenewSnapshot,
@@ -32,6 +31,7 @@ from zkv.core.shard.transactions.snapshot_messages import (
     WritesPaused,
     WritesResumed,
 )
+from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.messages import TableInfo
 from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable, ZkvError
 from zkv.ids import NodeId, ShardId, TableId

@@ -15,7 +15,7 @@ from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, Pendi
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.node_view import NodeView
 from zkv.core.coordinator.nodes.registry import NODE_NAME_CHARACTERS_MAX, WEIGHT_MAX
-from zkv.core.coordinator.schedulers.replica_moves import Move, wanted_moves
+from zkv.core.coordinator.schedulers.replica_targets import Move, wanted_moves
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler, cancel_reject_reason, change_settings
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.split_plan import SplitPlan

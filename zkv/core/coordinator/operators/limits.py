@@ -70,7 +70,7 @@ def _priority(plan_and_step: tuple[ReplacePlan, ReplaceStep]) -> tuple[bool, boo
     """Sort key for the plans of one shard: extra learners first, then repairs, then started plans.
 
     An extra learner may occupy the node that another plan needs. A started plan blocks splits and merges, so it must
-    not wait behind one that has not started.
+    not wait after one that has not started.
     """
     plan, step = plan_and_step
     return (plan.cause != Cause.ORPHAN, not plan.cause.is_repair, step == "learn", plan.id)

@@ -213,7 +213,7 @@ def _pick_other_target(
 def _replace_voter(changeset: Changeset, info: ShardDescriptor, voter: Member, view: NodeView) -> None:
     """Replace a voter with a lost disk on its own node, unless the node is leaving.
 
-    `replica_moves` handles that case.
+    `replica_targets` handles that case.
     """
     node = changeset.node(voter.node)
     if node is None or not view.keeps_replicas(node):

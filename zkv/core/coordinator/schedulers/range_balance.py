@@ -11,7 +11,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.nodes.node_view import NodeView, zone_of_node
-from zkv.core.coordinator.schedulers.replica_moves import Move
+from zkv.core.coordinator.schedulers.replica_targets import Move
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
 from zkv.core.placement.load_average import LoadAverages

@@ -13,7 +13,7 @@ from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.node_view import NodeView
 from zkv.core.coordinator.operators.replace import update_replace_plans
 from zkv.core.coordinator.schedulers.range_balance import RangeBalanceScheduler
-from zkv.core.coordinator.schedulers.replica_moves import Move, is_not_started, is_possible, wanted_moves
+from zkv.core.coordinator.schedulers.replica_targets import Move, is_not_started, is_possible, wanted_moves
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan, has_begun, roll_back
 from zkv.core.raft.quorum import majority

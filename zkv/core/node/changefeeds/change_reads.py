@@ -124,7 +124,7 @@ class ChangeReads:
             self._reply(read.route, Changes(group.id, (), max(read.position, position_of(kept + 1))))
             return True
         if not has_all(machine.history.parts, *common_range(machine, group), read.position):
-            detail = "the shard has dropped changes behind the cursor"
+            detail = "the shard has dropped changes after the cursor"
             self._reply(read.route, Rejected(group.id, Reason.HISTORY_GONE, EFFECT_NONE, detail))
             return True
         if read.position < now:

@@ -61,7 +61,7 @@ def read_merge_chunk(
 
 
 def _state_after(machine: ShardStateMachine, rows: KvReader, after: MergeCursor) -> Iterator[tuple[bytes, bytes]]:
-    """The state of the shard behind the cursor, by engine key."""
+    """The state of the shard after the cursor, by engine key."""
     kind, key = after
     following = key + b"\0"
     if kind == CHANGE:

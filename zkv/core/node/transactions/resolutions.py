@@ -145,8 +145,8 @@ class Resolutions:
             return
         prepared = hosted.machine.transactions.prepared
         committed = [one for one, is_committed in resolve.outcomes if is_committed]
-        sets_ends = any(ttl_ms for one in committed if one in prepared for _, ttl_ms in prepared[one].ttls)
-        if sets_ends and not self._clocks.before_ends(hosted, hosted.machine):
+        sets_ttls = any(ttl_ms for one in committed if one in prepared for _, ttl_ms in prepared[one].ttls)
+        if sets_ttls and not self._clocks.before_ttls(hosted, hosted.machine):
             return  # the notice will be repeated
         entry = self._host.activate(hosted).propose(EntryKind.RESOLVE, encode(resolve))
         if entry is not None and notices:

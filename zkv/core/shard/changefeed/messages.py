@@ -38,7 +38,7 @@ class ReadChanges(Message, tag=6, frozen=True, gc=False):
 
 
 class Changes(Message, tag=6, frozen=True, gc=False):
-    """Changes: user key, version, and the new value; None: the row was deleted, or has ended.
+    """Changes: user key, version, and the new value; None: the row was deleted, or has expired.
 
     `position`: where the next request continues. It also advances if nothing matched. The changes of an atomic batch
     are in one reply.

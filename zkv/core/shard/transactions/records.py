@@ -70,8 +70,8 @@ class PreparedWrites(Message, frozen=True, gc=False):
 
     `table`, `key` and `map_version` are those of CommitShard. `reads` are ranges of partition keys that must not
     change. `writes` are the new values by partition key; None: deleted. The rows get their versions when they change
-    (rule 33). `ttls`: the rows whose end changes, with their time to live in ms, which begins when they change; 0: the
-    row had an end, and has none after the commit.
+    (rule 33). `ttls`: the rows whose TTL changes, with the new one in ms, which begins when they change; 0: the
+    row had a TTL, and has none after the commit.
     """
 
     table: TableId

@@ -1,4 +1,6 @@
-"""Requests and replies of a consistent snapshot: the rows of many shards as of one moment (rule 35).
+"""Requests and replies of a read view: the rows of many shards as of one moment (rule 35).
+
+Clients and messages call it a snapshot. It has no relation to the snapshots of Raft.
 
 A client sends PauseWrites to the leader of each shard. The leader pins the rows. When all have replied, the client
 sends ResumeWrites. If no leader has appended an entry in between, there was a moment at which all writes were paused,

@@ -6,14 +6,13 @@ from tests.core.node.test_request_service import ME, results, write
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.node.conditions import Turn
-from zkv.core.node.transactions.shard_snapshots import PAUSE_MS
+from zkv.core.node.read_views.read_views import PAUSE_MS
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Delete, Put, Reason, Rejected
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import unpack_row_with_ttl
-from zkv.core.shard.transactions.records import CommitShard, TransactionId
-from zkv.core.shard.transactions.snapshot_messages import (
+from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     PauseWrites,
     RenewSnapshot,
@@ -23,6 +22,7 @@ from zkv.core.shard.transactions.snapshot_messages import (
     WritesPaused,
     WritesResumed,
 )
+from zkv.core.shard.transactions.records import CommitShard, TransactionId
 from zkv.ids import NodeId, TableId
 
 SNAPSHOT = 4_711

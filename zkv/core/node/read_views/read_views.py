@@ -1,6 +1,6 @@
-"""Pauses the writes of shards for consistent snapshots, and serves the pinned rows (rule 35).
+"""Pauses the writes of shards for read views, and serves the pinned rows (rule 35).
 
-During a pause, the leader appends no entry for client writes, ended transactions or ended rows. So a snapshot can be
+During a pause, the leader appends no entry for client writes, resolved transactions or expired rows. So a view can be
 valid while many clients write. Its validity does not depend on that: the leader compares the log before and after.
 """
 
@@ -11,13 +11,12 @@ from typing import Final, NamedTuple
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.node.read_views.pinned_shard import PinnedShard
 from zkv.core.node.refusals import reject_reason
-from zkv.core.node.transactions.pinned_shard import PinnedShard
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.groups import GroupReply
-from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shard.transactions.snapshot_messages import (
+from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     PauseWrites,
     PinnedGroup,
@@ -28,10 +27,11 @@ from zkv.core.shard.transactions.snapshot_messages import (
     WritesPaused,
     WritesResumed,
 )
+from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId
 
 PAUSE_MS: Final = 250  # writes wait no longer, whatever the client does
-PINNED_MAX: Final = 4_096  # shards pinned by all snapshots of a node; with SQLite, each needs two open files
+PINNED_MAX: Final = 4_096  # shards pinned by all read views of a node; with SQLite, each needs two open files
 _NEXT_TURN_MS: Final = 5
 _LOG_MS: Final = 2  # until the log is checked again for entries that are not applied
 _SWEEP_MS: Final = 1_000
@@ -64,8 +64,8 @@ class _Confirmation(NamedTuple):
     ticket: ReadTicket
 
 
-class ShardSnapshots:
-    """The pauses and pinned shards of one node. `shard in snapshots`: its writes are paused."""
+class ReadViews:
+    """The pauses and pinned shards of one node. `shard in read_views`: its writes are paused."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The shard clock and the ends of a shard's rows. They follow from the log, so they are the same on every replica."""
+"""The shard clock and the expiry times of rows. They follow from the log, so they are the same on every replica."""
 
 from collections.abc import Callable, Iterable
 from heapq import heapify, heappop, heappush
@@ -14,18 +14,18 @@ from zkv.core.shard.atomic_batch import (
     ReleaseLocks,
 )
 from zkv.core.shard.commands import Failed, Increment, Put, Result
-from zkv.core.shard.expiry.records import CLOCK_RECORD, decode_ms, encode_ms, end_key, ends_of
+from zkv.core.shard.expiry.records import CLOCK_RECORD, decode_ms, encode_ms, expirations_of, expiry_key
 from zkv.core.shard.metadata import ShardMetadata
 
 DELETED_ROWS_MAX = 1_000
-_KEEPS_ENDS = (CheckVersion, CheckRange, Increment, Append, RaiseVersion, ReleaseLocks)  # operations that remove no end
+_KEEPS_TTL = (CheckVersion, CheckRange, Increment, Append, RaiseVersion, ReleaseLocks)  # these remove no TTL
 _STALE_MIN = 1_000  # outdated places of the heap that are kept
 
 
-class RowEnds:
-    """The rows of one replica that have an end. Only applied entries change them.
+class Expirations:
+    """The rows of one replica that have a TTL. Only applied entries change them.
 
-    A row with an end is an ordinary row until AdvanceClock deletes it. So no read and no condition looks at the clock.
+    A row with a TTL is an ordinary row until AdvanceClock deletes it. So no read and no condition looks at the clock.
     """
 
     def __init__(self, metadata: ShardMetadata, partition: Callable[[bytes], bytes]) -> None:
@@ -36,15 +36,15 @@ class RowEnds:
     def load(self) -> None:
         """Read all records again, after a split or a merge."""
         self.clock_ms = decode_ms(self._metadata.get(CLOCK_RECORD))
-        self.by_key = ends_of(self._metadata.records())
+        self.by_key = expirations_of(self._metadata.records())
         self._build_heap()
 
     def written(self, operations: Iterable[AtomicOperation], results: Iterable[Result]) -> None:
-        """These operations were applied, in this order. A put or a deletion removes the end; an increment keeps it."""
+        """These operations were applied, in this order. A put or a deletion removes the TTL; an increment keeps it."""
         for operation, result in zip(operations, results, strict=True):
             if type(operation) is Put and not self.by_key:
                 continue
-            if type(result) is Failed or isinstance(operation, _KEEPS_ENDS):
+            if type(result) is Failed or isinstance(operation, _KEEPS_TTL):
                 continue
             if isinstance(operation, PutWithTtl | ExtendTtl):
                 self.start(self._partition(operation.key), operation.ttl_ms)
@@ -52,30 +52,30 @@ class RowEnds:
                 self.remove(self._partition(operation.key))
 
     def remove(self, partition_key: bytes) -> None:
-        """The row has no end any more."""
+        """Remove the TTL of the row."""
         if self.by_key.pop(partition_key, None) is not None:
-            self._metadata.delete(end_key(partition_key))
+            self._metadata.delete(expiry_key(partition_key))
 
-    def next_end(self) -> int | None:
-        """The earliest end by the shard clock, or None."""
+    def next_expiry(self) -> int | None:
+        """The earliest expiry time by the shard clock, or None."""
         while self._heap:
-            end, key = self._heap[0]
-            if self.by_key.get(key) == end:
-                return end
+            expires_at, key = self._heap[0]
+            if self.by_key.get(key) == expires_at:
+                return expires_at
             heappop(self._heap)
         return None
 
     def next_step(self, clock_ms: int) -> int:
-        """`clock_ms`, or an earlier time if more than DELETED_ROWS_MAX rows end until then."""
-        heap, ended = self._heap, clock_ms
+        """`clock_ms`, or an earlier time if more than DELETED_ROWS_MAX rows expire until then."""
+        heap, reached_ms = self._heap, clock_ms
         places = [(heap[0], 0)] if heap else []
         for _ in range(DELETED_ROWS_MAX):
             if not places or places[0][0][0] > clock_ms:
                 return clock_ms
-            (ended, _), place = heappop(places)
+            (reached_ms, _), place = heappop(places)
             for child in range(2 * place + 1, min(2 * place + 3, len(heap))):
                 heappush(places, (heap[child], child))
-        return ended
+        return reached_ms
 
     def advance(self, clock_ms: int, is_locked: Callable[[bytes], bool]) -> list[bytes]:
         """Move the clock. Returns the partition keys of the rows to delete.
@@ -86,30 +86,30 @@ class RowEnds:
             return []
         self.clock_ms = clock_ms
         self._metadata.put(CLOCK_RECORD, encode_ms(clock_ms))
-        ended: list[bytes] = []
+        expired: list[bytes] = []
         locked: list[tuple[int, bytes]] = []
-        while (end := self.next_end()) is not None and end <= clock_ms:
+        while (expires_at := self.next_expiry()) is not None and expires_at <= clock_ms:
             _, key = heappop(self._heap)
             if is_locked(key):
-                locked.append((end, key))
+                locked.append((expires_at, key))
             else:
-                ended.append(key)
+                expired.append(key)
                 self.remove(key)
         for place in locked:
             heappush(self._heap, place)
-        return ended
+        return expired
 
     def start(self, key: bytes, ttl_ms: int) -> None:
-        """The row ends `ttl_ms` from now; 0: it has no end."""
+        """The row expires `ttl_ms` from now; 0: it has no TTL."""
         if not ttl_ms:
             self.remove(key)
             return
-        end = self.by_key[key] = self.clock_ms + ttl_ms
-        self._metadata.put(end_key(key), encode_ms(end))
-        heappush(self._heap, (end, key))
+        expires_at = self.by_key[key] = self.clock_ms + ttl_ms
+        self._metadata.put(expiry_key(key), encode_ms(expires_at))
+        heappush(self._heap, (expires_at, key))
         if len(self._heap) > 2 * len(self.by_key) + _STALE_MIN:
             self._build_heap()
 
     def _build_heap(self) -> None:
-        self._heap = [(end, key) for key, end in self.by_key.items()]
+        self._heap = [(expires_at, key) for key, expires_at in self.by_key.items()]
         heapify(self._heap)

@@ -1,4 +1,4 @@
-"""The rows of one shard as of one moment, for a consistent snapshot."""
+"""The rows of one shard as of one moment, for a read view."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
@@ -16,7 +16,7 @@ StoredRows = Iterator[tuple[bytes, bytes]]  # (partition key, stored row)
 
 
 class PinnedShard:
-    """The rows, prepared writes and ends of a shard when this object was created.
+    """The rows, prepared writes and TTLs of a shard when this object was created.
 
     All entries of its log must be applied, and the engine must have their changes. `last`: the last entry of the log.
     """
@@ -27,8 +27,8 @@ class PinnedShard:
         self.prepared = dict(machine.transactions.prepared)
         self.commits = tuple(machine.transactions.commits)
         self._user = machine.user
-        self._clock_ms = machine.ends.clock_ms
-        self._ends = dict(machine.ends.by_key)
+        self._clock_ms = machine.expirations.clock_ms
+        self._expirations = dict(machine.expirations.by_key)
         # Open all iterators now, so that they show the same state.
         self._scans = [rows.scan(start, end) for start, end in machine.row_ranges()]
         self._rows: StoredRows = iter(())
@@ -40,9 +40,9 @@ class PinnedShard:
         held = [self.prepared[one] for one in committed if one in self.prepared]
         writes = {key: value for one in held for key, value in one.writes}
         ttls = {key: ttl_ms for one in held for key, ttl_ms in one.ttls}
-        self._ends |= {key: self._clock_ms + ttl_ms for key, ttl_ms in ttls.items() if ttl_ms}
+        self._expirations |= {key: self._clock_ms + ttl_ms for key, ttl_ms in ttls.items() if ttl_ms}
         for key in [key for key, ttl_ms in ttls.items() if not ttl_ms]:
-            self._ends.pop(key, None)
+            self._expirations.pop(key, None)
         stored = ((key[SPACE_BYTES:], row) for scan in self._scans for key, row in scan)
         self._rows = with_writes(stored, writes, self.counter + 1)
         self.prepared = {}
@@ -58,8 +58,8 @@ class PinnedShard:
         rows: list[tuple[bytes, bytes]] = []
         size = 0
         for key, stored in self._rows:
-            end_ms = self._ends.get(key) if self._ends else None
-            row = stored if end_ms is None else add_ttl(stored, max(1, end_ms - self._clock_ms))
+            expires_at = self._expirations.get(key) if self._expirations else None
+            row = stored if expires_at is None else add_ttl(stored, max(1, expires_at - self._clock_ms))
             rows.append((self._user(key), row))
             size += len(key) + len(row)
             if len(rows) == _PAGE_ROWS or size >= _PAGE_BYTES:

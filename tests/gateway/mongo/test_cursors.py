@@ -7,7 +7,7 @@ from zkv.gateway.mongo.cursors import Cursors, OpenCursor
 from zkv.gateway.mongo.limits import CURSOR_IDLE_S
 from zkv.gateway.mongo.owners import memory_shares, owner_of
 
-OWNER = owner_of(None, "client", b"")
+OWNER = owner_of(None, "client")
 
 
 def refusal(call):

@@ -80,8 +80,18 @@ def test_each_user_has_its_own_results_of_retryable_writes(secured: Secured) -> 
         assert [increment(user, number, gateway) for user, number in writes] == [1, 2, 3, 4]
     assert increment("writer", 6, 1) == 5
     assert increment("database", 9, 0) == 2
-    secured.create_again("owner")
-    assert increment("owner", 5, 0) == 6
+
+
+@pytest.mark.parametrize("gateway", [0, 1])
+def test_a_repetition_with_a_new_password_gets_the_first_outcome(secured: Secured, gateway: int) -> None:
+    secured.ok("writer", INCREMENT)
+    secured.create_again("writer")
+    assert secured.ok("writer", INCREMENT, gateway=gateway)["value"]["n"] == 1
+    later = {"txnNumber": Int64(6)}
+    secured.ok("writer", BEGIN | later)
+    secured.ok("writer", COMMIT | later)
+    secured.create_again("writer")
+    secured.ok("writer", COMMIT | later, gateway=gateway)
 
 
 def test_the_results_of_long_writes_of_two_users_stay_apart(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ from zkv.gateway.mongo.owners import memory_shares, owner_of
 from zkv.gateway.mongo.transactions import Transactions
 
 SESSION = b"0123456789abcdef"
-OWNER = owner_of(None, "client", b"")
+OWNER = owner_of(None, "client")
 
 
 async def refusal(entering):

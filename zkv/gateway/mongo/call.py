@@ -214,7 +214,7 @@ class Call:
     @property
     def owner(self) -> Owner:
         """The owner of the cursors, transactions and sessions that the command uses."""
-        return owner_of(self.peer.login, self.peer.host, self.gateway.access.rules.policy.secret)
+        return owner_of(self.peer.login, self.peer.host)
 
     @property
     def retry_id(self) -> RetryId:

@@ -1,7 +1,7 @@
 """The owners of cursors, transactions and sessions, and the part of the gateway's limits that each may use."""
 
 from collections.abc import Callable
-from hashlib import blake2b, sha256
+from hashlib import sha256
 from typing import Final, NamedTuple
 
 from zkv.documents.errors import Code, DocumentError
@@ -10,13 +10,14 @@ from zkv.gateway.access.logins import Login
 from zkv.gateway.mongo import limits
 
 USERS_DATABASE: Final = "admin"  # of all users; clients can name any
+_ID_DIGITS: Final = 24
 
 
 class Owner(NamedTuple):
     """A user; `login` None: all clients without a login.
 
-    `id` can be stored. It differs for a later user with the same name, or another password. `account` pays for memory:
-    the user, or without one the address of the client.
+    `id` is stored with the outcomes of writes. It follows only from the name, because a driver can repeat a write with
+    a new password. `account` pays for memory: the user, or without one the address of the client.
     """
 
     id: str
@@ -29,12 +30,11 @@ class Owner(NamedTuple):
         return sha256(f"{self.login.user}@{USERS_DATABASE}".encode() if self.login is not None else b"").digest()
 
 
-def owner_of(login: Login | None, host: str, secret: bytes) -> Owner:
-    """The owner of what a connection leaves. Without the `secret`, its id would help to guess the password."""
+def owner_of(login: Login | None, host: str) -> Owner:
+    """The owner of what a connection leaves."""
     if login is None:
         return Owner("", f"the client at {host}")
-    digest = blake2b(login.user.encode() + b"\0" + login.proof, key=secret, digest_size=12, person=b"owner")
-    return Owner(digest.hexdigest(), f"the user {login.user}", login)
+    return Owner(sha256(login.user.encode()).hexdigest()[:_ID_DIGITS], f"the user {login.user}", login)
 
 
 Selection = Callable[[Owner, bytes], bool]  # chooses by the owner and the id of the session; b"": there is none

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.gateway.access.policies import login_of, rules_of
+from zkv.core.access import failed_logins
 from zkv.core.access.failed_logins import ADDRESS_SHARE, FAILURES_MAX, FORGIVEN_S, KEPT_MAX, FailedLogins
 from zkv.core.access.rules import CLUSTER, AccessPolicy, AccessRules, Right
 from zkv.core.access.scram import ClientLogin, LoginRefused
@@ -257,3 +258,35 @@ def test_logins_have_their_own_threads_and_a_bounded_queue(monkeypatch: pytest.M
             is_over.set()
 
     assert asyncio.run(run()) == [Login, Login, LoginPostponed]
+
+
+def outcomes_of(checked: Logins, rules: AccessRules, attempts: list[tuple[str, str]]) -> list[type]:
+    """Log in with these users and passwords at the same time, from one address."""
+
+    async def run() -> list[type]:
+        checks = [checked.check(user, password, rules, "10.0.0.1") for user, password in attempts]
+        return [type(one) for one in await asyncio.gather(*checks, return_exceptions=True)]
+
+    return asyncio.run(run())
+
+
+def test_a_pool_with_one_wrong_password_stops_no_other_client() -> None:
+    rules, checked = rules_of(ada=WRITER, bob=WRITER), Logins()
+    for _ in range(FAILURES_MAX + 1):
+        assert outcomes_of(checked, rules, [("ada", "old")] * 200) == [LoginRefused] * 200
+    assert outcomes_of(checked, rules, [("ada", "adaada"), ("bob", "bobbob")]) == [Login, Login]
+
+
+def test_a_wrong_password_is_checked_again_after_a_change() -> None:
+    checked = Logins()
+    assert outcomes_of(checked, rules_of(bob=WRITER), [("ada", "adaada")]) == [LoginRefused]
+    assert outcomes_of(checked, rules_of(2, ada=WRITER), [("ada", "adaada")]) == [Login]
+
+
+def test_checks_in_progress_refuse_no_right_password(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failed_logins, "ADDRESS_SHARE", 1)
+    monkeypatch.setattr(failed_logins, "FAILURES_MAX", 3)
+    names = [f"user{number}" for number in range(8)]
+    rules, checked = rules_of(1, **dict.fromkeys(names, WRITER)), Logins()
+    assert outcomes_of(checked, rules, [("user0", "a"), ("user0", "b")]) == [LoginRefused] * 2
+    assert outcomes_of(checked, rules, [(name, name * 2) for name in names] * 3) == [Login] * 24

@@ -8,7 +8,7 @@ from hmac import compare_digest
 from secrets import token_bytes, token_urlsafe
 from typing import Final, NamedTuple
 
-from zkv.core.access.failed_logins import FailedLogins
+from zkv.core.access.failed_logins import FailedLogins, network_of
 from zkv.core.access.rules import AccessRules
 from zkv.core.access.scram import LoginRefused, ServerLogin, decoy_verifier, is_password
 from zkv.gateway import limits
@@ -18,7 +18,7 @@ from zkv.server.audit import AuditLog
 FAILED_S: Final = 0.3  # the reply to a failed login waits
 _THREADS: Final = 2
 _RETRY_S: Final = 1.0
-_PROVED_MAX: Final = 10_000
+_KNOWN_MAX: Final = 10_000  # right passwords, and wrong ones
 
 
 class Login(NamedTuple):
@@ -57,11 +57,20 @@ class TooManyFailures(LoginPostponed):
         super().__init__(f"too many failed logins from this address: try again in {wait_s:.0f} s", wait_s)
 
 
+class _Attempt(NamedTuple):
+    """A password from one address. `digest`: of the user and the password. `proof`: of the user's verifier."""
+
+    network: str
+    digest: bytes
+    proof: bytes
+
+
 class Logins:
     """The logins of all connections of a gateway. `host` is the address of the client.
 
     A password that was right before is recognized without the work of a check, so each other one is revealed as wrong
     at once. Therefore the limit is asked first, and an attempt counts as failed until its check has succeeded.
+    A wrong password counts once: its repetitions, as from the pool of a program with an old one, are no new guesses.
 
     `refusal`: why no login is possible now; "": logins are possible.
     """
@@ -73,11 +82,12 @@ class Logins:
         self._pool = ThreadPoolExecutor(_THREADS, "logins")  # no other work can delay a login
         self._secret = token_bytes(32)
         self._proved: dict[str, tuple[bytes, Login]] = {}  # by user, with the digest of the password
-        self._checks: dict[tuple[bytes, bytes], asyncio.Future[bool]] = {}  # in progress, by digest and verifier
+        self._wrong: set[_Attempt] = set()
+        self._checks: dict[_Attempt, asyncio.Future[bool]] = {}  # in progress
 
     async def check(self, user: str, password: str, rules: AccessRules, host: str) -> Login:
         """Check a password. Raises LoginRefused, after a while."""
-        self._require_turn(host, user)
+        await self._require_turn(host, user)
         if len(f"{user}{password}".encode(errors="replace")) > limits.LOGIN_BYTES_MAX:
             self.count_failure(user, host)
         elif login := await self._login(user, password, rules, host):
@@ -101,7 +111,7 @@ class Logins:
 
     async def finish_scram(self, conversation: ServerLogin, proof: bytes, host: str) -> tuple[Login, bytes]:
         """Check the client's proof. Returns the login and the reply. Raises LoginRefused, after a while."""
-        self._require_turn(host, conversation.user)
+        await self._require_turn(host, conversation.user)
         try:
             reply = conversation.verify(proof)
         except LoginRefused:
@@ -119,8 +129,10 @@ class Logins:
             return proved[1]
         found = rules.verifier(user)
         verifier = found or decoy_verifier(user, self._secret)
-        key = (digest, verifier.stored_key)
-        check = shared = self._checks.get(key)
+        attempt = _Attempt(network_of(host), digest, verifier.stored_key)
+        if attempt in self._wrong:
+            return None
+        check = self._checks.get(attempt)
         if check is None:
             if len(self._checks) >= limits.LOGINS_WAITING_MAX:
                 if proved is not None:
@@ -128,33 +140,40 @@ class Logins:
                 raise LoginPostponed("too many logins at the same time: try again in a second", _RETRY_S)
             self.count_failure(user, host)
             check = asyncio.get_running_loop().run_in_executor(self._pool, is_password, password, verifier)
-            check.add_done_callback(partial(self._checked, key, user, host))
-            self._checks[key] = check
-        if await asyncio.shield(check) and found is not None:
-            return Login(user, found.stored_key)
-        if shared is not None:
-            self.count_failure(user, host)
-        return None
+            check.add_done_callback(partial(self._checked, attempt, user, host))
+            self._checks[attempt] = check
+        return Login(user, found.stored_key) if await asyncio.shield(check) and found is not None else None
 
-    def _checked(self, key: tuple[bytes, bytes], user: str, host: str, check: "asyncio.Future[bool]") -> None:
+    def _checked(self, attempt: _Attempt, user: str, host: str, check: "asyncio.Future[bool]") -> None:
         """A check has ended. Its client may have disconnected."""
-        del self._checks[key]
-        if not check.cancelled() and check.exception() is None and check.result():
+        del self._checks[attempt]
+        if check.cancelled() or check.exception() is not None:
+            return
+        for known in (self._proved, self._wrong):
+            if len(known) >= _KNOWN_MAX:
+                known.clear()
+        if check.result():
             self._failures.withdraw(host, user)
-            if len(self._proved) >= _PROVED_MAX:
-                self._proved.clear()
-            self._proved[user] = (key[0], Login(user, key[1]))
+            self._proved[user] = (attempt.digest, Login(user, attempt.proof))
+        else:
+            self._wrong.add(attempt)
 
     def _record(self, event: str, user: str, host: str) -> None:
         if self._audit is not None:
             self._audit.write(event, user, host)
 
-    def _require_turn(self, host: str, user: str) -> None:
+    async def _require_turn(self, host: str, user: str) -> None:
+        """Checks in progress count as failures. So at the limit, an attempt waits for those of its address."""
+        while (wait_s := self._failures.wait_s(host, user)) and (check := self._last_check(network_of(host))):
+            await asyncio.wait([check])
         if self.refusal:
             raise LoginPostponed(self.refusal, _RETRY_S)
-        if wait_s := self._failures.wait_s(host, user):
+        if wait_s:
             self._record("login refused", user, host)
             raise TooManyFailures(wait_s)
+
+    def _last_check(self, network: str) -> "asyncio.Future[bool] | None":
+        return next((check for one, check in reversed(self._checks.items()) if one.network == network), None)
 
     def _digest(self, user: str, password: str) -> bytes:
         text = f"{len(user)} {user}{password}".encode(errors="surrogatepass")

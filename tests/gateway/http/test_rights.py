@@ -169,14 +169,23 @@ def test_each_user_has_its_own_idempotency_keys(access: Access) -> None:
 def test_response_that_an_earlier_release_stored_is_repeated(access: Access) -> None:
     gateway = MemoryGateway(access)
 
-    def order() -> Reply:
-        return asyncio.run(gateway.send("POST /v1/transactions", ORDER, user="writer", Idempotency_Key="k"))
+    def order(**headers: str) -> Reply:
+        line = "POST /v1/tables/default/keys/a/increment"
+        return asyncio.run(gateway.send(line, user="writer", Idempotency_Key="k", **headers))
 
     first = order()
     stored = msgspec.msgpack.decode(gateway.cluster.rows["http-requests", b"k"][1])
     earlier = msgspec.msgpack.encode({name: stored[name] for name in ("fingerprint", "result")})
     gateway.cluster.store(b"k", earlier, "http-requests")
     assert order().body == first.body
+    assert order(If_Match="*").status == 422  # that release has not told such requests apart
+
+
+def test_repetition_with_a_login_gets_the_response_to_the_request_without() -> None:
+    gateway = MemoryGateway(access_of(POLICY, serves_anonymous=True))
+    first = asyncio.run(gateway.send("POST /v1/transactions", ORDER, Idempotency_Key="k"))
+    again = asyncio.run(gateway.send("POST /v1/transactions", ORDER, user="writer", Idempotency_Key="k"))
+    assert (again.status, again.body) == (200, first.body)
 
 
 def test_lock_belongs_to_its_user(access: Access) -> None:

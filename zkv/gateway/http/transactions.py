@@ -47,12 +47,12 @@ class Result(msgspec.Struct):
 class Stored(msgspec.Struct):
     """The response to an earlier request, and what identifies that request.
 
-    `user` "": it had no login. None: release 0.2.0 has stored it.
+    `user` "": it had no login, or release 0.2.0 has stored it. Any user can then repeat it.
     """
 
     fingerprint: bytes
     result: Result
-    user: str | None = None
+    user: str = ""
 
 
 class Once(NamedTuple):
@@ -155,10 +155,11 @@ class _Attempts:
             await self._client.create_table(REQUESTS_TABLE, if_not_exists=True)
             values = await txn.mget(keys, table=REQUESTS_TABLE)
         for stored in filter(None, map(_decoded, reversed(values.values()))):
-            if stored.fingerprint == once.fingerprint and stored.user in (user, None):
-                return stored.result
-            if (stored.user or "") == user:
+            if stored.user not in (user, ""):
+                continue
+            if stored.fingerprint != once.fingerprint:
                 raise KeyReused("another request had the same Idempotency-Key")
+            return stored.result
         return keys[0] if values[once.key] is None else keys[-1]
 
 

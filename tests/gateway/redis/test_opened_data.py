@@ -11,9 +11,12 @@ from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.random_commands import FILLING, SECRET, random_command
 from zkv.core.access.rules import Right
-from zkv.gateway.redis.commands.flags import BLOCKS, RUNS_SCRIPT
+from zkv.gateway.access import logins
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.needs import ANY_USER
 from zkv.gateway.redis.commands.registry import COMMANDS
+from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED
 from zkv.gateway.redis.plain_strings import PlainBatch
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
@@ -31,11 +34,11 @@ REVOKED = rules_of(2, **USERS | {"app": (Right.READ, "other-table"), "writer": (
 
 
 class WatchedRows(MemoryRows):
-    """Notes the databases of all requests."""
+    """Notes the databases of all requests, and the changed keys of the system's, with STORED for each script."""
 
     def __init__(self):
         super().__init__()
-        self.read, self.changed = set(), set()
+        self.read, self.changed, self.system_keys = set(), set(), set()
 
     def _get(self, address):
         self.read.add(address.database)
@@ -47,11 +50,19 @@ class WatchedRows(MemoryRows):
 
     async def commit(self, required, writes, flushed=()):
         self.changed |= {database for database, _ in writes}
+        for key in [one.key for database, one in writes if database == SYSTEM_DATABASE]:
+            self.system_keys.add(next((known for known in (FLUSHED, STORED) if known in key), key))
         return await super().commit(required, writes, flushed)
 
     async def flush(self, databases):
         self.changed |= {*databases}
         await super().flush(databases)
+
+
+@pytest.fixture(autouse=True)
+def _without_waits(monkeypatch):
+    monkeypatch.setattr(logins, "FAILED_S", 0.0)
+    monkeypatch.setattr(limits, "CLOCK_MARGIN", 0.0)  # of SCRIPT FLUSH
 
 
 @pytest.fixture
@@ -81,8 +92,11 @@ def connect(rows, access, loop):
 
 
 async def send(client, words, way):
-    """The bytes of the replies of a command that is sent alone, in a pipeline or in a transaction."""
+    """The bytes of the replies of a command that is sent alone, in a pipeline, a transaction or a script."""
     session = client.session
+    if way == "script":
+        script = [b"return redis.call(unpack(ARGV))", b"0", *words]
+        return b"".join([await session.handle([name, *script]) for name in (b"EVAL", b"EVAL_RO")])
     if way == "pipeline" and (calls := session.calls_together([words, words])):
         return b"".join(await session.handle_together(calls))
     commands = [[b"MULTI"], words, [b"EXEC"]] if way == "transaction" else [words]
@@ -91,9 +105,9 @@ async def send(client, words, way):
 
 def attempts(names, rounds):
     random = Random(49)
+    ways = ["alone", "pipeline", "transaction", "script"]
     for name in sorted(names) * rounds:
-        way = "transaction" if COMMANDS[name].flags & BLOCKS else random.choice(["alone", "pipeline", "transaction"])
-        yield random_command(random, name), way
+        yield random_command(random, name), random.choice(ways[2:] if COMMANDS[name].flags & BLOCKS else ways)
 
 
 @pytest.mark.parametrize(
@@ -105,18 +119,20 @@ def attempts(names, rounds):
     ],
 )
 def test_no_command_reaches_rows_beyond_the_grants(connect, rows, loop, user, readable, writable):
-    names = [name for name in COMMANDS if name not in ("auth", "hello", "script|flush")]  # these take long
-    for words, way in attempts([name for name in names if not COMMANDS[name].flags & RUNS_SCRIPT], 6):
-        loop.run_until_complete(send(connect(user), words, way))
+    for words, way in attempts(COMMANDS, 6):
+        client = connect(user)
+        loop.run_until_complete(send(client, words, way))
         assert rows.read <= readable, (words, way)
         assert rows.changed <= writable, (words, way)
+        assert rows.system_keys <= {FLUSHED, STORED}, (words, way)
+        assert client.session.rights.owner in (user, ""), words
     assert (0 in rows.read, 0 in rows.changed) == (0 in readable, 0 in writable)
 
 
 @pytest.mark.parametrize("user", ["stranger", "reader"])
 def test_a_wrong_declaration_gives_no_right(connect, rows, loop, monkeypatch, user):
-    names = [name for name, one in COMMANDS.items() if one.right.tables != () and not one.flags & RUNS_SCRIPT]
-    names = [name for name in names if not name.startswith(("client", "monitor", "script|flush"))]
+    names = [name for name, one in COMMANDS.items() if one.right.tables != ()]
+    names = [name for name in names if not name.startswith(("client", "monitor"))]
     for name in names:
         monkeypatch.setitem(COMMANDS, name, replace(COMMANDS[name], right=ANY_USER))
     listener = connect("admin")

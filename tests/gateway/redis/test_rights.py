@@ -28,7 +28,7 @@ USERS = {
 POLICY = rules_of(**USERS)
 # Commands that need more than the right to write their own database.
 FOR_APP = {"flushall", "swapdb", "function|delete", "function|flush", "function|load", "function|restore"}
-FOR_APP |= {"script|flush", "publish", "spublish", "subscribe", "psubscribe", "ssubscribe"}
+FOR_APP |= {"publish", "spublish", "subscribe", "psubscribe", "ssubscribe"}
 FOR_APP |= {"pubsub|channels", "pubsub|numpat", "pubsub|numsub", "pubsub|shardchannels", "pubsub|shardnumsub"}
 FOR_ADMIN = {"client|list", "client|kill", "monitor"}
 

@@ -99,12 +99,15 @@ def test_each_attempt_gets_the_same_random_numbers(redis):
     assert redis("EVAL", "return redis.call('EXISTS', math.random(2^30))", 0) == 0
 
 
-def test_a_user_of_one_database_cannot_remove_scripts_or_functions(users):
+def test_a_user_of_one_database_can_flush_scripts_but_not_functions(users, monkeypatch):
+    monkeypatch.setattr(limits, "SCRIPTS_KNOWN_S", 0.0)
     digest = users["app"]("SCRIPT", "LOAD", "return 1").decode()
     users["app"]("FUNCTION", "LOAD", COUNTER)
-    for words in [("SCRIPT", "FLUSH"), ("FUNCTION", "FLUSH"), ("FUNCTION", "LOAD", "REPLACE", COUNTER)]:
+    for words in [("FUNCTION", "FLUSH"), ("FUNCTION", "LOAD", "REPLACE", COUNTER)]:
         assert users["writer"](*words).startswith("NOPERM")
-    assert (users["app"]("EVALSHA", digest, 0), users["app"]("FCALL_RO", "count", 0)) == (1, 1)
+    assert users["reader"]("SCRIPT", "FLUSH").startswith("NOPERM")
+    assert users["writer"]("SCRIPT", "FLUSH") == b"OK"
+    assert (users["app"]("SCRIPT", "EXISTS", digest), users["app"]("FCALL_RO", "count", 0)) == ([0], 1)
 
 
 def test_a_gateway_drops_old_scripts_and_reads_stored_ones_again(redis, monkeypatch):

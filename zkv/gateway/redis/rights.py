@@ -8,7 +8,7 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login, LoginPostponed
 from zkv.gateway.redis.commands.needs import INSPECT, LISTEN, MANAGE
 from zkv.gateway.redis.commands.registry import Command
-from zkv.gateway.redis.data.known_scripts import STORED
+from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED
 from zkv.gateway.redis.replies import RedisError
 from zkv.gateway.redis.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, table_name
 
@@ -73,11 +73,12 @@ class Rights:
     def require_write(self, database: int, key: bytes = b"") -> None:
         """Check that the client may change a database, or this key of it. Raises RedisError.
 
-        The writers of any database may store scripts, because the name of a script follows from its text.
+        The writers of any database may store and flush scripts: the name of a script follows from its text, and
+        clients send the text again after NOSCRIPT.
         """
         if not self.access.has_users:
             return
-        is_script = database == SYSTEM_DATABASE and key.startswith(STORED)
+        is_script = database == SYSTEM_DATABASE and (key.startswith(STORED) or key == FLUSHED)
         if not (is_script and any(map(self.may_use, range(DATABASES)))):
             self._require(Right.WRITE, (_TABLES[database],))
 

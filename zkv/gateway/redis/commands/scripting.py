@@ -129,7 +129,7 @@ def script_exists(c: ScriptContext, *digests: bytes) -> Reply:
     return [int(c.scripts.get(digest.lower()) is not None) for digest in digests]
 
 
-@command("script|flush", -2, no_keys, "Delete all stored scripts", right=WRITE_FUNCTIONS, flags=RUNS_SCRIPT)
+@command("script|flush", -2, no_keys, "Delete all stored scripts", right=WRITE, flags=RUNS_SCRIPT)
 def script_flush(c: ScriptContext, *mode: bytes) -> Reply:
     """SCRIPT FLUSH [ASYNC | SYNC]"""
     if len(mode) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in mode):

@@ -14,7 +14,7 @@ import zkv
 from zkv import errors
 from zkv.cli import main, options
 from zkv.cli.main import EXIT_CODES, run
-from zkv.cli.plans import SavedPlan
+from zkv.cli.plan import SavedPlan
 
 KEY_COMMANDS = ["put", "get", "delete", "incr", "mput", "mget", "scan", "import", "export"]
 CLUSTER_COMMANDS = ["tables", "status", "nodes", "shards", "locate", "ring", "operators", "apply", "tune"]
@@ -197,6 +197,12 @@ def test_node_imports_no_client_and_no_benchmark() -> None:
     loaded = modules_after("from zkv.cli import main; main.app_for('node'); import zkv.server.run")
     assert "zkv.server.node" in loaded
     assert loaded & {"asyncio", "zkv.client", "zkv.sim", "zkv.bench", "zkv.chaos", "zkv.testing"} == set()
+
+
+def test_up_and_gateway_import_no_test_tools() -> None:
+    loaded = modules_after("from zkv.cli import main; main.app_for('up'); main.app_for('gateway')")
+    assert "zkv.local.cluster" in loaded
+    assert "zkv.testing" not in loaded
 
 
 INTERRUPTED_EARLY = """

@@ -16,9 +16,9 @@ import pytest
 import zkv
 from tests.cluster.waits import wait_until
 from tests.processes import is_running
-from zkv.cli import local_gateway
 from zkv.cli import up as up_module
-from zkv.cli.local_cluster import LocalCluster
+from zkv.local import gateway as local_gateway
+from zkv.local.cluster import LocalCluster
 from zkv.server.exit_codes import Exit
 from zkv.testing.ports import ClaimedPorts
 
@@ -171,7 +171,7 @@ def test_signal_during_start_stops_all_processes(tmp_path: Path) -> None:
     script = """if True:
         import signal, sys
         from pathlib import Path
-        from zkv.cli.procfile import Processes
+        from zkv.local.procfile import Processes
         commands = {"first": "kill -TERM $PPID; exec sleep 600", "second": ["sleep", "600"]}
         processes = Processes(commands, Path(), {"PATH": "/usr/bin:/bin"})
         signal.signal(signal.SIGTERM, lambda number, frame: processes.end())

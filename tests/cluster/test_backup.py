@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 import zkv
-from zkv.cli.archive.format import ArchivedTable, read_archive
-from zkv.cli.archive.tables import create_table
+from zkv.backup.format import ArchivedTable, read_archive
+from zkv.backup.tables import create_table
 from zkv.cli.main import run
 from zkv.client.transaction import Transaction
 from zkv.testing import Cluster

@@ -15,10 +15,10 @@ from tests.cluster.waits import wait_until
 from zkv.client.handshakes import NEEDS_KEYS
 from zkv.core.access.rules import Right
 from zkv.core.client.users.requests import grant
+from zkv.local.health import unhealthy_reason
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, make_key_files
 from zkv.testing import Cluster
 from zkv.testing.cluster import Place
-from zkv.testing.health import unhealthy_reason
 from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster

@@ -15,9 +15,10 @@ import pytest
 import zkv
 from tests.cluster.waits import wait_until
 from zkv.client.handshakes import NEEDS_KEYS, OTHER_KEYS, UNKNOWN_KEY
+from zkv.local.ports import is_free
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, make_key_files
 from zkv.testing import Cluster
-from zkv.testing.ports import ClaimedPorts, is_free
+from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster
 

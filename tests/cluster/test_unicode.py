@@ -13,7 +13,7 @@ from zkv.testing import Cluster
 pytestmark = pytest.mark.cluster
 
 ROWS_MIN = 25_000
-STEP = 5  # tests/cli/test_transfer.py imports and exports all of them
+STEP = 5  # tests/cli/test_import_export.py imports and exports all of them
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from tests.fuzz.random_values import RandomValues
 from zkv.checkers.history import Call, from_lines, to_lines
-from zkv.cli.formats import Format, read_lines, write_row
 from zkv.core.client.scan import Scan
 from zkv.core.coordinator.state.state import MapCommand, decode_command
 from zkv.core.protocol.frames import PeerFrame
@@ -17,6 +16,7 @@ from zkv.core.shard import records
 from zkv.core.shard.commands import WriteGroup
 from zkv.core.snapshot.messages import ResumeCredit, SnapshotChunk, SnapshotDigest, SnapshotOffer
 from zkv.errors import BadFrame, InvalidRequest
+from zkv.files.formats import Format, read_lines, write_row
 from zkv.ids import NodeId
 from zkv.storage import recovery, segment_format
 from zkv.storage.disk import Disk

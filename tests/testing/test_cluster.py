@@ -10,8 +10,9 @@ import pytest
 
 from tests.processes import is_running
 from zkv.errors import StartError, Timeout, Unavailable
+from zkv.local.ports import is_free
 from zkv.testing import Cluster, ports
-from zkv.testing.ports import ClaimedPorts, is_free
+from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster
 

@@ -15,8 +15,8 @@ from zkv.chaos.network import Network
 from zkv.chaos.small_disk import SmallDisk
 from zkv.core.client.request import Request
 from zkv.errors import ZkvError
+from zkv.local.health import unhealthy_reason
 from zkv.testing.cluster import Cluster
-from zkv.testing.health import unhealthy_reason
 
 _POLL_S = 0.1
 _LOG_CHARACTERS = 2_000

@@ -10,11 +10,11 @@ import typer
 from msgspec import structs
 
 import zkv
+from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, ArchiveWriter, Header, Rows, read_archive
+from zkv.backup.row_writer import RowWriter
+from zkv.backup.tables import archived_table, create_table, raise_versions, restored_version_floor
+from zkv.backup.users import archived_access, restore_access
 from zkv.cli import options as o
-from zkv.cli.archive.format import ArchivedAccess, ArchivedRow, ArchivedTable, ArchiveWriter, Header, Rows, read_archive
-from zkv.cli.archive.row_writer import RowWriter
-from zkv.cli.archive.tables import archived_table, create_table, raise_versions, restored_version_floor
-from zkv.cli.archive.users import archived_access, restore_access
 from zkv.cli.file_progress import ReportProgress, progress, writing
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import note, print_json

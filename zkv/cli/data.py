@@ -9,12 +9,12 @@ import typer
 
 from zkv import limits
 from zkv.cli import options as o
-from zkv.cli.formats import Format, json_field, write_row, write_tsv
 from zkv.cli.render import data_input, data_output, note, print_bytes, print_json, row_json
 from zkv.core.client import operations
 from zkv.core.client.scan import VersionedRow
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.errors import InvalidRequest, TooLarge
+from zkv.files.formats import Format, json_field, write_row, write_tsv
 
 KeyArgument = Annotated[str, typer.Argument(metavar="KEY", help="Key.")]
 

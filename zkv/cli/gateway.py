@@ -94,7 +94,7 @@ def _possible(listeners: "dict[str, list[Listener]]") -> "dict[str, list[Listene
     """The protocols that are installed. Of MongoDB only free addresses: clients connect to all that are reported."""
     from zkv.gateway.run import warn_in_use
     from zkv.gateway.service import is_installed
-    from zkv.testing.ports import is_free
+    from zkv.local.ports import is_free
 
     found = {name: addresses for name, addresses in listeners.items() if is_installed(name)}
     wanted = found.pop("mongo", [])

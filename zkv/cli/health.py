@@ -7,8 +7,8 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster_view import load_cluster_view
 from zkv.cli.render import print_json
+from zkv.cli.status import load_cluster_view
 from zkv.errors import Timeout, Unavailable
 from zkv.monitoring.problems import missing_parts
 

@@ -6,8 +6,8 @@ from typing import Annotated
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.key_enforcement import enforce as enforce_keys
-from zkv.cli.key_enforcement import processes_of
+from zkv.cli.keys_enforce import enforce as enforce_keys
+from zkv.cli.keys_enforce import processes_of
 from zkv.net.key_rotation import STEPS
 from zkv.net.key_rotation import rotate as rotate_keys
 from zkv.net.keys import ADMIN_FILE, CLIENT_FILE, NODE_FILE, PROCESS_KEYS, add_client_file, make_key_files

@@ -9,11 +9,11 @@ import typer
 from typer.main import get_command
 
 from zkv import __version__, errors
-from zkv.cli.formats import FORMATS_HELP, ROWS_HELP
 from zkv.cli.options import FAILED, UNAVAILABLE, USAGE, add_keys_option
 from zkv.cli.render import note
 from zkv.cli.terminal import escaping_output
 from zkv.core.protocol.connection_string import without_passwords
+from zkv.files.formats import FORMATS_HELP, ROWS_HELP
 from zkv.server.exit_codes import Exit
 
 EXIT_CODES: dict[type[errors.ZkvError], int] = {
@@ -48,7 +48,7 @@ class _Command(NamedTuple):
 
 
 _COMPLETION: Final = "_ZKV_COMPLETE"  # set by a shell that completes a command line
-_KEYS, _CLUSTER, _PROCESSES = "Keys and rows", "Cluster", "Processes, tests and benchmarks"
+_KEYS, _CLUSTER, _PROCESSES, _TOOLS = "Keys and rows", "Cluster", "Processes", "Tests and benchmarks"
 COMMANDS: Final = {
     "put": _Command("data", "put", _KEYS),
     "append": _Command("data", "append", _KEYS),
@@ -58,41 +58,41 @@ COMMANDS: Final = {
     "mput": _Command("data", "mput", _KEYS),
     "mget": _Command("data", "mget", _KEYS, ROWS_HELP),
     "scan": _Command("data", "scan", _KEYS, ROWS_HELP),
-    "watch": _Command("changefeed", "watch", _KEYS),
+    "watch": _Command("watch", "watch", _KEYS),
     "lock": _Command("lock", "lock", _KEYS),
     "transact": _Command("transact", "transact", _KEYS),
-    "import": _Command("transfer", "import_rows", _KEYS, FORMATS_HELP),
-    "export": _Command("transfer", "export_rows", _KEYS, FORMATS_HELP),
+    "import": _Command("import_export", "import_rows", _KEYS, FORMATS_HELP),
+    "export": _Command("import_export", "export_rows", _KEYS, FORMATS_HELP),
     "backup": _Command("backup", "backup", _KEYS),
     "restore": _Command("backup", "restore", _KEYS),
-    "status": _Command("cluster", "status", _CLUSTER),
+    "status": _Command("status", "status", _CLUSTER),
     "health": _Command("health", "health", _CLUSTER),
-    "shards": _Command("cluster", "shards", _CLUSTER),
-    "locate": _Command("cluster", "locate", _CLUSTER),
-    "ring": _Command("cluster", "ring", _CLUSTER),
+    "shards": _Command("status", "shards", _CLUSTER),
+    "locate": _Command("locate", "locate", _CLUSTER),
+    "ring": _Command("ring", "ring", _CLUSTER),
     "tables": _Command("tables", "tables", _CLUSTER),
-    "apply": _Command("plans", "apply", _CLUSTER),
-    "tune": _Command("nodes", "tune", _CLUSTER),
-    "nodes": _Command("nodes", "nodes_app", _CLUSTER),
+    "apply": _Command("plan", "apply", _CLUSTER),
+    "tune": _Command("tune", "tune", _CLUSTER),
+    "nodes": _Command("nodes", "app", _CLUSTER),
     "coordinators": _Command("coordinators", "app", _CLUSTER),
     "recover": _Command("recover", "app", _CLUSTER),
     "operators": _Command("operators", "app", _CLUSTER),
-    "plan": _Command("plans", "app", _CLUSTER),
-    "explain": _Command("nodes", "explain_app", _CLUSTER),
+    "plan": _Command("plan", "app", _CLUSTER),
+    "explain": _Command("explain", "app", _CLUSTER),
     "table": _Command("tables", "app", _CLUSTER),
-    "map": _Command("watch", "app", _CLUSTER),
+    "map": _Command("map", "app", _CLUSTER),
     "user": _Command("users", "user_app", _CLUSTER),
     "role": _Command("users", "role_app", _CLUSTER),
-    "coordinator": _Command("processes", "coordinator", _PROCESSES),
-    "node": _Command("processes", "node", _PROCESSES),
-    "up": _Command("processes", "up", _PROCESSES),
+    "coordinator": _Command("coordinator", "coordinator", _PROCESSES),
+    "node": _Command("node", "node", _PROCESSES),
+    "up": _Command("up", "up", _PROCESSES),
     "keys": _Command("keys", "app", _PROCESSES),
     "gateway": _Command("gateway", "gateway", _PROCESSES),
-    "sim": _Command("sim", "sim", _PROCESSES),
-    "sim-placement": _Command("sim_balance", "sim_placement", _PROCESSES),
-    "chaos": _Command("chaos", "chaos", _PROCESSES),
-    "tour": _Command("tour", "tour", _PROCESSES),
-    "bench": _Command("bench", "app", _PROCESSES),
+    "sim": _Command("sim", "sim", _TOOLS),
+    "sim-placement": _Command("sim_placement", "sim_placement", _TOOLS),
+    "chaos": _Command("chaos", "chaos", _TOOLS),
+    "tour": _Command("tour", "tour", _TOOLS),
+    "bench": _Command("bench", "app", _TOOLS),
 }
 
 

@@ -7,9 +7,9 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster_view import load_cluster_view
 from zkv.cli.nodes import WITHIN_S, WithinOption
 from zkv.cli.render import note, print_json, show_rows
+from zkv.cli.status import load_cluster_view
 from zkv.core.client import admin
 from zkv.errors import NotPossible, Timeout, Unavailable
 

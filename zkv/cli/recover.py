@@ -8,8 +8,8 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster_view import load_cluster_view
 from zkv.cli.recover_map import recover_map
+from zkv.cli.status import load_cluster_view
 from zkv.core.client import admin
 from zkv.core.coordinator.operators.recovery import lost_voters, needs_recovery, recovery_reject_reason
 from zkv.core.shardmap.shard_map import ShardMap

@@ -7,8 +7,8 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import BinaryIO, TextIO
 
-from zkv.cli.formats import json_field
 from zkv.cli.terminal import escaped, unescaped_output
+from zkv.files.formats import json_field
 
 _GAP = "  "  # between two columns
 

@@ -5,9 +5,8 @@ from typing import Annotated, Literal
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.cluster import show_shards, table_named
-from zkv.cli.cluster_view import load_cluster_view
 from zkv.cli.render import print_json, show_rows
+from zkv.cli.status import load_cluster_view, show_shards, table_named
 from zkv.monitoring.cluster_view import Row
 
 app = typer.Typer(help="Create, drop, split, merge and show tables.", no_args_is_help=True)

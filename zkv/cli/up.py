@@ -1,39 +1,78 @@
 """`zkv up`: check ports and data directory, run the processes, print the cluster when it serves, and stop it."""
 
-import fcntl
 import os
 import shlex
 import shutil
 import signal
 import sys
-import tempfile
 import time
 from collections.abc import Mapping
 from pathlib import Path
 from types import FrameType
-from typing import TextIO
+from typing import Annotated
+
+import typer
 
 import zkv
-from zkv.cli.cluster_view import load_cluster_view
-from zkv.cli.local_cluster import HOST, LocalCluster
-from zkv.cli.local_gateway import EXAMPLES, GATEWAY, LocalGateway
-from zkv.cli.options import TABLE
-from zkv.cli.procfile import Command, Processes, read_procfile
+from zkv.cli.options import HOSTS_VARIABLE, TABLE, AllowHostOption
 from zkv.cli.render import note, show_table
+from zkv.cli.status import load_cluster_view
 from zkv.errors import ConditionFailed, StartError, ZkvError
+from zkv.local.cluster import HOST, LocalCluster
+from zkv.local.data_dir import lock_data_dir
+from zkv.local.gateway import EXAMPLES, GATEWAY, LocalGateway
+from zkv.local.health import serves
+from zkv.local.ports import check_ports
+from zkv.local.procfile import Command, Processes, read_procfile
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, VARIABLE, add_client_file, make_key_files
-from zkv.server.settings import without_settings
-from zkv.storage.data_dir import make_private
-from zkv.testing.health import serves
-from zkv.testing.ports import is_free
+from zkv.server.settings import (
+    without_settings,
+)
 
+_PORT = 7400
 _POLL_S = 0.2
 _WARNING_S = 30.0
 _KEY, _VALUE = b"greeting", b"hello from zkv"
 _SHOWN_BYTES = 60
 
 
-def run_cluster(
+def up(
+    procfile: Annotated[
+        Path | None, typer.Option(exists=True, dir_okay=False, help="Run the processes of this Procfile instead.")
+    ] = None,
+    data: Annotated[
+        Path | None, typer.Option(metavar="DIR", help="Parent of the data directories; default: `data`.")
+    ] = None,
+    port: Annotated[int, typer.Option(metavar="BASE", min=1, max=65_485, help="First port.")] = _PORT,
+    ha: Annotated[bool, typer.Option("--ha", help="Run three coordinators and five nodes.")] = False,
+    gateway: Annotated[
+        bool, typer.Option("--gateway/--no-gateway", help="Also serve HTTP and other protocols, where ports are free.")
+    ] = True,
+    secure: Annotated[
+        bool,
+        typer.Option(
+            "--secure", help="Accept only clients with keys. The first start makes them in the data directory."
+        ),
+    ] = False,
+    allow_host: AllowHostOption = None,
+) -> None:
+    """Run a coordinator and three nodes on this machine until Ctrl-C.
+
+    Example: zkv up --data /tmp/second --port 7500
+    Example: zkv up --ha
+    Example: zkv up --secure
+    """
+    if procfile is not None:
+        procfile = procfile.with_name("Procfile.ha").absolute() if ha else procfile.absolute()
+    default = Path("data") if procfile is None else procfile.parent / "data"
+    directory = (default / "ha" if ha else default) if data is None else data
+    cluster = LocalCluster(port, ha)
+    if allow_host:
+        os.environ[HOSTS_VARIABLE] = " ".join(allow_host)  # so that the gateway of a Procfile gets it, too
+    raise typer.Exit(_run_cluster(cluster, directory.absolute(), procfile, with_gateway=gateway, secure=secure))
+
+
+def _run_cluster(
     cluster: LocalCluster,
     data: Path,
     procfile: Path | None = None,
@@ -46,9 +85,9 @@ def run_cluster(
     `procfile`: run its commands, which must start the same processes. `secure`: make keys if there are none. A data
     directory with keys is always secured.
     """
-    lock = _lock_data_dir(data)
+    lock = lock_data_dir(data)
     try:
-        _check_ports(cluster.ports)
+        check_ports(cluster.ports, HOST)
         if secure and not (data / ADMIN_FILE).exists():
             make_key_files(data)
         add_client_file(data)
@@ -150,7 +189,7 @@ class _Run:
         names = ["shard", "table", "range", "leader", "replicas"]
         show_table(names, [[row[name] for name in names] for row in view.shard_rows()])
         print(f"\n{text} Next commands to try:\n")
-        is_default = self._cluster == LocalCluster(7400)
+        is_default = self._cluster == LocalCluster(_PORT)
         option = "" if is_default else f" --address {','.join(self._coordinators)}"
         option += f" --keys {shlex.quote(str(_from_here(self._keys)))}" if self._keys is not None else ""
         commands = ("get greeting", "locate greeting", "status") if has_table else (f"table create {TABLE}", "status")
@@ -191,37 +230,3 @@ def _own_command(name: str) -> str:
 
 def _from_here(path: Path) -> Path:
     return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
-
-
-def _lock_data_dir(data: Path) -> TextIO:
-    """Create the directory, check that it is writable, and lock it. Close the file to release the lock."""
-    try:
-        data.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with tempfile.TemporaryFile(dir=data):
-            lock = (data / "up.lock").open("w")
-        if all(map(_is_of_cluster, data.iterdir())):  # else only the directories of the processes become private
-            make_private(data)
-    except OSError as error:
-        advice = "make it writable for this user, or choose another --data"
-        raise StartError(f"cannot write in {data}: {error.strerror}", advice=advice) from error
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        lock.close()
-        raise StartError(
-            f"{data} is in use by another `zkv up`", advice="stop that cluster, or choose another --data and --port"
-        ) from None
-    return lock
-
-
-def _is_of_cluster(path: Path) -> bool:
-    """Whether `zkv up` or one of its processes has made the file or directory."""
-    marks = ("identity.json", "up.lock")
-    return path.name == "up.lock" or path.suffix == ".keys" or any(os.access(path / name, os.F_OK) for name in marks)
-
-
-def _check_ports(ports: list[int]) -> None:
-    used = [str(port) for port in sorted(ports) if not is_free(port, HOST)]
-    if used:
-        what = f"port {used[0]} is" if len(used) == 1 else f"ports {', '.join(used)} are"
-        raise StartError(f"{what} already in use on {HOST}", advice="free the ports, or choose another --port")

@@ -21,12 +21,12 @@ from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NoSuchTable, StartError, Timeout, ZkvError
+from zkv.local.health import serves, unhealthy_reason
+from zkv.local.process_reaper import ProcessReaper
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, PROCESS_KEYS, make_key_files
 from zkv.server.settings import without_settings
 from zkv.testing.gateway import Gateway, replica_set_uri
-from zkv.testing.health import serves, unhealthy_reason
 from zkv.testing.ports import ClaimedPorts
-from zkv.testing.process_reaper import ProcessReaper
 
 COORDINATOR = "coordinator"  # the name of the first one; the others have a number appended
 

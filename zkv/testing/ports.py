@@ -7,13 +7,13 @@ the port of a node that is being restarted.
 import fcntl
 import os
 import random
-import socket
 import tempfile
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
 from zkv.errors import StartError
+from zkv.local.ports import is_free
 
 _FIRST, _LAST = 20_000, 32_000
 
@@ -71,16 +71,3 @@ class ClaimedPorts:
         for lock in locks:
             os.close(lock)
         return []
-
-
-def is_free(port: int, host: str = "127.0.0.1") -> bool:
-    """Whether a server could listen on the port now."""
-    with socket.socket() as probe:
-        # As libzmq does: a port is free although its last connections are in TIME_WAIT.
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((host, port))
-            probe.listen(1)
-        except OSError:
-            return False
-    return True

@@ -1,0 +1,85 @@
+"""The file format of backups: what is written is read again, and every damage is found."""
+
+import io
+from itertools import chain, pairwise
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from zkv.backup.format import ArchivedRow, ArchivedTable, ArchiveWriter, Header, read_archive
+from zkv.cli.file_progress import writing
+from zkv.core.shardmap.messages import Partitioner
+from zkv.errors import InvalidRequest
+
+TABLES = (
+    ArchivedTable("default", Partitioner.HASH, 0, b"", 12, ()),
+    ArchivedTable("shop", Partitioner.RANGE, 3, b"/", 0, (b"m",)),
+)
+HEADER = Header(1_800_000_000, 42, TABLES)
+PIECES = (
+    (0, (ArchivedRow(b"a", b"1", 7, 0), ArchivedRow(b"b", b"", 42, 1_500))),
+    (1, (ArchivedRow(b"\xff", b"\0" * 300, 1, 0),)),
+)
+
+
+def archive() -> bytes:
+    file = io.BytesIO()
+    writer = ArchiveWriter(file, HEADER)
+    for table, rows in PIECES:
+        writer.write(table, rows)
+    writer.close()
+    return file.getvalue()
+
+
+def read(data: bytes) -> list[tuple[int, tuple[ArchivedRow, ...]]]:
+    header, pieces = read_archive(io.BytesIO(data))
+    assert header == HEADER
+    return [(piece.table, piece.rows) for piece in pieces]
+
+
+def test_archive_returns_tables_and_rows() -> None:
+    assert read(archive()) == list(PIECES)
+
+
+@given(st.integers(0, len(archive()) - 1))
+@settings(max_examples=60, deadline=None, derandomize=True)
+def test_cut_archive_is_refused(size: int) -> None:
+    with pytest.raises(InvalidRequest):
+        read(archive()[:size])
+
+
+@given(st.integers(0, len(archive()) - 1), st.integers(1, 255))
+@settings(max_examples=60, deadline=None, derandomize=True)
+def test_changed_byte_is_found(place: int, change: int) -> None:
+    data = bytearray(archive())
+    data[place] ^= change
+    with pytest.raises(InvalidRequest):
+        read(bytes(data))
+
+
+def test_missing_piece_is_found() -> None:
+    whole = archive()
+    starts = [len(b"zkv backup 1\n")]
+    while starts[-1] < len(whole):
+        starts.append(starts[-1] + 8 + int.from_bytes(whole[starts[-1] : starts[-1] + 4], "big"))
+    pieces = [whole[first:last] for first, last in pairwise(starts)]
+    assert len(pieces) == 4
+    shortened = whole[: starts[0]] + bytes(chain(pieces[0], pieces[2], pieces[3]))
+    with pytest.raises(InvalidRequest, match="piece 2 has another checksum"):
+        read(shortened)
+
+
+def test_other_file_is_named() -> None:
+    with pytest.raises(InvalidRequest, match="not a backup"):
+        read(b"key\tvalue\n" * 100)
+    with pytest.raises(InvalidRequest, match="another format version"):
+        read(archive().replace(b"backup 1", b"backup 2"))
+
+
+def test_error_for_a_missing_folder_names_the_file_as_given(tmp_path: Path) -> None:
+    path = str(tmp_path / "no-such-folder" / "monday.zkv")
+    with pytest.raises(FileNotFoundError) as raised, writing(path):
+        pass
+    assert raised.value.filename == path

@@ -1,0 +1,1 @@
+"""Backups: their file format, and how tables, rows and users are read and restored."""

@@ -1,0 +1,55 @@
+"""Writes the rows of a backup with many requests in flight."""
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from zkv.backup.format import ArchivedRow
+from zkv.client.callback_client import CallbackClient
+from zkv.core.client import operations as ops
+from zkv.core.client.request import Request
+from zkv.errors import ZkvError
+
+_OUTSTANDING: Final = 16  # pieces of up to 1,000 rows; their size bounds the memory
+_OUTSTANDING_WITH_TTL: Final = 1_000  # single rows
+
+
+class RowWriter:
+    """Writes rows. `failure` is the first error; then no more rows are written."""
+
+    def __init__(self, driver: CallbackClient, is_interrupted: Callable[[], bool]) -> None:
+        self.failure: ZkvError | None = None
+        self._driver = driver
+        self._is_interrupted = is_interrupted
+        self._open_pieces = 0
+
+    @property
+    def stops(self) -> bool:
+        """Whether no more rows should be written."""
+        return self.failure is not None or self._is_interrupted()
+
+    def write(self, table: str, rows: Iterable[ArchivedRow]) -> None:
+        """Write the rows of one piece. Returns before they are acknowledged."""
+        plain: dict[bytes, bytes] = {}
+        for row in rows:
+            if row.ttl_ms:
+                self._submit(ops.put(row.key, row.value, table=table, ttl_s=row.ttl_ms / 1_000), _OUTSTANDING_WITH_TTL)
+            else:
+                plain[row.key] = row.value
+        if plain:
+            self._submit(ops.mput(plain, table=table), _OUTSTANDING)
+
+    def finish(self) -> None:
+        """Wait for all acknowledgements. Raises the first error."""
+        self._driver.drain()
+        if self.failure is not None:
+            raise self.failure
+
+    def _submit(self, request: Request[object], outstanding_max: int) -> None:
+        while self._driver.outstanding >= outstanding_max and not self.stops:
+            self._driver.turn()
+        self._driver.submit(request, self._done)
+        self._driver.turn(most_ms=0)
+
+    def _done(self, result: object) -> None:
+        if isinstance(result, ZkvError) and self.failure is None:
+            self.failure = result

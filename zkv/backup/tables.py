@@ -1,0 +1,97 @@
+"""Converts tables of a snapshot into their descriptions in a backup, and creates tables from these."""
+
+from collections.abc import Sequence
+from secrets import randbits
+
+import zkv
+from zkv import limits
+from zkv.backup.format import ArchivedTable, Header
+from zkv.core.client import admin
+from zkv.core.client.request import WRITE, AtomicRequest
+from zkv.core.client.transactions.open_snapshot import ShardPin
+from zkv.core.shard.atomic_batch import RaiseVersion
+from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.recovery import COUNTER_STEP
+from zkv.core.shardmap.creation_options import delimiter_of, replicas_grow
+from zkv.core.shardmap.messages import Partitioner, TableInfo
+from zkv.core.shardmap.partitioner import partition_key
+
+_VERSIONS_PER_S = 100_000  # more than one shard gives
+
+
+def archived_table(info: TableInfo, pins: Sequence[ShardPin]) -> ArchivedTable:
+    """Describe a table with its present shards."""
+    is_range = info.partitioner == Partitioner.RANGE
+    splits = tuple([pin.info.start for pin in pins[1:]]) if is_range else ()
+    while sum(map(len, splits)) > limits.SPLIT_POINTS_BYTES_MAX:
+        splits = splits[1::2]
+    return ArchivedTable(
+        info.name,
+        info.partitioner,
+        0 if replicas_grow(info.nonce) else info.replicas,
+        delimiter_of(info.nonce),
+        0 if is_range else len(pins),
+        splits,
+    )
+
+
+def create_table(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> None:
+    """Create the table with its options."""
+    request = admin.create_table(
+        table.name,
+        randbits(62),
+        partitioner="range" if table.partitioner == Partitioner.RANGE else "hash",
+        replicas=table.replicas or None,
+        shards=table.shards or None,
+        splits=table.splits,
+        delimiter=table.delimiter or None,
+        is_restored=True,
+    )
+    client.ask(request, timeout_s=timeout_s).result()
+
+
+def restored_version_floor(header: Header, now_s: int) -> int:
+    """A version above all that the cluster may have given since the backup. That cluster may be lost."""
+    return header.newest + COUNTER_STEP + max(now_s - header.created_s, 0) * _VERSIONS_PER_S
+
+
+def raise_versions(client: zkv.Client, name: str, newest: int, timeout_s: float) -> None:
+    """Let all later versions in the table be above `newest`.
+
+    Otherwise `if_version` with a version from before the restore could match a row that was written after the restore.
+    """
+    done: dict[int, int] = {}  # shard -> its range version
+    while True:
+        shards = _shards(client, name)
+        if done == {info.shard: info.range_version for info in shards}:
+            return
+        requests = [_raise(name, key, newest) for key in keys_in(shards)]
+        for future in [client.ask(request, timeout_s=timeout_s) for request in requests]:
+            future.result()
+        done = {info.shard: info.range_version for info in shards}
+
+
+def keys_in(shards: Sequence[ShardDescriptor]) -> list[bytes]:
+    """A key of each shard of a table."""
+    if shards[0].partitioner == Partitioner.RANGE:
+        return [info.start or b"\0" for info in shards]
+    found: dict[int, bytes] = {}
+    number = 0
+    while len(found) < len(shards):
+        key = b"%d" % number
+        place = partition_key(Partitioner.HASH, key)
+        found.setdefault(next(info.shard for info in shards if info.owns(place)), key)
+        number += 1
+    return list(found.values())
+
+
+def _shards(client: zkv.Client, name: str) -> list[ShardDescriptor]:
+    shard_map = client.shard_map()
+    table = next((info.table for info in shard_map.tables if info.name == name), None)
+    return sorted([info for info in shard_map.shards if info.table == table], key=lambda info: info.start)
+
+
+def _raise(name: str, key: bytes, newest: int) -> AtomicRequest[object]:
+    operation = (RaiseVersion(key, newest),)
+    return AtomicRequest(WRITE, name, MAJORITY, operation, lambda raw, _: raw, len(key) + OPERATION_BYTES)

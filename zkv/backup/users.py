@@ -1,0 +1,65 @@
+"""The users and roles of a backup: read from a cluster, compared with those of another, and written to it."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec import structs
+
+import zkv
+from zkv.backup.format import ArchivedAccess
+from zkv.core.access.changes import find_user, grants_of
+from zkv.core.access.rules import AccessPolicy
+from zkv.core.client.request import AdminRequest
+from zkv.core.client.users import requests
+from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
+
+_ADVICE: Final = "--no-users leaves out users and roles"
+
+
+def archived_access(client: zkv.Client) -> ArchivedAccess | None:
+    """The users and roles of the cluster. None: there are some, and this client may not read their verifiers."""
+    try:
+        policy = client.access_rules().policy
+    except AccessDeniedError:
+        return None
+    except ZkvError as error:
+        error.advice = _ADVICE
+        raise
+    if policy.users and not policy.secret:
+        return None
+    names = {role.name for role in policy.roles}  # a user keeps the name of a removed role
+    users = [structs.replace(user, roles=tuple(filter(names.__contains__, user.roles))) for user in policy.users]
+    return ArchivedAccess(tuple(users), policy.roles)
+
+
+def restore_access(client: zkv.Client, access: ArchivedAccess, *, replace: bool) -> None:
+    """Create the roles and users, and keep others. Raises InvalidRequest without `replace` if one differs."""
+    if not access.users and not access.roles:
+        return
+    try:
+        present = client.access_rules().policy
+        differing = [] if replace else list(_differing(present, access))
+        for change in () if differing else _changes(present, access):
+            client.ask(change).result()
+    except ZkvError as error:
+        error.advice = _ADVICE
+        raise
+    if differing:
+        what = f"the cluster has other users or roles with names of the backup: {', '.join(differing)}"
+        raise InvalidRequest(what, advice=f"--replace overwrites them, {_ADVICE}")
+
+
+def _differing(present: AccessPolicy, access: ArchivedAccess) -> Iterator[str]:
+    yield from (f"role {role.name}" for role in access.roles if grants_of(present, role.name) not in ((), role.grants))
+    yield from (f"user {user.name}" for user in access.users if find_user(present, user.name) not in (None, user))
+
+
+def _changes(present: AccessPolicy, access: ArchivedAccess) -> Iterator[AdminRequest[None]]:
+    for role in access.roles:
+        grants = grants_of(present, role.name)
+        yield from (requests.restore_grant(role.name, one) for one in role.grants if one not in grants)
+        yield from (requests.revoke(role.name, one.right, one.tables) for one in grants if one not in role.grants)
+    for user in access.users:
+        known = find_user(present, user.name)
+        if known != user:
+            yield requests.restore_user(user, is_new=known is None)

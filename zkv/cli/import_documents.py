@@ -1,0 +1,82 @@
+"""`zkv import --documents`: insert the documents of a file, and report the lines that were refused."""
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import Final
+
+import typer
+
+from zkv.cli import options as o
+from zkv.cli.interrupts import InterruptFlag
+from zkv.cli.render import data_output, note, print_json
+from zkv.errors import InvalidRequest, ZkvError
+from zkv.files.documents import DocumentLine
+
+_BATCH: Final = 1_000
+_DRY_RUN_ROWS: Final = 10
+_ERRORS_SHOWN: Final = 100
+
+
+def import_documents(
+    lines: Iterable[DocumentLine], target: str, address: str, timeout_s: float, *, as_json: bool, dry_run: bool
+) -> None:
+    """Insert the documents. Those that are refused are reported with their lines."""
+    database, _, collection = target.partition(".")
+    if not database or not collection:
+        raise InvalidRequest(f"{target!r} is no collection", advice="use DATABASE.COLLECTION, such as shop.people")
+    if dry_run:
+        _show(islice(lines, _DRY_RUN_ROWS))
+        return
+    from zkv.client.documents import new_store, run
+    from zkv.documents.store.collection import Namespace
+
+    stored = 0
+    errors: list[tuple[int, str]] = []
+    unread, store = iter(lines), new_store()
+    interruption = InterruptFlag()
+    try:
+        with o.connected(address, timeout_s) as client, interruption:
+            while not interruption.is_set and (batch := list(islice(unread, _BATCH))):
+                errors += [(line.number, line.fault) for line in batch if line.fault]
+                valid = [line for line in batch if not line.fault]
+                documents = [line.document for line in valid]
+                answer = run(client, store.insert(Namespace(database, collection), documents, ordered=False))
+                stored += answer["n"]
+                errors += [(valid[one["index"]].number, one["errmsg"]) for one in answer.get("writeErrors", ())]
+    except ZkvError:
+        if stored:
+            _report(stored, sorted(errors), as_json=as_json)
+        raise
+    _report(stored, sorted(errors), as_json=as_json)
+    if interruption.is_set:
+        raise typer.Exit(o.INTERRUPTED)
+    if errors:
+        raise typer.Exit(o.FAILED)
+
+
+def _show(lines: Iterable[DocumentLine]) -> None:
+    """Print documents as they would be stored."""
+    from bson import json_util
+
+    output, has_fault = data_output(), False
+    for line in lines:
+        if line.fault:
+            has_fault = True
+            note(f"line {line.number}: {line.fault}")
+        else:
+            output.write(json_util.dumps(line.document, ensure_ascii=False).encode() + b"\n")
+    output.flush()
+    if has_fault:
+        raise typer.Exit(o.FAILED)
+
+
+def _report(stored: int, errors: list[tuple[int, str]], *, as_json: bool) -> None:
+    if as_json:
+        lines = [{"line": number, "why": reason} for number, reason in errors]
+        print_json({"rows": stored, "refused": len(errors), "lines": lines})
+        return
+    note(f"{stored:,} documents imported, {len(errors):,} lines rejected")
+    for number, reason in errors[:_ERRORS_SHOWN]:
+        note(f"line {number}: {reason}")
+    if len(errors) > _ERRORS_SHOWN:
+        note(f"{len(errors) - _ERRORS_SHOWN:,} more errors (use --json to list them)")

@@ -1,0 +1,171 @@
+"""`zkv import` and `zkv export`: copy many rows between a file and a table."""
+
+from contextlib import AbstractContextManager, nullcontext
+from itertools import islice
+from pathlib import Path
+from typing import Annotated, BinaryIO
+
+import typer
+
+from zkv.cli import options as o
+from zkv.cli.file_progress import counted, progress, writing
+from zkv.cli.import_documents import import_documents
+from zkv.cli.interrupts import InterruptFlag
+from zkv.cli.render import data_input, data_output, note, print_json
+from zkv.client.callback_client import CallbackClient
+from zkv.errors import InvalidRequest
+from zkv.files.documents import read_documents
+from zkv.files.formats import Format, Reading, format_of, read_lines, write_row, write_tsv
+from zkv.files.loader import Loader
+from zkv.files.polled_input import polled
+
+_ERRORS_SHOWN = 100
+_DRY_RUN_ROWS = 10
+_TIMEOUT_S = 30.0
+
+
+def import_rows(
+    path: Annotated[str, typer.Argument(metavar="[FILE]", help="Input file; default: stdin (`-`).")] = "-",
+    form: Annotated[
+        Format | None,
+        typer.Option("--format", "-f", help="Format of the rows; default: by the name of the file, or else tsv."),
+    ] = None,
+    table: o.TableOption = o.TABLE,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = _TIMEOUT_S,
+    as_json: o.JsonOption = False,
+    key: Annotated[
+        str | None,
+        typer.Option(help="Column or field of the key. The others become a JSON object as the value.", metavar="NAME"),
+    ] = None,
+    header: Annotated[
+        bool | None, typer.Option("--header/--no-header", help="Whether the first row of a csv file has titles.")
+    ] = None,
+    delimiter: Annotated[
+        str | None,
+        typer.Option(help="Delimiter of a csv file: comma, semicolon, tab, pipe or a character.", metavar="NAME"),
+    ] = None,
+    encoding: Annotated[
+        str | None,
+        typer.Option(help="Encoding, such as cp1252 or utf-16. `binary` keeps the bytes of each row.", metavar="NAME"),
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the first rows and write nothing.")] = False,
+    documents: Annotated[
+        str | None,
+        typer.Option(help="Store each row as a document of this collection.", metavar="DATABASE.COLLECTION"),
+    ] = None,
+) -> None:
+    """Write the rows of a file to a table, or to a collection of documents.
+
+    The exit code is 1 if a line was rejected, and 2 if an option must say how to read the file. After Ctrl-C, the
+    reported number of rows is the number of rows written from the start of the file.
+
+    Example: zkv import names.tsv --table names
+    Example (csv from Excel): zkv import users.csv --key email --dry-run
+    Example (documents): zkv import people.csv --documents shop.people
+    """
+    form = format_of(path) if form is None else form
+    reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key)
+    _check_options(form, reading)
+    if documents is not None:
+        if table != o.TABLE:
+            raise InvalidRequest("--table and --documents exclude each other", advice="give one of them")
+        with _reading(path) as source, progress("documents imported", source, _size(path)) as report:
+            rows = counted(read_documents(source, form, reading), report)
+            import_documents(rows, documents, address, timeout, as_json=as_json, dry_run=dry_run)
+        return
+    if dry_run:
+        _show_first_rows(path, form, reading, as_json=as_json)
+        return
+    with _reading(path) as source, CallbackClient(address, timeout_s=timeout) as driver:
+        driver.ready()
+        interruption = InterruptFlag()
+        loader = Loader(driver, table, lambda: interruption.is_set)
+        with interruption, progress("rows imported", source, _size(path)) as report:
+            lines = read_lines(polled(source, driver, loader.send, loader.stops), form, reading)
+            loader.load(counted(lines, report))
+            if interruption.is_set:
+                note("zkv: waiting for the requests in flight; press Ctrl-C again to stop immediately")
+            loader.finish()
+    _report(loader, as_json=as_json)
+    if loader.failure is not None:
+        raise loader.failure
+    if loader.refusal is not None:
+        raise _refused(loader.refusal, loader.stored)
+    if interruption.is_set:
+        raise typer.Exit(o.INTERRUPTED)
+    if loader.rejected:
+        raise typer.Exit(o.FAILED)
+
+
+def _check_options(form: Format, reading: Reading) -> None:
+    """Raises InvalidRequest if an option does not apply to the format."""
+    if form is not Format.csv and (reading.delimiter is not None or reading.header is not None):
+        raise InvalidRequest("--delimiter and --header apply to csv files", advice="add --format csv")
+    if form is Format.tsv and reading.key is not None:
+        raise InvalidRequest("--key applies to csv and jsonl files", advice="add --format csv or --format jsonl")
+
+
+def _show_first_rows(path: str, form: Format, reading: Reading, *, as_json: bool) -> None:
+    """Print the first rows as they would be stored, in the form of `zkv scan`."""
+    write = write_row(Format.jsonl) if as_json else write_tsv
+    with _reading(path) as source:
+        lines = list(islice(read_lines(source, form, reading), _DRY_RUN_ROWS))
+    output = data_output()
+    output.writelines(write(line.key, line.value) for line in lines if not line.fault)
+    output.flush()
+    faults = [line for line in lines if line.fault]
+    for line in faults:
+        note(f"line {line.number}: {line.fault}")
+    if faults:
+        raise typer.Exit(o.FAILED)
+
+
+def _refused(refusal: InvalidRequest, stored: int) -> typer.Exit:
+    """Print why the file cannot be read further, and return the exit."""
+    written = f"{stored:,} rows before it were written" if stored else "nothing was written"
+    note(f"zkv: {refusal.what}; {written}; {refusal.advice}")
+    return typer.Exit(o.USAGE)
+
+
+def _report(loader: Loader, *, as_json: bool) -> None:
+    errors = sorted(loader.errors)
+    if as_json:
+        lines = [{"line": number, "why": reason} for number, reason in errors]
+        print_json({"rows": loader.stored, "refused": loader.rejected, "lines": lines})
+    elif loader.refusal is None or loader.stored or loader.rejected:
+        note(f"{loader.stored:,} rows imported, {loader.rejected:,} lines rejected")
+        for number, reason in errors[:_ERRORS_SHOWN]:
+            note(f"line {number}: {reason}")
+        if loader.rejected > _ERRORS_SHOWN:
+            note(f"{loader.rejected - _ERRORS_SHOWN:,} more errors (use --json to list them)")
+
+
+def export_rows(
+    path: Annotated[str, typer.Argument(metavar="[FILE]", help="Output file; default: stdout (`-`).")] = "-",
+    form: Annotated[Format, typer.Option("--format", "-f", help="Format of the rows.")] = Format.tsv,
+    prefix: Annotated[str | None, typer.Option(help="Export only keys with this prefix.", metavar="TEXT")] = None,
+    table: o.TableOption = o.TABLE,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = _TIMEOUT_S,
+) -> None:
+    """Write the rows of a table to a file or stdout.
+
+    Hash tables have no defined order. An existing file is replaced only after a complete export.
+
+    Example: zkv export --table names | sort > names.tsv
+    """
+    write, key_prefix = write_row(form), None if prefix is None else o.argument_bytes(prefix)
+    with o.connected(address, timeout) as client:
+        rows = client.scan(prefix=key_prefix, table=table)
+        with writing(path) as target, progress("rows exported", None, None) as report:
+            target.writelines(write(key, value) for key, value in counted(rows, report))
+            target.flush()
+
+
+def _reading(path: str) -> AbstractContextManager[BinaryIO]:
+    return nullcontext(data_input()) if path == "-" else Path(path).open("rb")
+
+
+def _size(path: str) -> int | None:
+    return None if path == "-" or not Path(path).is_file() else Path(path).stat().st_size

@@ -1,0 +1,159 @@
+"""Encodes and decodes rows as csv (RFC 4180).
+
+`zkv export` writes two columns without a header, and invalid UTF-8 unchanged. `DLE b` before a key states that the row
+has exactly these bytes, if an import could take it for text in another encoding.
+"""
+
+import csv
+import io
+import json
+from collections.abc import Callable, Iterator
+from typing import Literal, NamedTuple
+
+from zkv import limits
+from zkv.errors import InvalidRequest
+from zkv.files.csv_layout import Layout, has_content, has_titles, layout_of
+from zkv.files.encoding import BINARY, HEAD_BYTES
+from zkv.files.row import (
+    EXACT,
+    Line,
+    Reading,
+    check_encoding,
+    check_title,
+    has_control_characters,
+    has_other_encoding,
+    lines_of,
+)
+
+_FIELD_CHARACTERS_MAX = 2 * limits.VALUE_BYTES_MAX
+_EXACT_TEXT = EXACT.decode()
+
+
+class _Record(NamedTuple):
+    """The fields of one row, or the reason why there are none."""
+
+    number: int
+    fields: list[str]
+    fault: str = ""
+
+
+def write_csv(key: bytes, value: bytes) -> bytes:
+    """Return the row as a line from which an import restores exactly these bytes."""
+    name, text = _text(key), _text(value)
+    if has_other_encoding(key, value) or key.startswith(EXACT):
+        name = _EXACT_TEXT + name
+    out = io.StringIO()
+    # Quotes show that another delimiter is part of the text, and that titles are a row.
+    has_delimiter = any(one in name or one in text for one in ";\t|") or text.startswith(" ")
+    needs_quotes = has_delimiter or has_titles(name, text) or name == "sep="
+    # The line end of RFC 4180. With "\n", Python 3.11 does not quote a lone "\r" and then splits the line there.
+    quoting: Literal[0, 1] = csv.QUOTE_ALL if needs_quotes else csv.QUOTE_MINIMAL
+    csv.writer(out, lineterminator="\r\n", quoting=quoting).writerow((name, text))
+    return _bytes(out.getvalue())
+
+
+def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
+    """Yield the rows. Raises InvalidRequest if the file as a whole is ambiguous."""
+    csv.field_size_limit(_FIELD_CHARACTERS_MAX)
+    head = source.peek()
+    layout = layout_of(_text(head), reading, is_whole=len(head) < HEAD_BYTES)
+    if reading.key is None and reading.header is None:
+        check_title(head, b",;\t", "delete it, or use --no-header to import it")
+    is_checked = reading.encoding != BINARY and not has_control_characters(head)
+    text = io.TextIOWrapper(source, encoding="utf-8", errors="surrogateescape", newline="")
+    for _ in range(layout.skipped):
+        text.readline()
+    records = _records(text, layout)
+    to_line = _row_reader(records, reading) if layout.has_header else _pair
+    for record in records:
+        if record.fault:
+            yield Line(record.number, b"", b"", record.fault)
+        elif has_content(record.fields):
+            line = to_line(record)
+            yield check_encoding(line) if is_checked else line
+
+
+def _pair(record: _Record) -> Line:
+    """Return a row of two columns: key and value."""
+    number, fields, _ = record
+    if len(fields) < 2 or any(fields[2:]):
+        return Line(number, b"", b"", f"{len(fields)} columns; expected 2")
+    return Line(number, _bytes(fields[0].removeprefix(_EXACT_TEXT)), _bytes(fields[1]))
+
+
+def _row_reader(records: Iterator[_Record], reading: Reading) -> Callable[[_Record], Line]:
+    """Read the header and return the function that makes a row. Raises InvalidRequest if the header does not fit."""
+    first = next((record for record in records if has_content(record.fields) or record.fault), _Record(1, []))
+    header = first.fields
+    if reading.key is None or not header:
+        return _pair
+    _check_text(first, reading)
+    columns = [name.strip() for name in header]
+    while columns and not columns[-1]:
+        columns.pop()
+    names = ", ".join(columns)
+    if reading.key and reading.key not in columns:
+        raise InvalidRequest(
+            f"the first row has no column {reading.key!r}: {names}", advice="use --key with one of them"
+        )
+    if len(set(columns)) != len(columns):
+        raise InvalidRequest(f"the header has a column twice: {names}", advice="rename one of them in the file")
+
+    def to_line(record: _Record) -> Line:
+        number, fields, _ = record
+        if any(fields[len(columns) :]) or len(fields) < len(columns):
+            return Line(number, b"", b"", f"{len(fields)} columns; the header has {len(columns)}")
+        row = dict(zip(columns, fields, strict=False))
+        key = row.pop(reading.key) if reading.key else "-"
+        try:
+            return Line(number, _bytes(key), json.dumps(row, ensure_ascii=False).encode())
+        except UnicodeEncodeError:
+            _check_text(record, reading)
+            return Line(number, b"", b"", "a JSON object cannot have invalid UTF-8")
+
+    return to_line
+
+
+def _check_text(record: _Record, reading: Reading) -> None:
+    """Raises InvalidRequest if the row looks like text in an encoding other than UTF-8."""
+    if reading.encoding != BINARY:
+        check_encoding(Line(record.number, b"", _bytes(" ".join(record.fields))))
+
+
+def _records(text: io.TextIOWrapper, layout: Layout) -> Iterator[_Record]:
+    """Yield the rows."""
+    lines_read, quotes = layout.skipped, 0
+
+    def count(chunk: str) -> None:
+        nonlocal quotes
+        quotes += chunk.count('"')
+
+    def counted() -> Iterator[str]:
+        nonlocal lines_read
+        for line in lines_of(text, count):
+            lines_read += 1
+            yield line
+
+    source = counted()
+    rows = csv.reader(source, strict=True, delimiter=layout.delimiter, skipinitialspace=layout.skips_spaces)
+    while True:
+        number, quotes = lines_read + 1, 0
+        try:
+            row = next(rows)
+        except StopIteration:
+            return
+        except csv.Error as error:
+            yield _Record(number, [], str(error))
+            # The reader would parse the rest of the oversized field as rows: skip it.
+            while "field larger" in str(error) and quotes % 2 and next(source, None) is not None:
+                continue
+            continue
+        yield _Record(number, row)
+
+
+def _text(data: bytes) -> str:
+    return data.decode("utf-8", "surrogateescape")
+
+
+def _bytes(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")

@@ -1,0 +1,148 @@
+"""Recognizes the delimiter and the header of a csv file from its first rows."""
+
+import csv
+import io
+import re
+from operator import ne
+from typing import NamedTuple
+
+from zkv.errors import InvalidRequest
+from zkv.files.row import Reading
+
+_DELIMITERS = {",": "comma", ";": "semicolon", "\t": "tab", "|": "pipe"}
+_NAMES = {name: delimiter for delimiter, name in _DELIMITERS.items()}
+_SEPARATOR_LINE = re.compile(r'"?sep=(.)"?\r?\n')  # Excel reads it and does not show it
+_NUMBER = re.compile(r"[-+]?[\d., ]*\d")
+_TITLES = {
+    *("key", "id", "_id", "uid", "uuid", "sku", "code", "number", "name", "user", "username", "email", "phone"),
+    *("city", "country", "address", "url", "value", "title", "text", "description", "type", "status", "date", "time"),
+    *("price", "amount", "quantity", "count", "total"),
+}
+_NUMBERED_ROWS_MIN = 2
+
+Rows = list[list[str]]
+
+
+class Layout(NamedTuple):
+    """How the rows of a file are written. `skipped`: lines before the first row."""
+
+    delimiter: str
+    skips_spaces: bool  # after a delimiter
+    has_header: bool
+    skipped: int
+
+
+def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
+    """Return the layout. Raises InvalidRequest if the file is ambiguous and no option settles it.
+
+    `head`: the beginning of the file, and perhaps all of it.
+    """
+    if reading.key is not None and reading.header is False:
+        raise InvalidRequest("--key names a column of the header", advice="use --key without --no-header")
+    separator = _SEPARATOR_LINE.match(head)
+    if separator is not None:
+        head = head[separator.end() :]
+    if reading.delimiter is not None:
+        delimiter = _delimiter_named(reading.delimiter)
+    elif separator is not None:
+        delimiter = separator[1]
+    else:
+        delimiter = _delimiter(head, is_whole=is_whole)
+        _check_spaces(head, delimiter, is_whole=is_whole)
+    skips_spaces = len(delimiter) == 2
+    delimiter = delimiter[0]
+    if reading.key is None:
+        _check_pairs(_rows(head, delimiter, is_whole=is_whole), head, reading)
+    return Layout(delimiter, skips_spaces, bool(reading.header or reading.key is not None), int(separator is not None))
+
+
+def _delimiter_named(given: str) -> str:
+    """Return the delimiter for its name, or for a character, perhaps with a space. Raises InvalidRequest."""
+    delimiter = _NAMES.get(given.lower(), "\t" if given == "\\t" else given)
+    if len(delimiter.removesuffix(" ") or delimiter) != 1 or delimiter[0] in '"\r\n':
+        names = ", ".join(_NAMES)
+        raise InvalidRequest(f"{given!r} is not a delimiter", advice=f"use one character, or one of {names}")
+    return delimiter
+
+
+def has_content(row: list[str]) -> bool:
+    """Whether the row is more than empty fields or a line of spaces."""
+    return any(row) if len(row) > 1 else bool(row and row[0].strip())
+
+
+def has_titles(key: str, value: str) -> bool:
+    """Whether the two fields are common titles of columns."""
+    key, value = key.strip().lower(), value.strip().lower()
+    return key in _TITLES and value in _TITLES and key != value
+
+
+def _check_spaces(head: str, delimiter: str, *, is_whole: bool) -> None:
+    """Raises InvalidRequest if a space follows most delimiters: it can be part of the text or not."""
+    kept = _rows(head, delimiter, is_whole=is_whole)
+    omitted = _rows(head, delimiter, is_whole=is_whole, skips_spaces=True)
+    if len(kept) > 1 and sum(map(ne, kept, omitted)) * 2 > len(kept):
+        raise InvalidRequest(
+            f"a space follows the {_DELIMITERS[delimiter]}",
+            advice=f"use --delimiter '{delimiter} ' to omit it, or --delimiter {_DELIMITERS[delimiter]} to keep it",
+        )
+
+
+def _check_pairs(rows: Rows, head: str, reading: Reading) -> None:
+    """Raises InvalidRequest if the rows are not pairs, or if the first one can be a header."""
+    if _is_regular(rows) and any(any(row[2:]) for row in rows):
+        raise InvalidRequest(
+            f"the file has {len(rows[0])} columns",
+            advice="use --key COLUMN with a name from the header; the other columns become a JSON object",
+        )
+    if reading.header is None and len(rows) > 1 and len(rows[0]) > 1 and _is_header(rows, head):
+        raise InvalidRequest(
+            f"the first row looks like a header: {', '.join(rows[0])}",
+            advice="use --header to skip it, or --no-header to import it",
+        )
+
+
+def _is_header(rows: Rows, head: str) -> bool:
+    """Whether the first row names the columns: by common titles, or because all other keys are numbers."""
+    first, _, second = head.partition("\n")
+    if first.startswith('"') and not second.startswith('"'):  # `zkv export` writes titles that are a row like this
+        return False
+    keys = [row[0] for row in rows[1:]]
+    is_word = rows[0][0].strip().isidentifier()
+    are_numbers = len(keys) >= _NUMBERED_ROWS_MIN and all(map(_NUMBER.fullmatch, keys))
+    return has_titles(*rows[0][:2]) or (is_word and are_numbers)
+
+
+def _rows(head: str, delimiter: str, *, is_whole: bool, skips_spaces: bool = False) -> Rows:
+    """Return the rows with content. The last one can be cut, unless the head is the whole file."""
+    rows: Rows = []
+    try:
+        rows.extend(csv.reader(io.StringIO(head, newline=""), delimiter=delimiter, skipinitialspace=skips_spaces))
+    except csv.Error:
+        return rows
+    return [row for row in (rows if is_whole or len(rows) == 1 else rows[:-1]) if has_content(row)]
+
+
+def _delimiter(head: str, *, is_whole: bool) -> str:
+    """Return the only delimiter with which all rows have equally many columns, or else that of most rows."""
+    rows_of = {one: _rows(head, one, is_whole=is_whole) for one in _DELIMITERS}
+    likely = [one for one, rows in rows_of.items() if _is_regular(rows) and not _has_stray_quotes(head, one)]
+    if not likely:
+        likely = [one for one, rows in rows_of.items() if sum(len(row) > 1 for row in rows) * 2 > len(rows)]
+    if len(likely) > 1:
+        names = [_DELIMITERS[one] for one in likely]
+        raise InvalidRequest(
+            f"the delimiter can be a {' or a '.join(names)}", advice=f"use --delimiter {' or --delimiter '.join(names)}"
+        )
+    return likely[0] if likely else ","
+
+
+def _is_regular(rows: Rows) -> bool:
+    """Whether all rows have the same number of columns, at least 2."""
+    widths = {*map(len, rows)}
+    return len(widths) == 1 and min(widths) > 1
+
+
+def _has_stray_quotes(head: str, delimiter: str) -> bool:
+    """Whether there are quotes that do not enclose a field. They show that the delimiter is another one."""
+    field = rf'(?:^|(?<={re.escape(delimiter)}))"(?:[^"]++|"")*+(?:"(?=[{re.escape(delimiter)}\r\n]|\Z)|\Z)'
+    return '"' in head and '"' in re.sub(field, "", head, flags=re.MULTILINE)

@@ -1,0 +1,95 @@
+"""Reads and writes files of rows: tsv, csv and jsonl. All three formats preserve arbitrary bytes."""
+
+from collections.abc import Callable, Iterable, Iterator
+from enum import StrEnum
+from io import BufferedReader
+from pathlib import PurePath
+from typing import BinaryIO
+
+from zkv import limits
+from zkv.files.csv_file import read_csv, write_csv
+from zkv.files.encoding import utf8_source
+from zkv.files.json_file import json_field, read_json, write_jsonl
+from zkv.files.row import Line, Reading
+from zkv.files.tsv import read_tsv, write_exact_tsv, write_tsv
+
+__all__ = [
+    "FORMATS_HELP",
+    "ROWS_HELP",
+    "Format",
+    "Line",
+    "Reading",
+    "json_field",
+    "read_lines",
+    "write_row",
+    "write_tsv",
+]
+
+_TSV_HELP = (
+    "key, TAB, value on each line. The value is everything after the first TAB. A newline in a row is escaped as "
+    "DLE n, a TAB in a key as DLE t, and DLE as DLE DLE. DLE is the control character 0x10; terminals show \\x10."
+)
+FORMATS_HELP = f"""tsv: {_TSV_HELP}
+
+csv: two columns, no header (RFC 4180). Import also reads other delimiters and, with --key, a header with any columns.
+
+jsonl: {{"key": ..., "value": ...}} on each line, or key_base64 and value_base64 for invalid UTF-8. Import also reads an
+array and, with --key, objects with any fields."""
+ROWS_HELP = f"""Rows are printed as {_TSV_HELP}
+
+For values with several lines, use --json or `zkv get`."""
+
+
+class Format(StrEnum):
+    """Formats of `zkv import` and `zkv export`."""
+
+    tsv = "tsv"
+    csv = "csv"
+    jsonl = "jsonl"
+
+
+_BY_CONTENT = Reading()  # no option is given
+
+
+def format_of(path: str) -> Format:
+    """Return the format that the name of the file shows; tsv for other names."""
+    return _SUFFIXES.get(PurePath(path).suffix.lower(), Format.tsv)
+
+
+def read_lines(source: BinaryIO, form: Format, reading: Reading = _BY_CONTENT) -> Iterator[Line]:
+    """Yield the rows of a file. `number` is the first line of the row, from 1. The size limits are checked.
+
+    Raises InvalidRequest if the file as a whole is ambiguous. The advice has the option that settles it.
+    """
+    yield from map(_within_limits, _READERS[form](utf8_source(source, reading.encoding), reading))
+
+
+def write_row(form: Format) -> Callable[[bytes, bytes], bytes]:
+    """Return the function that encodes (key, value) as a line, with its line end. An import restores the same bytes."""
+    return _WRITERS[form]
+
+
+def _within_limits(line: Line) -> Line:
+    key, value = line.key, line.value
+    if line.fault:
+        return line
+    if not key:
+        return line._replace(fault="the key is empty")
+    if len(key) > limits.KEY_BYTES_MAX:
+        return line._replace(fault=f"the key has {len(key):,} bytes; the maximum is {limits.KEY_BYTES_MAX:,}")
+    if len(value) > limits.VALUE_BYTES_MAX:
+        return line._replace(fault=f"the value has {len(value):,} bytes; the maximum is {limits.VALUE_BYTES_MAX:,}")
+    return line
+
+
+_SUFFIXES = {".csv": Format.csv, ".json": Format.jsonl, ".jsonl": Format.jsonl, ".ndjson": Format.jsonl}
+_READERS: dict[Format, Callable[[BufferedReader, Reading], Iterable[Line]]] = {
+    Format.tsv: read_tsv,
+    Format.csv: read_csv,
+    Format.jsonl: read_json,
+}
+_WRITERS: dict[Format, Callable[[bytes, bytes], bytes]] = {
+    Format.tsv: write_exact_tsv,
+    Format.csv: write_csv,
+    Format.jsonl: write_jsonl,
+}

@@ -1,0 +1,133 @@
+"""Writes many rows with several requests in flight."""
+
+from collections.abc import Callable, Iterable
+
+from zkv import limits
+from zkv.client.callback_client import CallbackClient
+from zkv.core.client import operations
+from zkv.core.shard.commands import OPERATION_BYTES
+from zkv.errors import InvalidRequest, Timeout, Unavailable, ZkvError
+from zkv.files.polled_input import InputStopped
+from zkv.files.row import Line
+
+_BATCH_LINES = 500
+_BATCH_BYTES = limits.BATCH_BYTES_MAX // 4
+_WAITING_LINES_MAX = 100 * _BATCH_LINES  # of a batch that waits for earlier writes of its keys
+_OUTSTANDING = 8  # batches in flight: enough to keep every leader busy while the next rows are read
+_ERRORS_KEPT = 100_000
+
+
+class _Batch:
+    """Rows for one request. If a key is repeated, the last value counts."""
+
+    def __init__(self) -> None:
+        self.rows: dict[bytes, bytes] = {}
+        self.numbers: dict[bytes, list[int]] = {}  # the lines of each key
+        self.lines = 0
+        self.bytes = 0
+
+    def add(self, line: Line) -> None:
+        """Add a row, or replace the value of its key."""
+        key, old = line.key, self.rows.get(line.key)
+        self.bytes += len(line.value) - len(old) if old is not None else _size(line)
+        self.rows[key] = line.value
+        self.numbers.setdefault(key, []).append(line.number)
+        self.lines += 1
+
+
+class Loader:
+    """Writes rows with several batches in flight.
+
+    `stored` counts the acknowledged rows, and `errors` has the line and the reason of each rejected row. `failure` is
+    set if the cluster does not answer, and `refusal` if the file as a whole cannot be read. Loading stops then, and
+    after Ctrl-C.
+    """
+
+    def __init__(self, driver: CallbackClient, table: str, is_interrupted: Callable[[], bool]) -> None:
+        self.stored = 0
+        self.rejected = 0
+        self.errors: list[tuple[int, str]] = []
+        self.failure: ZkvError | None = None
+        self.refusal: InvalidRequest | None = None
+        self._driver = driver
+        self._table = table
+        self._is_interrupted = is_interrupted
+        self._batch = _Batch()
+        self._in_flight: set[bytes] = set()
+
+    def load(self, lines: Iterable[Line]) -> None:
+        """Write the rows until the cluster stops answering. Call `finish` afterwards."""
+        try:
+            for line in lines:
+                self._add(line)
+                if self.stops():
+                    break
+        except InputStopped:
+            pass
+        except InvalidRequest as error:
+            self.refusal = error
+            self._batch = _Batch()  # so that a short file is refused as a whole
+
+    def finish(self) -> None:
+        """Send the remaining rows. Returns when every request has a reply."""
+        self.send()
+        self._driver.drain()
+
+    def stops(self) -> bool:
+        """Whether to read no more rows: after Ctrl-C, and if the cluster does not answer."""
+        return self._is_interrupted() or self.failure is not None
+
+    def _add(self, line: Line) -> None:
+        if line.fault:
+            self._reject(line.number, line.fault)
+            return
+        batch = self._batch
+        if batch.bytes + _size(line) > _BATCH_BYTES or len(batch.rows) >= _BATCH_LINES:
+            self.send()
+        elif batch.lines and not batch.lines % _BATCH_LINES:
+            self._send_if_free()
+        self._batch.add(line)
+
+    def _send_if_free(self) -> None:
+        """Send the batch, unless an earlier write of one of its keys is in flight: the last line must win."""
+        self._driver.turn(most_ms=0)
+        if self._in_flight.isdisjoint(self._batch.rows) or self._batch.lines >= _WAITING_LINES_MAX:
+            self.send()
+
+    def send(self) -> None:
+        """Submit a batch with the rows so far."""
+        batch, self._batch = self._batch, _Batch()
+        if not batch.rows:
+            return
+        while not self._in_flight.isdisjoint(batch.rows):
+            self._driver.turn()
+        while self._driver.outstanding >= _OUTSTANDING and not self._is_interrupted():
+            self._driver.turn()
+        self._in_flight.update(batch.rows)
+        request = operations.mput(batch.rows, table=self._table)
+        self._driver.submit(request, lambda result: self._answered(batch, result))
+        self._driver.turn(most_ms=0)
+
+    def _answered(self, batch: _Batch, result: object) -> None:
+        results: dict[bytes, object] = {}
+        if isinstance(result, ZkvError):
+            results = result.results or dict.fromkeys(batch.rows, result)
+            if isinstance(result, Timeout | Unavailable):
+                self.failure = result
+        self._in_flight.difference_update(batch.rows)
+        for key, numbers in batch.numbers.items():
+            error = results.get(key)
+            if isinstance(error, ZkvError):
+                for number in numbers:
+                    self._reject(number, str(error))
+            else:
+                self.stored += len(numbers)
+
+    def _reject(self, number: int, reason: str) -> None:
+        self.rejected += 1
+        if len(self.errors) < _ERRORS_KEPT:
+            self.errors.append((number, reason))
+
+
+def _size(line: Line) -> int:
+    return len(line.key) + len(line.value) + OPERATION_BYTES

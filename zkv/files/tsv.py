@@ -1,0 +1,122 @@
+"""Encodes and decodes rows as tsv: key, TAB, value on each line.
+
+The value is everything after the first TAB, so further TABs, quotes and backslashes need no escape. The escape
+character is DLE (0x10), a rare control character: `DLE n` is a newline, `DLE t` a TAB in a key, `DLE DLE` is DLE.
+`DLE b` before a key states that the row has exactly these bytes. Rows without it can come from a spreadsheet.
+"""
+
+import re
+from collections.abc import Iterator
+from io import BufferedReader
+
+from zkv import limits
+from zkv.errors import InvalidRequest
+from zkv.files.csv_layout import has_titles
+from zkv.files.encoding import BINARY
+from zkv.files.row import (
+    EXACT,
+    Line,
+    Reading,
+    check_encoding,
+    check_title,
+    has_control_characters,
+    has_other_encoding,
+    lines_of,
+)
+
+_DLE, _NEWLINE, _TAB = b"\x10", b"\n", b"\t"
+_ESCAPED = re.compile(rb"\x10(.?)", re.DOTALL)
+_UNESCAPED = {b"n": _NEWLINE, b"t": _TAB, _DLE: _DLE}
+_QUOTED = re.compile(rb'"(?:[^"]++|"")*+"')
+
+
+def write_tsv(key: bytes, value: bytes) -> bytes:
+    """Return the row as a line for a reader that expects plain tsv."""
+    return b"%b\t%b\n" % (_escape(key).replace(_TAB, b"\x10t"), _escape(value))
+
+
+def write_exact_tsv(key: bytes, value: bytes) -> bytes:
+    """Return the row as a line from which an import restores exactly these bytes."""
+    line = write_tsv(key, value)
+    is_like_utf16 = {key[:1], key[-1:], value[:1], value[-1:]} == {b"\0"}
+    is_like_windows = value.endswith(b"\r") or has_other_encoding(key, value)
+    return EXACT + line if is_like_utf16 or is_like_windows or _has_quotes(key, value, is_windows=False) else line
+
+
+def read_tsv(source: BufferedReader, reading: Reading) -> Iterator[Line]:
+    """Yield the rows. Raises InvalidRequest if the file as a whole is ambiguous."""
+    head, is_exact = source.peek(), reading.encoding == BINARY
+    is_windows = not is_exact and _DLE not in head and 0 < head.count(_NEWLINE) == head.count(b"\r\n")
+    is_checked = not is_exact and not has_control_characters(head)
+    if not is_exact:
+        _check_line_ends(head)
+        check_title(head, _TAB, "delete it, or use --encoding binary to import it")
+    if is_windows:
+        _check_header(head)
+    for number, text in enumerate(lines_of(source), 1):
+        line = _row(number, text.removesuffix(_NEWLINE), is_windows=is_windows, is_exact=is_exact)
+        if line is not None:
+            yield check_encoding(line) if is_checked and not text.startswith(EXACT) else line
+
+
+def _row(number: int, text: bytes, *, is_windows: bool, is_exact: bool) -> Line | None:
+    """Decode one line. Returns None for an empty line. Raises InvalidRequest if its quotes are ambiguous."""
+    is_marked = text.startswith(EXACT)
+    text = text.removeprefix(EXACT) if is_marked else text.removesuffix(b"\r") if is_windows else text
+    key, tab, value = text.partition(_TAB)
+    if not text.strip(_TAB) or (not tab and text.isspace()):
+        return None
+    is_readable = bool(tab) or len(text) <= limits.KEY_BYTES_MAX
+    if is_readable and not is_marked and not is_exact and _has_quotes(key, value, is_windows=is_windows):
+        raise InvalidRequest(
+            f"line {number} has a field in quotes, as spreadsheets write it",
+            advice="use --format csv --delimiter tab to remove the quotes, or --encoding binary to keep them",
+        )
+    if not tab:
+        return Line(number, b"", b"", "no TAB between key and value")
+    try:
+        return Line(number, _unescape(key), _unescape(value))
+    except KeyError:
+        return Line(number, b"", b"", "invalid escape: DLE (0x10) needs `n`, `t` or DLE after it")
+
+
+def _check_header(head: bytes) -> None:
+    """Raises InvalidRequest if the first row has titles of columns."""
+    key, _, value = head.partition(b"\r\n")[0].decode(errors="replace").partition("\t")
+    if has_titles(key, value):
+        raise InvalidRequest(
+            f"the first row looks like a header: {key}, {value}",
+            advice="use --format csv --delimiter tab --header to skip it, or --no-header to import it",
+        )
+
+
+def _check_line_ends(head: bytes) -> None:
+    """Raises InvalidRequest if a carriage return alone ends the lines, as in old files of the Macintosh."""
+    rows = head.removesuffix(b"\r").split(b"\r")
+    if _NEWLINE not in head and len(rows) > 1 and all(_TAB in row for row in rows):
+        raise InvalidRequest(
+            "the lines end in a carriage return alone",
+            advice="save the file with Windows or Unix line ends, or use --encoding binary to keep the bytes",
+        )
+
+
+def _has_quotes(key: bytes, value: bytes, *, is_windows: bool) -> bool:
+    """Whether a field looks quoted by a spreadsheet. A value in quotes can also be JSON, without TAB and `""` in it."""
+    if not key.startswith(b'"') and not value.startswith(b'"'):
+        return False
+    if is_windows or _QUOTED.fullmatch(key):
+        return True
+    if any(field.startswith(b'"') and field.count(b'"') % 2 for field in (key, value)):
+        return True  # the field continues in the next line
+    return (_TAB in value or b'""' in value[1:-1]) and _QUOTED.fullmatch(value) is not None
+
+
+def _escape(text: bytes) -> bytes:
+    if _DLE in text:
+        text = text.replace(_DLE, b"\x10\x10")
+    return text.replace(_NEWLINE, b"\x10n") if _NEWLINE in text else text
+
+
+def _unescape(text: bytes) -> bytes:
+    """Raises KeyError if DLE is not followed by `n`, `t` or DLE."""
+    return _ESCAPED.sub(lambda match: _UNESCAPED[match[1]], text) if _DLE in text else text

@@ -1,0 +1,1 @@
+"""A cluster of processes on this machine, for `zkv up` and for test clusters."""

@@ -1,0 +1,37 @@
+"""The directory of a local cluster, which has the data directories of its processes."""
+
+import fcntl
+import os
+import tempfile
+from pathlib import Path
+from typing import TextIO
+
+from zkv.errors import StartError
+from zkv.storage.data_dir import make_private
+
+
+def lock_data_dir(data: Path) -> TextIO:
+    """Create the directory, check that it is writable, and lock it. Close the file to release the lock."""
+    try:
+        data.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with tempfile.TemporaryFile(dir=data):
+            lock = (data / "up.lock").open("w")
+        if all(map(_is_of_cluster, data.iterdir())):  # else only the directories of the processes become private
+            make_private(data)
+    except OSError as error:
+        advice = "make it writable for this user, or choose another --data"
+        raise StartError(f"cannot write in {data}: {error.strerror}", advice=advice) from error
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        lock.close()
+        raise StartError(
+            f"{data} is in use by another `zkv up`", advice="stop that cluster, or choose another --data and --port"
+        ) from None
+    return lock
+
+
+def _is_of_cluster(path: Path) -> bool:
+    """Whether `zkv up` or one of its processes has made the file or directory."""
+    marks = ("identity.json", "up.lock")
+    return path.name == "up.lock" or path.suffix == ".keys" or any(os.access(path / name, os.F_OK) for name in marks)

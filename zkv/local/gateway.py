@@ -1,0 +1,66 @@
+"""The gateway of `zkv up`: which of its usual ports are free, its command, and what to try with it."""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from zkv.core.protocol.addresses import PORT_MAX
+from zkv.gateway.service import is_installed
+from zkv.local.cluster import HOST, LocalCluster, restarted
+from zkv.local.ports import is_free
+
+GATEWAY: Final = "gateway"
+_HTTP_OFFSET: Final = 80  # from the first port of the cluster
+_COURSE_PORT: Final = 5001  # of the first node
+_HOSTS: Final = {"mongo": "localhost"}  # as MongoDB's clients know their servers
+_START_S: Final = 10.0
+_POLL_S: Final = 0.05
+EXAMPLES: Final = {  # a command to try with each protocol
+    "http": "curl http://127.0.0.1:{port}/v1/tables/default/keys/greeting",
+    "redis": "redis-cli -p {port} set greeting hello",
+    "mongo": """{python} -c 'import pymongo; pymongo.MongoClient(port={port}).test.users.insert_one({{"a": 1}})'""",
+    "course": "curl http://localhost:{port}/get/greeting",
+}
+
+
+class LocalGateway:
+    """A gateway on those of its usual ports that are free before the start.
+
+    It also gets the ports of a protocol that has no free one, and reports them.
+    """
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        self._cluster = cluster
+        wanted = {name: ports for name, ports in _usual_ports(cluster).items() if is_installed(name)}
+        self._ports = {name: [port for port in ports if is_free(port, HOST)] for name, ports in wanted.items()}
+        self._wanted = {name: self._ports[name] or ports for name, ports in wanted.items()}
+
+    def commands(self) -> Mapping[str, list[str]]:
+        """Its process, or none if no port is free."""
+        listen = [
+            word
+            for name, ports in self._wanted.items()
+            for port in ports
+            for word in (f"--{name}", f"{_HOSTS.get(name, HOST)}:{port}")
+        ]
+        address = ",".join(f"{HOST}:{port}" for port in self._cluster.coordinators.values())
+        words = ["gateway", "--only-free", "--address", address, *listen]
+        return {GATEWAY: restarted(GATEWAY, words)} if any(self._ports.values()) else {}
+
+    def served(self, is_stopping: Callable[[], bool]) -> dict[str, int]:
+        """The first port of each protocol that is served. Waits for the start of the gateway, but not long."""
+        end_s = time.monotonic() + _START_S
+        first = {name: ports[0] for name, ports in self._ports.items() if ports}
+        while any(is_free(port, HOST) for port in first.values()) and time.monotonic() < end_s and not is_stopping():
+            time.sleep(_POLL_S)
+        return {name: port for name, port in first.items() if not is_free(port, HOST)}
+
+
+def _usual_ports(cluster: LocalCluster) -> Mapping[str, Sequence[int]]:
+    http = cluster.port + _HTTP_OFFSET
+    return {
+        "http": [http] if http <= PORT_MAX else [],
+        "redis": [6379],
+        "mongo": [27017, 27018, 27019],
+        "course": [_COURSE_PORT + number for number in range(len(cluster.nodes))],
+    }

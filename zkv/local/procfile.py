@@ -1,0 +1,116 @@
+"""Runs several processes, such as those of a Procfile. Prefixes each line of output with the name of its process.
+
+All processes end with this one: after a signal during the start, after a closed stdout, and after `kill -9` of this
+process (see `ProcessReaper`).
+"""
+
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from queue import SimpleQueue
+from types import TracebackType
+from typing import IO, Final, Self
+
+from zkv.local.process_reaper import ProcessReaper
+
+_STOP_S: Final = 15.0  # from SIGTERM to SIGKILL
+_PRINT_S: Final = 1.0  # maximum time to print the last lines
+_COLOURS: Final = 6
+
+
+Command = str | list[str]  # a line for the shell, or the words of a command
+
+
+def read_procfile(procfile: Path) -> dict[str, Command]:
+    """The commands of a Procfile, by process name."""
+    lines = [line.partition(":") for line in procfile.read_text().splitlines() if line and not line.startswith("#")]
+    return {name.strip(): command.strip() for name, _, command in lines}
+
+
+class Processes:
+    """Context manager that starts the processes and stops them at the end. A signal handler may call `end`."""
+
+    def __init__(self, commands: Mapping[str, Command], directory: Path, environment: Mapping[str, str]) -> None:
+        """`commands`: by process name. They run in `directory`."""
+        self._commands = commands
+        self._directory = directory
+        self._environment = environment
+        self._running: dict[str, subprocess.Popen[bytes]] = {}
+        self._readers: list[threading.Thread] = []
+        self._output: SimpleQueue[bytes] = SimpleQueue()  # unbounded, so that a slow terminal cannot block a process
+        self._printer = threading.Thread(target=self._print, daemon=True)
+        self._is_stdout_open = True
+        self._is_stopping = False
+
+    def stop_reason(self) -> str:
+        """Return why the processes must stop: one has exited, or stdout is closed. Empty while all is well."""
+        if not self._is_stdout_open:
+            return "stdout is closed"
+        exited = [f"{name} has exited" for name, process in self._running.items() if process.poll() is not None]
+        return exited[0] if exited else ""
+
+    def end(self) -> None:
+        """Send SIGTERM to all processes."""
+        self._is_stopping = True
+        for process in [*self._running.values()]:
+            process.terminate()
+
+    def __enter__(self) -> Self:
+        self._reaper = ProcessReaper(None)
+        self._printer.start()
+        for number, (name, command) in enumerate(self._commands.items()):
+            process = self._running[name] = subprocess.Popen(
+                command,
+                shell=isinstance(command, str),
+                cwd=self._directory,
+                env=self._environment,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                process_group=self._reaper.group,  # so that Ctrl-C reaches only this process
+            )
+            reader = threading.Thread(target=self._read, args=(name, number, process.stdout), daemon=True)
+            self._readers.append(reader)
+            reader.start()
+        if self._is_stopping:  # `end` was called during the loop and missed the later processes
+            self.end()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.end()
+        deadline = time.monotonic() + _STOP_S
+        while time.monotonic() < deadline and any(process.poll() is None for process in self._running.values()):
+            time.sleep(0.02)
+        self._reaper.dismiss()  # kills the remaining processes
+        for process in self._running.values():
+            process.wait()
+        for reader in self._readers:
+            reader.join(_PRINT_S)
+        self._output.put(b"")
+        self._printer.join(_PRINT_S)
+
+    def _read(self, name: str, number: int, source: IO[bytes]) -> None:
+        label = f"{name:<{max(map(len, self._commands))}} | "
+        if sys.stdout is not None and sys.stdout.isatty():
+            label = f"\033[{31 + number % _COLOURS}m{label}\033[0m"
+        with source:
+            for line in source:
+                self._output.put(label.encode() + line.removesuffix(b"\n") + b"\n")
+
+    def _print(self) -> None:
+        """Print with a separate buffer: a blocked write would hold the lock of `sys.stdout` forever."""
+        target = os.devnull if sys.stdout is None else sys.stdout.fileno()
+        output = open(target, "wb", closefd=sys.stdout is None)  # noqa: SIM115  closing it would flush to a closed pipe
+        while line := self._output.get():
+            try:
+                output.write(line)
+                output.flush()
+            except OSError:
+                self._is_stdout_open = False
+                return

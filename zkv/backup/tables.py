@@ -13,7 +13,6 @@ from zkv.core.shard.atomic_batch import RaiseVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.recovery import COUNTER_STEP
-from zkv.core.shardmap.creation_options import delimiter_of, replicas_grow
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import partition_key
 
@@ -29,8 +28,8 @@ def archived_table(info: TableInfo, pins: Sequence[ShardPin]) -> ArchivedTable:
     return ArchivedTable(
         info.name,
         info.partitioner,
-        0 if replicas_grow(info.nonce) else info.replicas,
-        delimiter_of(info.nonce),
+        0 if info.replicas_grow else info.replicas,
+        info.delimiter,
         0 if is_range else len(pins),
         splits,
     )

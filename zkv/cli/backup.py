@@ -22,7 +22,6 @@ from zkv.client import documents
 from zkv.client.callback_client import CallbackClient
 from zkv.client.snapshots.snapshot import Snapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
 from zkv.errors import NoSuchTable, TableExists, ZkvError
 
@@ -209,7 +208,7 @@ def _is_usable(client: zkv.Client, table: ArchivedTable) -> bool:
     if next(client.scan(table=table.name, limit=1), None) is not None:  # this also waits until the map has the table
         return False
     info = next(info for info in client.shard_map().tables if info.name == table.name)
-    return (info.partitioner, delimiter_of(info.nonce)) == (table.partitioner, table.delimiter)
+    return (info.partitioner, info.delimiter) == (table.partitioner, table.delimiter)
 
 
 def _pieces(view: Snapshot, tables: Sequence[ArchivedTable]) -> Iterator[tuple[int, tuple[ArchivedRow, ...]]]:

@@ -8,7 +8,6 @@ from functools import cached_property
 import msgspec
 
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeInfo, Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import HASH_SLOTS, SLOT_BYTES
 from zkv.core.shardmap.shard_map import ShardMap
@@ -225,7 +224,7 @@ class ClusterView:
         return {
             "table": table.name,
             "partitioner": table.partitioner.name.lower(),
-            "delimiter": delimiter_of(table.nonce).decode(errors="backslashreplace") or None,
+            "delimiter": table.delimiter.decode(errors="backslashreplace") or None,
             "replicas": table.replicas,
             "shards": len(shards),
             "led": sum(self.live.leader(shard) is not None for shard in shards),

@@ -3,7 +3,6 @@
 from zkv.core.coordinator.schedulers.merges import bytes_together_max
 from zkv.core.placement.table_placement import ring_of, shard_token
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.core.shardmap.key_groups import key_text
 from zkv.core.shardmap.messages import NodeAdminState, NodeState, Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import hash_slot, partition_key
@@ -110,7 +109,7 @@ class Explanations:
         return f"the replicas are on {nodes}: {reason} (without adjustment: {', '.join(owners)})"
 
     def _groups(self, table: TableInfo, info: ShardDescriptor) -> list[str]:
-        delimiter = delimiter_of(table.nonce)
+        delimiter = table.delimiter
         if not delimiter:
             return []
         text = (
@@ -145,7 +144,7 @@ class Explanations:
         if not status.hot_above:
             return "; automatic splits by load are off"
         if info.shard in status.hot_keys:
-            what = "key group" if delimiter_of(self._map.tables[info.table].nonce) else "key"
+            what = "key group" if self._map.tables[info.table].delimiter else "key"
             return f", above {status.hot_above:.0f}; a split cannot help because one {what} gets most requests"
         return f"; it splits after some time above {status.hot_above:.0f}"
 

@@ -6,7 +6,6 @@ from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.shard.atomic_batch import Append, appended_key
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
 from zkv.core.shard.key_layout import VERSION_BYTES
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.core.shardmap.messages import TableInfo
 from zkv.errors import TooLarge
 
@@ -27,7 +26,7 @@ def append(prefix: Bytes, value: Bytes, *, table: str = "default") -> KeyRequest
 
 def append_reject_reason(operation: Append, table: TableInfo) -> str:
     """Why the table does not keep all keys with the prefix in one shard, or ""."""
-    delimiter = delimiter_of(table.nonce)
+    delimiter = table.delimiter
     if not delimiter:
         example = "zkv table create NAME --partitioner range --delimiter /"
         return f"append needs a range table with a delimiter ({example}), and table {table.name} has none"

@@ -13,6 +13,7 @@ from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge.entries import Merge
 from zkv.core.shard.split import Split
+from zkv.core.shardmap import creation_options
 from zkv.core.shardmap.messages import Address, MapSnapshot, Name, Partitioner
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
@@ -75,6 +76,16 @@ class CreateTable(Message, tag=44, frozen=True, gc=False):
     replicas: Annotated[int, Meta(ge=1, le=limits.REPLICAS_MAX)]
     shards: Annotated[int, Meta(ge=0, le=limits.SHARDS_PER_TABLE_MAX)]
     splits: tuple[bytes, ...] = ()
+
+    @property
+    def delimiter(self) -> bytes:
+        """See `TableInfo.delimiter`."""
+        return creation_options.delimiter_of(self.nonce)
+
+    @property
+    def replicas_grow(self) -> bool:
+        """See `TableInfo.replicas_grow`."""
+        return creation_options.replicas_grow(self.nonce)
 
 
 class DropTable(Message, tag=45, frozen=True, gc=False):

@@ -8,6 +8,7 @@ from msgspec import Meta
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shardmap import creation_options
 from zkv.ids import NodeId, ShardId, TableId
 
 _NAME = r"\A[A-Za-z0-9_.\-]+\n?\Z"  # stored names can end with a line end; see `require_one_line`
@@ -45,6 +46,16 @@ class TableInfo(Message, frozen=True, gc=False):
     partitioner: Partitioner
     replicas: int
     nonce: int = 0
+
+    @property
+    def delimiter(self) -> bytes:
+        """The byte that ends the common part of a key group; b"": the table has no key groups."""
+        return creation_options.delimiter_of(self.nonce)
+
+    @property
+    def replicas_grow(self) -> bool:
+        """Whether the table gets more replicas as nodes join."""
+        return creation_options.replicas_grow(self.nonce)
 
 
 class NodeInfo(Message, frozen=True, gc=False):

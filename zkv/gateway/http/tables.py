@@ -11,7 +11,6 @@ from zkv.client.aio import AsyncClient
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.core.client.scan import VersionedRow
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import InvalidRequest, NoSuchTable, Timeout, ZkvError
@@ -108,7 +107,7 @@ async def _rows(client: AsyncClient) -> list[Row]:
             "partitioner": info.partitioner.name.lower(),
             "replicas": info.replicas,
             "shards": len(shard_map.shards_of(info.table)),
-            "delimiter": delimiter_of(info.nonce).decode("latin-1") or None,
+            "delimiter": info.delimiter.decode("latin-1") or None,
         }
         for name, info in sorted(shard_map.tables_by_name.items())
     ]

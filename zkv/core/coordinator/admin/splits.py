@@ -11,7 +11,6 @@ from zkv.core.coordinator.state.state import SplitMergeThresholds
 from zkv.core.protocol.messages import AdminError, AdminOk, SetSplitThresholds, SplitTable
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.core.shardmap.key_groups import group_start, key_text, split_key_between_groups
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
@@ -104,7 +103,7 @@ def _reject_reason(shard_map: ShardMap, table: TableInfo, at: bytes) -> str:
 
 def _group_reject_reason(shard_map: ShardMap, table: TableInfo, at: bytes) -> str:
     """Return why the key is not the beginning of a key group, and the nearest one that is."""
-    delimiter, info = delimiter_of(table.nonce), shard_map.locate(table.table, at)
+    delimiter, info = table.delimiter, shard_map.locate(table.table, at)
     if not delimiter or info is None or group_start(at, delimiter) == at:
         return ""
     nearest = split_key_between_groups(at, info.start, info.end, delimiter)

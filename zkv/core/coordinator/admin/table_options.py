@@ -12,7 +12,6 @@ from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.coordinator_group import CoordinatorHello
 from zkv.core.protocol.messages import CreateTable
 from zkv.core.protocol.versions import DELIMITERS_SINCE
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.ids import NodeId
 
 STATED_MS: Final = 3_000  # a new leader waits this long for the versions of all processes
@@ -36,7 +35,7 @@ def of_coordinators(protocols: Mapping[str, int]) -> dict[str, int]:
 
 def is_supported(request: CreateTable, protocols: Mapping[str, int]) -> bool:
     """Whether all processes support the options of the table."""
-    return not delimiter_of(request.nonce) or all(protocol >= DELIMITERS_SINCE for protocol in protocols.values())
+    return not request.delimiter or all(protocol >= DELIMITERS_SINCE for protocol in protocols.values())
 
 
 def unsupported_reason(protocols: Mapping[str, int], waited_ms: int, what: str = "a delimiter") -> str:

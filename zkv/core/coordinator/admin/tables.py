@@ -16,7 +16,6 @@ from zkv.core.protocol.messages import AdminError, AdminOk, CreateTable, DropTab
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shardmap.creation_options import delimiter_of, replicas_grow
 from zkv.core.shardmap.key_groups import group_start, key_text
 from zkv.core.shardmap.messages import NodeInfo, NodeState, Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import KeyRange, initial_ranges
@@ -34,7 +33,7 @@ def requested_ranges(request: CreateTable) -> tuple[KeyRange, ...]:
     shards = request.shards
     if request.partitioner == Partitioner.HASH:
         shards = shards or DEFAULT_SHARDS
-    delimiter = delimiter_of(request.nonce)
+    delimiter = request.delimiter
     if delimiter and request.partitioner != Partitioner.RANGE:
         raise InvalidRequest("a delimiter needs a range table")
     for split in request.splits if delimiter else ():
@@ -47,7 +46,7 @@ def requested_ranges(request: CreateTable) -> tuple[KeyRange, ...]:
 
 def replicas_needed(request: CreateTable) -> int:
     """Return how many nodes must be up to create the table."""
-    return 1 if replicas_grow(request.nonce) else request.replicas
+    return 1 if request.replicas_grow else request.replicas
 
 
 def is_serving(shard_map: ShardMap, table: TableId) -> bool:
@@ -92,7 +91,7 @@ def add_table(changeset: Changeset, request: CreateTable, nodes: Sequence[NodeIn
     """Add a table and its shards in state CREATING, placed on the given nodes."""
     ranges = requested_ranges(request)
     table = changeset.new_table()
-    replicas = min(request.replicas, len(nodes)) if replicas_grow(request.nonce) else request.replicas
+    replicas = min(request.replicas, len(nodes)) if request.replicas_grow else request.replicas
     loads = count_replicas(changeset.shards())
     changeset.add_table(
         TableInfo(table, request.name, request.partitioner, replicas, request.nonce),
@@ -114,7 +113,7 @@ def raise_default_replicas(changeset: Changeset, up: Sequence[NodeInfo]) -> None
     They were created with one replica for each node that was up.
     """
     for table in changeset.tables():
-        if replicas_grow(table.nonce) and table.replicas < DEFAULT_REPLICAS <= len(up):
+        if table.replicas_grow and table.replicas < DEFAULT_REPLICAS <= len(up):
             changeset.put_table(structs.replace(table, replicas=DEFAULT_REPLICAS))
 
 

@@ -23,7 +23,6 @@ from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.core.shardmap.key_groups import split_key_between_groups
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import ShardMap
@@ -139,7 +138,7 @@ class SplitScheduler:
 
 def _is_one_group(size: ShardStats, shard_map: ShardMap) -> bool:
     info = shard_map.shards.get(size.shard)
-    has_delimiter = info is not None and bool(delimiter_of(shard_map.tables[info.table].nonce))
+    has_delimiter = info is not None and bool(shard_map.tables[info.table].delimiter)
     return has_delimiter and size.bytes > 0 and not size.size_split_key
 
 

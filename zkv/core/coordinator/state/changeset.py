@@ -20,7 +20,6 @@ from zkv.core.coordinator.state.state import (
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, NodeInfo, TableInfo
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
@@ -113,7 +112,7 @@ class Changeset:
     def delimiter_of(self, info: ShardDescriptor) -> bytes:
         """Return the delimiter of the shard's table; b"": none."""
         table = self._tables.get(info.table) or self._state.map.tables[info.table]
-        return delimiter_of(table.nonce)
+        return table.delimiter
 
     @property
     def tuning(self) -> ClusterSettings:

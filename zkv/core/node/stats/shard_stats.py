@@ -10,7 +10,6 @@ from zkv.core.node.stats.size_histogram import SizeHistogram
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.replica import Role
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.creation_options import delimiter_of
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ShardId
@@ -65,7 +64,7 @@ class ShardStatsCollector:
         table = (
             shard_map.tables.get(machine.descriptor.table) if shard_map is not None and machine is not None else None
         )
-        return delimiter_of(table.nonce) if table is not None else b""
+        return table.delimiter if table is not None else b""
 
 
 def _figures(hosted: LocalReplica[ShardStateMachine], census: RowCounter, now_ms: int) -> dict[str, object]:

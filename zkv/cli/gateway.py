@@ -91,12 +91,11 @@ def gateway(
 
 
 def _possible(listeners: "dict[str, list[Listener]]") -> "dict[str, list[Listener]]":
-    """The protocols that are installed. Of MongoDB only free addresses: clients connect to all that are reported."""
+    """The listeners without MongoDB addresses that are in use: its clients connect to all that are reported."""
     from zkv.gateway.run import warn_in_use
-    from zkv.gateway.service import is_installed
     from zkv.local.ports import is_free
 
-    found = {name: addresses for name, addresses in listeners.items() if is_installed(name)}
+    found = dict(listeners)
     wanted = found.pop("mongo", [])
     if free := [address for address in wanted if is_free(address.port)]:
         found["mongo"] = free

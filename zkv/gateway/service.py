@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from importlib import import_module
-from importlib.util import find_spec
 from typing import Final, NamedTuple, Protocol, cast
 
 from zkv.client.aio import AsyncClient
@@ -56,9 +55,3 @@ def load_service(name: str) -> Callable[..., Service]:
 def module_of(name: str) -> str:
     """The module with the class of one protocol."""
     return _CLASSES[name].rpartition(".")[0]
-
-
-def is_installed(name: str) -> bool:
-    """Whether the package has this protocol."""
-    module = module_of(name)
-    return find_spec(module.rpartition(".")[0]) is not None and find_spec(module) is not None

@@ -5,7 +5,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from zkv.core.protocol.addresses import PORT_MAX
-from zkv.gateway.service import is_installed
 from zkv.local.cluster import HOST, LocalCluster, restarted
 from zkv.local.ports import is_free
 
@@ -31,7 +30,7 @@ class LocalGateway:
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._cluster = cluster
-        wanted = {name: ports for name, ports in _usual_ports(cluster).items() if is_installed(name)}
+        wanted = _usual_ports(cluster)
         self._ports = {name: [port for port in ports if is_free(port, HOST)] for name, ports in wanted.items()}
         self._wanted = {name: self._ports[name] or ports for name, ports in wanted.items()}
 

@@ -47,12 +47,8 @@ class SegmentHeader:
         fields = _HEADER.pack(_MAGIC, self.salt, self.head, self.number, self.base)
         return fields + _CRC.pack(crc32(fields))
 
-    def offset_of(self, position: int) -> int:
-        """The file offset of the record at `position`."""
-        return HEADER_BYTES + position - self.base
-
     def position_of(self, offset: int) -> int:
-        """The inverse of `offset_of`."""
+        """The position in the log of the record at this file offset."""
         return self.base + offset - HEADER_BYTES
 
 

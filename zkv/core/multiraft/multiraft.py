@@ -74,7 +74,6 @@ class MultiRaft(Generic[M]):
         self.hosted = self.lifecycle.hosted
         self.activate = self._turn.activate
         self.has_changes = True  # a replica's term, leader, role or members have changed since the node last looked
-        self.unknown_messages = 0
         self.rolled_back: list[tuple[Member, ReplicaRolledBack]] = []  # found by local leaders, for the node to send
         self.catch_up_floor: dict[ReplicaId, int] = {}  # by leader: the log above it is kept for its learners
         self._scan_at_ms = 0  # when the next timer of a replica is due
@@ -167,7 +166,6 @@ class MultiRaft(Generic[M]):
         if hosted is None and isinstance(message, AppendRequest):
             hosted = self.lifecycle.create_learner(message.shard, message.target)
         if hosted is None or hosted.installing:
-            self.unknown_messages += 1
             return
         if type(message) is AppendRequest or type(message) is VoteRequest:
             self._senders[message.sender] = sender

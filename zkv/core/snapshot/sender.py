@@ -65,7 +65,6 @@ class SnapshotSender:
         self.began_ms = now_ms
         self.state = SenderState.STREAMING
         self.installed = False
-        self.chunks_sent = 0  # including resent ones
         self.chunks_credited = 0
         self.bytes_credited = 0
         self.bytes_kept = 0  # part of `bytes_credited` that the member already had
@@ -118,7 +117,6 @@ class SnapshotSender:
         pending.message, pending.sent = chunk, size_of(rows)
         self._pace.spend(pending.sent)
         self._progress_ms = self._sent_ms = self._now_ms
-        self.chunks_sent += 1
         return [chunk]
 
     def _send_allowed(self) -> list[SnapshotChunk | SnapshotDigest]:
@@ -136,7 +134,6 @@ class SnapshotSender:
             spend(pending.size)
         if chunks:
             self._sent_ms = self._now_ms
-        self.chunks_sent += len(chunks)
         return chunks
 
     def _accepts_next(self) -> bool:
@@ -163,7 +160,6 @@ class SnapshotSender:
         self._sent_ms = now_ms
         if not self._pending_chunks:
             return [self.offer]
-        self.chunks_sent += len(self._pending_chunks)
         return [pending.message for pending in self._pending_chunks.values()]
 
     def close(self) -> None:

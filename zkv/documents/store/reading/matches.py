@@ -28,7 +28,6 @@ from zkv.documents.store.stored_documents import Stored
 from zkv.errors import ZkvError
 
 T = TypeVar("T")
-Matcher = Callable[[Mapping[str, Any]], bool]
 SortKey = Callable[[Mapping[str, Any]], Any]
 
 

@@ -135,7 +135,7 @@ class InProcessCluster:
         self._turn_ns = turn_ms * 1_000_000
         self._now_ns = time.time_ns()
         if turn_ms:
-            clock.time = SimpleNamespace(clock_gettime_ns=lambda which: self._now_ns, time_ns=time.time_ns)  # type: ignore[assignment]
+            clock.time = SimpleNamespace(clock_gettime_ns=lambda which: self._now_ns, time_ns=time.time_ns)  # type: ignore[assignment, attr-defined]
         self._due_ms: dict[int, int] = {}
         self._client_ran = False  # the client has had a turn since the last submit
         self._claimed = ClaimedPorts(5)

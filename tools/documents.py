@@ -53,6 +53,7 @@ def main() -> int:
     criteria, source = Criteria(), Random(1)
     with Cluster(nodes=3) as cluster, ClaimedPorts(1) as claimed:
         address = f"127.0.0.1:{claimed.ports[0]}"
+        client: pymongo.MongoClient[dict[str, object]]
         with running_gateway(cluster, "--mongo", address), pymongo.MongoClient(f"mongodb://{address}") as client:
             sizes = {"small": SMALL, "large": large}
             for name, size in sizes.items():

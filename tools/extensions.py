@@ -112,7 +112,7 @@ def _base_modules(text: str) -> set[str]:
     return {imported[name.id] for name in names if isinstance(name, ast.Name) and name.id in imported}
 
 
-class ParallelBuild(build_ext):
+class ParallelBuild(build_ext):  # type: ignore[misc]  # setuptools has no types
     """Compiles all files in parallel. setuptools compiles the files of one extension one after the other."""
 
     def build_extensions(self) -> None:

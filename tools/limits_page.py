@@ -48,7 +48,7 @@ def limits_of(path: str) -> Iterator[Limit]:
     for node in ast.parse(text).body:
         if isinstance(node, ast.Assign | ast.AnnAssign):
             name = ast.unparse(node.targets[0] if isinstance(node, ast.Assign) else node.target)
-            at_end = lines[node.end_lineno - 1].partition("  # ")[2]
+            at_end = lines[(node.end_lineno or node.lineno) - 1].partition("  # ")[2]
             above = [*takewhile(lambda line: line.startswith("# "), reversed(lines[: node.lineno - 1]))]
             if "_MAX" in name:
                 yield Limit(name, getattr(module, name), at_end or " ".join(line[2:] for line in reversed(above)))

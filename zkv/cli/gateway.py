@@ -49,9 +49,7 @@ def gateway(
         bool, typer.Option("--anonymous", help="Serve clients without a login, too, until all programs have passwords.")
     ] = False,
     allow_host: o.AllowHostOption = None,
-    only_free: Annotated[
-        bool, typer.Option("--only-free", help="Skip addresses that are in use, and protocols that are not installed.")
-    ] = False,
+    only_free: Annotated[bool, typer.Option("--only-free", help="Skip addresses that are in use.")] = False,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
     """Serve HTTP, Redis and MongoDB clients until SIGTERM or Ctrl-C.

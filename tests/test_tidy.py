@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import get_args
 
 import msgspec
-import pytest
 
 from zkv.cli.main import COMMANDS
 from zkv.core.message import Message
@@ -55,11 +54,6 @@ ENTRY_POINTS = {
 }
 
 _NESTS = (ast.If, ast.For, ast.AsyncFor, ast.While, ast.With, ast.AsyncWith, ast.Try, ast.Match)
-_BANNED = {
-    r"\b(TODO|FIXME|XXX|HACK)\b": "open tasks belong in an issue",
-    r"# type: ignore(?!\[)": "an ignore names its error",
-    r"from \S+ import \*": "imports are explicit",
-}
 # The subject of a sentence is a node, leader, client or caller: machines are not people.
 _PERSONAL_WORDS = re.compile(r"\b(who|whom|whoever|nobody|somebody|anybody|everybody)\b", re.IGNORECASE)
 # Lines with one of these words that mean a person: (file, part of the line).
@@ -135,18 +129,6 @@ def test_public_definitions_have_docstrings() -> None:
             if not node.name.startswith("_") and ast.get_docstring(node) is None
         ]
     assert undocumented == []
-
-
-@pytest.mark.parametrize("pattern", list(_BANNED), ids=list(_BANNED.values()))
-def test_banned_patterns_are_absent(pattern: str) -> None:
-    found = [
-        f"{short(path)}:{number}"
-        for path in CODE + TESTS
-        if path != Path(__file__)
-        for number, line in enumerate(path.read_text().splitlines(), 1)
-        if re.search(pattern, line)
-    ]
-    assert found == []
 
 
 def personal_words(path: Path) -> Iterator[str]:

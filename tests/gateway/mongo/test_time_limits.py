@@ -18,8 +18,8 @@ from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Gateway, Peer
 from zkv.gateway.mongo.dispatch import reply_to
 from zkv.gateway.mongo.frames import Request
-from zkv.gateway.mongo.housekeeping import keep_tidy
 from zkv.gateway.mongo.replica_set import ReplicaSet
+from zkv.gateway.mongo.service import keep_tidy
 from zkv.net import machine
 
 COUNT = 40

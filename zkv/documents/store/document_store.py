@@ -31,8 +31,7 @@ from zkv.documents.store.reading.distinct import distinct
 from zkv.documents.store.reading.id_cursor import IdCursor
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.plans import single_id
-from zkv.documents.store.recent_documents import RecentDocuments
-from zkv.documents.store.recent_entries import RecentEntries
+from zkv.documents.store.recent_documents import RecentDocuments, RecentEntries
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId, Sessions
 from zkv.documents.store.state import StoreState

@@ -1,7 +1,9 @@
-"""The documents that a client has written last, so that an update can do without a read.
+"""Documents that a client has written last, so that an update needs no read, and results of recent index lookups.
 
 A document here can be old. So it only serves a write that requires its version, and never an answer to a reader.
 """
+
+from collections.abc import Sequence
 
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store import limits
@@ -28,3 +30,25 @@ class RecentDocuments:
         self._bytes += len(row.value) + len(key)
         while self._bytes > limits.CACHED_DOCUMENT_BYTES:
             self.take(next(iter(self._rows)))
+
+
+class RecentEntries:
+    """The encoded `_id`s that each index lookup has found last, so that the next one reads them in the same round trip.
+
+    They can be old. So the index is always read too, and only if it names the same documents, they are used.
+    """
+
+    def __init__(self) -> None:
+        self._found: dict[tuple[bytes, bytes], tuple[bytes, ...]] = {}
+
+    def find(self, lookup: tuple[bytes, bytes]) -> tuple[bytes, ...]:
+        """The documents that the lookup has found last; none: unknown."""
+        return self._found.get(lookup, ())
+
+    def learn(self, lookup: tuple[bytes, bytes], ids: Sequence[bytes]) -> None:
+        """Keep what a lookup has found, if it is little."""
+        self._found.pop(lookup, None)
+        if 0 < len(ids) <= limits.CACHED_LOOKUP_IDS:
+            self._found[lookup] = tuple(ids)
+            if len(self._found) > limits.CACHED_LOOKUPS:
+                del self._found[next(iter(self._found))]

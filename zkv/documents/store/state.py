@@ -10,8 +10,7 @@ from zkv.documents.store import limits
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.parallel import RunAll
-from zkv.documents.store.recent_documents import RecentDocuments
-from zkv.documents.store.recent_entries import RecentEntries
+from zkv.documents.store.recent_documents import RecentDocuments, RecentEntries
 from zkv.documents.store.sessions import Sessions
 
 

@@ -15,7 +15,7 @@ from zkv.core.client.scan import ScanPage
 from zkv.documents.meter import held_bytes
 from zkv.documents.store.authority import Authority
 from zkv.documents.store.catalogue import Catalogue
-from zkv.documents.store.recent_entries import RecentEntries
+from zkv.documents.store.recent_documents import RecentEntries
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 from zkv.errors import ZkvError

@@ -1,22 +1,28 @@
 """The MongoDB protocol on all addresses of a gateway."""
 
 import asyncio
-from collections.abc import Sequence
+import logging
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from zkv.client.aio import AsyncClient
-from zkv.errors import StartError
+from zkv.documents.store.authority import ALL_RIGHTS
+from zkv.documents.store.requests import Steps
+from zkv.errors import StartError, ZkvError
 from zkv.gateway import limits
 from zkv.gateway.access.access import Access
+from zkv.gateway.mongo import limits as mongo_limits
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
-from zkv.gateway.mongo.housekeeping import keep_tidy
 from zkv.gateway.mongo.replica_set import ReplicaSet
+from zkv.gateway.mongo.steps import Allowance, run_steps
 from zkv.gateway.service import Listener
 
 _ANY_ADDRESS: Final = ("*", "0.0.0.0", "[::]")
 _REPLY_S: Final = 1.0  # for the replies to interrupted commands
+
+log = logging.getLogger("zkv")
 
 
 class MongoService:
@@ -71,3 +77,37 @@ class MongoService:
         self._gateway.is_stopped = True
         await self._connections.drain(_REPLY_S)
         self._connections.abort()
+
+
+async def keep_tidy(gateway: Gateway) -> None:
+    """Do the work that no client asks for. The primary does it, so that the gateways do not repeat each other.
+
+    Each kind is repeated on its own, so that a long or failing one does not delay the others.
+    """
+    store = gateway.store.acting_for(ALL_RIGHTS)
+    await asyncio.gather(
+        _end_idle(gateway),
+        _repeat(gateway, store.expire, "delete expired documents"),
+        _repeat(gateway, store.finish_builds, "finish an index build"),
+        _repeat(gateway, store.collect_garbage, "delete what was dropped"),
+    )
+
+
+async def _end_idle(gateway: Gateway) -> None:
+    """Free the memory of expired cursors and transactions. Each gateway has its own."""
+    while True:
+        await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
+        gateway.cursors.delete_idle()
+        gateway.transactions.abort_idle()
+
+
+async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:
+    while True:
+        await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
+        if not gateway.replica_set.is_primary:
+            continue
+        (outcome,) = await asyncio.gather(run_steps(gateway.client, work(), Allowance()), return_exceptions=True)
+        if isinstance(outcome, ZkvError):
+            log.warning("mongo: cannot %s: %s", what, outcome)
+        elif isinstance(outcome, BaseException):  # a bug must not end the work for the life of the process
+            log.error("mongo: cannot %s", what, exc_info=outcome)

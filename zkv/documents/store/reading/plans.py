@@ -23,7 +23,7 @@ from zkv.documents.store.reading.sources import (
     LookupSource,
     Source,
 )
-from zkv.documents.store.recent_entries import RecentEntries
+from zkv.documents.store.recent_documents import RecentEntries
 from zkv.documents.values import encode_key, is_exact, sort_key
 
 _EVERYTHING: Final = (KeyRange(),)

@@ -14,7 +14,7 @@ from zkv.documents.store.collection import Index, index_row_keys
 from zkv.documents.store.keys import BUCKETS, DOCUMENT, INDEXES
 from zkv.documents.store.parallel import RunAll
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
-from zkv.documents.store.recent_entries import RecentEntries
+from zkv.documents.store.recent_documents import RecentEntries
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import Stored, document_key
 

@@ -54,7 +54,7 @@ class ConditionFailed(ZkvError):
     `version` is the version of the row when the operation was applied. It is None if there was no row.
     """
 
-    advice = "read the entry and decide again"
+    advice = "read the row and decide again"
 
     def __init__(self, what: str, *, version: int | None = None) -> None:
         super().__init__(what)

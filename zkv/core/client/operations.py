@@ -45,7 +45,7 @@ Bytes = bytes | str  # a str is encoded as UTF-8
 Level = str | int
 
 _CONDITION_MESSAGES: Final = {
-    ConditionError.VERSION: "the entry has version {0}, not the expected one",
+    ConditionError.VERSION: "the row has version {0}, not the expected one",
     ConditionError.NOT_AN_INTEGER: "the value (version {0}) is not a decimal integer",
     ConditionError.OVERFLOW: "the sum does not fit into 64 bits (version {0})",
 }
@@ -387,7 +387,7 @@ def failed(raw: object) -> ZkvError:
     assert isinstance(raw, Failed), f"unexpected result of a write: {raw!r}"
     version = raw.version or None
     if raw.reason == ConditionError.VERSION and version is None:
-        return ConditionFailed("there is no entry under the key", version=None)
+        return ConditionFailed("there is no row under the key", version=None)
     return ConditionFailed(_CONDITION_MESSAGES[raw.reason].format(version), version=version)
 
 

@@ -138,7 +138,7 @@ class Scan:
         self._page_size = page_size or most
         self._unrequested = limit  # rows that no request covers yet; None: no limit
         self._position = _decode_cursor(cursor, reverse=reverse) if cursor is not None else None
-        self._returned = self._position  # behind the last row that the caller has
+        self._returned = self._position  # after the last row that the caller has
         self._finished = limit == 0
         self._exhausted = limit == 0
 

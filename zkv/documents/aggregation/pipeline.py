@@ -115,7 +115,7 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
 
 
 def check_collated_stages(stages: Any) -> None:
-    """Raise DocumentError if a stage behind the query can compare strings: only the query regards a collation."""
+    """Raise DocumentError if a stage after the query can compare strings: only the query regards a collation."""
     for name, spec in leading_find(_parse(stages))[1]:
         is_plain = name in _WITHOUT_COMPARISON or (name in shaping.TRANSFORMS and not _has_operator(spec))
         if not is_plain and counting_stage(name, spec) is None:

@@ -58,7 +58,7 @@ def conditions_of(request: Request) -> Conditions:
 
 def unmet(version: int) -> ConditionFailed:
     """The error for an entry of this version."""
-    what = f"the entry has version {version}" if version else "there is no entry under the key"
+    what = f"the row has version {version}" if version else "there is no row under the key"
     return ConditionFailed(f"{what}, so If-Match or If-None-Match does not hold", version=version or None)
 
 

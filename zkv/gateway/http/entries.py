@@ -150,7 +150,7 @@ async def _version(client: AsyncClient, table: str, key: bytes) -> int:
 
 def missing() -> Response:
     """The response where there is no entry."""
-    return simple_problem(404, "there is no entry under this key")
+    return simple_problem(404, "there is no row under this key")
 
 
 def _if_met(entry: VersionedValue | None, conditions: Conditions, show: Show) -> Response:

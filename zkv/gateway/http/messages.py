@@ -41,7 +41,7 @@ class Request:
         return path if path[:1] == b"/" else b"/" + path.partition(b"://")[2].partition(b"/")[2]
 
     def query(self) -> dict[str, str]:
-        """The parameters behind `?`. Raises InvalidRequest if one is repeated or is no UTF-8."""
+        """The parameters after `?`. Raises InvalidRequest if one is repeated or is no UTF-8."""
         text = self.target.partition(b"?")[2]
         if not text:
             return {}

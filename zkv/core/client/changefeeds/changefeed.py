@@ -51,7 +51,7 @@ class Change:
 
 
 class ChangeBatch(NamedTuple):
-    """The next changes, and the cursor behind them."""
+    """The next changes, and the cursor after them."""
 
     changes: list[Change]
     cursor: str
@@ -84,7 +84,7 @@ class ChangePage(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class FeedRange:
-    """A range of partition keys. `position`: behind the last change that the caller has got.
+    """A range of partition keys. `position`: after the last change that the caller has got.
 
     `page`: changes that the caller gets next. `error`: the last request has failed.
     """

@@ -127,7 +127,7 @@ def _compile_sort_stage(spec: Any, scope: Scope) -> Stage:
 
 
 def first_sorted(spec: Any, limit: int) -> Stage:
-    """Return a `$sort` with a `$limit` behind it. It keeps only that many documents."""
+    """Return a `$sort` with a `$limit` after it. It keeps only that many documents."""
     key = compile_sort(check_sort(spec))
     return lambda context: _Least(limit, key)
 

@@ -1,4 +1,4 @@
-"""What a change stream was asked for: the stage `$changeStream` and those behind it."""
+"""What a change stream was asked for: the stage `$changeStream` and those after it."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple

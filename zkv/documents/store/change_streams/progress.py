@@ -14,7 +14,7 @@ from zkv.documents.store.change_streams.row_events import Event
 
 
 class Progress:
-    """The position of one stream. `token`: behind all changes so far."""
+    """The position of one stream. `token`: after all changes so far."""
 
     def __init__(self, start: ResumeToken) -> None:
         self.token = start._replace(is_end=False)
@@ -32,7 +32,7 @@ class Progress:
         return events[part:]
 
     def after_event(self, change: Change, events_left: int, part: int, *, is_settled: bool) -> ResumeToken:
-        """The token behind an event of the change. `part`: how many events of the change it makes."""
+        """The token after an event of the change. `part`: how many events of the change it makes."""
         if events_left:
             return self._token(_text(self._restart), _text(self._last))._replace(key=change.key, part=part)
         cursor = change.cursor

@@ -19,7 +19,7 @@ _NOT_A_TOKEN = 40647
 class ResumeToken(NamedTuple):
     """A position in the events of a stream.
 
-    `cursor`: where a changefeed on the keys with `prefix` begins again. `returned`: the cursor behind the changes whose
+    `cursor`: where a changefeed on the keys with `prefix` begins again. `returned`: the cursor after the changes whose
     events were returned; "": the same one. Of the next change of `key`, `part` events were returned, too. `is_end`: the
     token of `invalidate`, after which only a new stream can begin.
     """

@@ -12,7 +12,15 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.indexes.entries import entries_of
-from zkv.documents.store.keys import CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_FORMER, CATALOGUE_LEASES, name_key
+from zkv.documents.store.keys import (
+    CATALOGUE_DROPPED,
+    CATALOGUE_FAILURES,
+    CATALOGUE_FORMER,
+    CATALOGUE_LEASES,
+    RENAMED,
+    kind_of,
+    name_key,
+)
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import encoded_id
@@ -122,9 +130,8 @@ def checked_content(shop: Shop) -> dict[str, tuple[list[str], list[dict[str, Any
                 for index in collection.indexes
                 for values in entries_of(index, document).values
             }
-    expiring = {
-        key for key in shop.memory.ttls if key.startswith((CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_FORMER))
-    }
+    of_catalogue = (CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_FORMER)
+    expiring = {key for key in shop.memory.ttls if key.startswith(of_catalogue) or kind_of(key) == RENAMED}
     assert set(shop.memory.keys) - expiring == expected
     return content
 

@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Any
 
 import bson
@@ -117,6 +118,23 @@ def test_a_stream_is_resumed_up_to_the_rename_of_its_collection(secured: Secured
     secured.ok("admin", {"renameCollection": "shop.people", "to": "shop.persons", "$db": "admin"})
     events = secured.ok("browser", resumed(token_of(opened)))["cursor"]["firstBatch"]
     assert [event["operationType"] for event in events] == ["insert", "rename", "invalidate"]
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_rename_does_not_open_earlier_changes(secured: Secured, is_sharded: bool, is_dropped: bool) -> None:
+    if is_sharded:
+        secured.ok("admin", {"shardCollection": "crm.a", "key": {"_id": "hashed"}, "$db": "admin"})
+    opened = secured.ok("browser", pipeline({"$changeStream": {}}, on=1))
+    for name, following in pairwise(["crm.a", "shop.b", "crm.b", "shop.c", "shop.d"]):
+        secured.insert(name, *({"_id": f"{name} {number}"} for number in range(3)))
+        secured.ok("admin", {"renameCollection": name, "to": following, "$db": "admin"})
+    secured.insert("shop.d", {"_id": "shop.d"})
+    if is_dropped:
+        secured.ok("admin", {"drop": "d"})
+    events = secured.ok("browser", resumed(token_of(opened), 1))["cursor"]["firstBatch"]
+    inserted = [event["documentKey"]["_id"][:6] for event in events if event["operationType"] == "insert"]
+    assert inserted == [*["shop.b"] * 3, *["shop.c"] * 3, "shop.d"]
 
 
 def test_a_cursor_needs_the_rights_to_all_its_collections_again(secured: Secured) -> None:

@@ -45,6 +45,7 @@ from zkv.documents.store.keys import (
     COUNT,
     DESCRIPTION,
     INDEXES,
+    RENAMED,
     SESSION_TTL_MS,
     bucket_prefixes,
     former_key,
@@ -53,9 +54,11 @@ from zkv.documents.store.keys import (
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.validation import validation_of
 from zkv.errors import NoSuchTable, TableExists
+from zkv.limits import KEEP_CHANGES_MS_MAX
 
 TEMPORARY: Final = "tmp.out."  # and 24 hexadecimal digits: the results of `$out`, until they get the name of its target
 _TEMPORARY_NAME: Final = re.compile(re.escape(TEMPORARY) + "[0-9a-f]{24}")
+_EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any change is kept
 _COPIED_MAX: Final = 1_000  # cached collections that each transaction begins with
 _DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
 
@@ -218,6 +221,7 @@ class Catalogue:
                 Delete(name_key(*source), collection.name_versions[-1]),
                 PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
                 *_loss_of_name(collection),
+                *_earlier_name_rows(collection),
                 # The new versions show other clients that the collection has another name.
                 *index_rows(collection),
                 Put(collection.prefixes[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
@@ -368,6 +372,23 @@ def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
     if is_temporary(collection.namespace):
         return []
     return [PutWithTtl(former_key(*collection.namespace), encode_former(collection), SESSION_TTL_MS)]
+
+
+def _earlier_name_rows(collection: Collection) -> list[AtomicOperation]:
+    """Tell change streams which changes of each bucket were made under this name."""
+    if is_temporary(collection.namespace):
+        return []
+    name = "\0".join(collection.namespace).encode()
+    return [
+        PutWithTtl(prefix + RENAMED + version.to_bytes(8, "big"), name, _EARLIER_NAME_TTL_MS)
+        for prefix, version in zip(collection.prefixes, collection.versions, strict=True)
+    ]
+
+
+def earlier_names(bucket: bytes) -> Steps[list[tuple[int, Namespace]]]:
+    """The names that the collection of this bucket has had, each with the version of its end, the oldest first."""
+    rows = yield from rows_with_prefix(bucket + RENAMED)
+    return sorted((version, Namespace(*value.decode().split("\0"))) for _, version, value in rows)
 
 
 def read_rows(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:

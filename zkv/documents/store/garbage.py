@@ -10,7 +10,15 @@ from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.shard.commands import Delete
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import read_rows, rows_with_prefix
-from zkv.documents.store.keys import CATALOGUE_DROPPED, CATALOGUE_GARBAGE, KEEP_CHANGES_S, SLASH, TABLE
+from zkv.documents.store.keys import (
+    CATALOGUE_DROPPED,
+    CATALOGUE_GARBAGE,
+    KEEP_CHANGES_S,
+    RENAMED,
+    SLASH,
+    TABLE,
+    kind_of,
+)
 from zkv.documents.store.large_values import is_of_session
 from zkv.documents.store.parallel import each
 from zkv.documents.store.requests import Steps
@@ -53,7 +61,12 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
         if request.kind != SCAN and (yield from read_rows([key]))[key] != mark:
             return count
         result = yield request
-        if request.kind == SCAN:  # the rows of sessions expire; until then, repetitions of their writes need them
-            result = result._replace(rows=tuple([row for row in result.rows if not is_of_session(row[0])]))
+        if request.kind == SCAN:
+            result = result._replace(rows=tuple([row for row in result.rows if not _expires(row[0])]))
         progress.add_result(result)
     return requests_max
+
+
+def _expires(key: bytes) -> bool:
+    """Whether the row is left to its TTL. Repetitions of writes need those of sessions, and change streams names."""
+    return is_of_session(key) or kind_of(key) == RENAMED

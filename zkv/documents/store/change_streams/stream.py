@@ -18,13 +18,14 @@ from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.authority import ALL_DOCUMENTS
 from zkv.documents.store.bson_codec import Document, decode, encode_result
+from zkv.documents.store.catalogue import earlier_names
 from zkv.documents.store.change_streams.options import Scope, StreamOptions
 from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.records import DROP_DATABASE, RENAME, SHARD, UPDATE
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.row_events import DROP, Event, RowEvents
 from zkv.documents.store.collection import Namespace
-from zkv.documents.store.keys import KEEP_CHANGES_S, TABLE
+from zkv.documents.store.keys import KEEP_CHANGES_S, SLASH, TABLE, group_of
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.large_documents import complete_content
 from zkv.documents.store.requests import Steps
@@ -61,6 +62,7 @@ class ChangeStream:
         self._is_ended = False
         self._events = 0
         self._readable: set[bytes] = set()  # the collections whose names were checked after the last changes arrived
+        self._earlier: dict[bytes, list[tuple[int, Namespace]]] = {}  # by bucket, read after that check
         self._run: Chain = options.stages(Context({}, variables_of(state.environment())))
 
     @property
@@ -98,6 +100,7 @@ class ChangeStream:
             self._changes.extend(batch.changes)
             self._behind = batch.cursor
             self._readable.clear()
+            self._earlier.clear()
         for _ in range(min(limits.CHANGES_AT_ONCE, len(self._changes))):
             yield from self._add_change(self._changes.popleft())
         if self._changes:
@@ -112,7 +115,7 @@ class ChangeStream:
         is_settled = self._rows.is_settled
         new = self._progress.new_events(change, events)
         for left, event in zip(range(len(new) - 1, -1, -1), new, strict=True):
-            if not self._is_ended and (yield from self._concerns(event)):
+            if not self._is_ended and (yield from self._concerns(event)) and (yield from self._permits(event, change)):
                 token = self._progress.after_event(change, left, len(events) - left, is_settled=is_settled)
                 yield from self._add(event, token)
         self._progress.advance(change, is_settled=is_settled)
@@ -130,8 +133,6 @@ class ChangeStream:
 
     def _add(self, event: Event, token: ResumeToken) -> Steps[None]:
         namespace = Namespace(**event.fields["ns"]) if event.type == RENAME else self._names[event.collection]
-        if event.key and event.collection not in self._readable and not self._reads_all:
-            yield from self._require_readable(event.collection, namespace)
         content = yield from self._content(event, namespace)
         self._emit(event.type, content, self._shown(token))
         scope = self._options.scope
@@ -147,11 +148,23 @@ class ChangeStream:
     def _shown(self, token: ResumeToken) -> ResumeToken:
         return token if self._reads_all else token.without_keys()
 
-    def _require_readable(self, collection: bytes, namespace: Namespace) -> Steps[None]:
-        """The name that the stream knows is a hint: a token can make it skip the event of a rename."""
-        if not (yield from _is_readable(self._state, collection, namespace)):
-            raise AccessDeniedError(f"the collection {namespace} was renamed to a name that the user may not read")
-        self._readable.add(collection)
+    def _permits(self, event: Event, change: Change) -> Steps[bool]:
+        """Whether the user may read the name that the collection had at the change. Raises AccessDeniedError.
+
+        The name that the stream knows is a hint: a token can make it begin before a rename, or skip its event.
+        """
+        if not event.key or self._reads_all:
+            return True
+        if event.collection not in self._readable:
+            namespace = self._names[event.collection]
+            if not (yield from _is_readable(self._state, event.collection, namespace)):
+                raise AccessDeniedError(f"the collection {namespace} was renamed to a name that the user may not read")
+            self._readable.add(event.collection)
+        bucket = group_of(event.key) + SLASH
+        if bucket not in self._earlier:
+            self._earlier[bucket] = yield from earlier_names(bucket)
+        name = next((name for end, name in self._earlier[bucket] if change.version < end), None)
+        return name is None or self._state.catalogue.authority.may(Right.READ, name)
 
     def _name(self, collection: bytes) -> Steps[Namespace]:
         if collection not in self._names:

@@ -225,11 +225,25 @@ def _with_more_fields(body: str, rng: Random) -> str:
     return f"{body[:place]}, {field}{body[place:]}"
 
 
+def _random_lists(rng: Random, *names: str) -> str:
+    """The body of a batch or a transaction, with any order of reads and writes."""
+
+    def item(name: str) -> dict[str, object]:
+        operations = [{"op": "get"}, {"op": "get"}, {"op": "put", "value": "1"}, {"op": "delete"}, {"op": "increment"}]
+        fields = {"exists": rng.random() < 0.5} if name == "if" else rng.choice(operations)
+        return {"key": "a", "table": rng.choice(["default", "default", "default", "another"]), **fields}
+
+    return json.dumps({name: [item(name) for _ in range(rng.randrange(3))] for name in names})
+
+
 def _random_request(rng: Random) -> tuple[str, bytes, list[str]]:
     def escaped(text: str) -> str:
         return "".join(one if one.isascii() and one.isalnum() else f"%{ord(one):02x}" for one in text)
 
     route, body, _ = rng.choice(RECORDED)
+    if rng.random() < 0.2:
+        route, *names = rng.choice([("POST /v1/batch", "operations"), ("POST /v1/transactions", "if", "then", "else")])
+        body = _random_lists(rng, *names)
     line = filled(route.replace("{table}", escaped(rng.choice(_TABLES))) if rng.random() < 0.3 else route)
     while rng.random() < 0.3:
         line += f"{'&' if '?' in line else '?'}{rng.choice(_ARGUMENTS)}={escaped(rng.choice(_VALUES))}"

@@ -215,6 +215,7 @@ def test_no_command_reaches_rows_beyond_the_grant(secured: Secured, user: str) -
     for name in ("people", "orders"):
         secured.insert(f"shop.{name}", {"_id": 1}, {"_id": 2})
         secured.insert(f"crm.{name}", {"_id": 1, "text": SECRET})
+    secured.insert(f"{SECRET}.{SECRET}", {})
     ids = [decode_name_row(None, memory.rows[name_key("shop", name)][1], 0).id for name in ("people", "orders")]
     own = (*ids, name_key("shop", ""), b"catalogue/pshop\0")
     requests: list[Any] = []

@@ -5,12 +5,13 @@ from dataclasses import replace
 from random import Random
 
 import pytest
+from msgspec import structs
 
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.random_commands import FILLING, SECRET, random_command
-from zkv.core.access.rules import Right
+from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.gateway.access import logins
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.flags import BLOCKS
@@ -144,6 +145,18 @@ def test_a_wrong_declaration_gives_no_right(connect, rows, loop, monkeypatch, us
         assert user == "reader" or SECRET not in reply, (words, way)
         assert not any(client.session.subscriptions.values()), words
     assert listener.next() is False
+
+
+@pytest.mark.parametrize("way", ["alone", "pipeline", "transaction", "script"])
+@pytest.mark.parametrize("words", ["COPY string new DB 1", "MOVE own 1"])
+def test_the_right_to_read_a_second_database_does_not_change_it(connect, rows, access, loop, words, way):
+    roles = [one for one in POLICY.policy.roles if one.name != "writer"]
+    roles.append(Role("writer", (Grant(Right.WRITE, "redis-0"), Grant(Right.READ, "redis-1"))))
+    access.use(AccessRules(structs.replace(POLICY.policy, version=2, roles=tuple(roles))))
+    client = connect("writer")
+    client("SET", "own", 1)
+    assert b"NOPERM" in loop.run_until_complete(send(client, words.encode().split(), way))
+    assert rows.changed == {0}
 
 
 def test_info_counts_keys_only_for_readers(connect):

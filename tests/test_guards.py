@@ -9,7 +9,7 @@ from tests.mutants.catalogue import MUTANTS
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
-RULES = range(1, 45)
+RULES = range(1, 52)
 NOT_BUILT: set[int] = set()
 
 _HEADING = re.compile(r"^### Rule (\d+): .+$", re.MULTILINE)

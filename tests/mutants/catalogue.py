@@ -6,6 +6,7 @@ from tests.mutants import (
     disk_faults,
     expiry_faults,
     gateway_faults,
+    guard_faults,
     raft_faults,
     request_faults,
     transaction_faults,
@@ -21,4 +22,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *transaction_faults.FAULTS,
     *changefeed_faults.FAULTS,
     *gateway_faults.FAULTS,
+    *guard_faults.FAULTS,
 )

@@ -1,0 +1,117 @@
+"""Faults in the rights and the budgets of gateways."""
+
+from tests.mutants.mutant import Edit, Mutant
+
+_GATEWAY = "zkv/gateway/"
+_STORE = "zkv/documents/store/"
+_WITHOUT_USERS = "the simulator's gateways have no users"
+_WITHIN_LIMITS = "the simulator's clients stay within the limits"
+_TEST_ACCESS = "tests/gateway/access/test_access.py"
+_TEST_CONNECTIONS = "tests/gateway/connections/test_connections.py"
+_TEST_OPENING = "tests/gateway/mongo/test_opening.py"
+_TEST_OWNERS = "tests/gateway/mongo/test_owners.py"
+_TEST_OPENED = "tests/gateway/redis/test_opened_data.py"
+_TEST_HTTP = "tests/gateway/http/test_rights.py"
+
+
+def _fault(name: str, rule: str, breaks: str, edit: Edit, test: str, why: str = _WITHOUT_USERS) -> Mutant:
+    return Mutant(name, rule, breaks, (edit,), seeds=0, tests=(test,), why=why)
+
+
+FAULTS = (
+    _fault(
+        "Redis database opened without a right",
+        "45",
+        "a command with a wrong declaration reads any database",
+        Edit(_GATEWAY + "redis/data/view.py", "rights.require_read(database)", "pass"),
+        _TEST_OPENED,
+    ),
+    _fault(
+        "each writer changes the Redis functions",
+        "45",
+        "a function runs with the rights of the next user that calls it",
+        Edit(_GATEWAY + "redis/commands/needs.py", "(table_name(SYSTEM_DATABASE),))", "None)"),
+        "tests/gateway/redis/test_rights.py",
+    ),
+    _fault(
+        "collection opened without a right",
+        "45",
+        "a user reads the collections of other databases",
+        Edit(
+            _GATEWAY + "mongo/rights.py", "self._caller.require(right, *(_names(", "self._caller.may(right, *(_names("
+        ),
+        _TEST_OPENING + "::test_no_command_reaches_rows_beyond_the_grant",
+    ),
+    _fault(
+        "HTTP table opened without a right",
+        "45",
+        "a user reads and writes any table",
+        Edit(_GATEWAY + "http/call.py", "or not access.permits(self.login, right, table):", "or False:"),
+        _TEST_HTTP + "::test_no_request_reaches_rows_beyond_the_grant",
+    ),
+    _fault(
+        "change judged by the present name",
+        "45",
+        "a rename lets a user read the earlier changes of a collection",
+        Edit(_STORE + "change_streams/stream.py", "if change.version < end)", "if change.version < 0)"),
+        _TEST_OPENING,
+    ),
+    _fault(
+        "MongoDB rights are not asked again",
+        "46",
+        "a cursor goes on after a revocation",
+        Edit(_GATEWAY + "mongo/rights.py", "if access.rules is self._confirmed:", "if True:"),
+        _TEST_OPENING,
+    ),
+    _fault(
+        "outcomes of a session have no owner",
+        "47",
+        "a user gets the result of another user's write, and loses its own write",
+        Edit(_STORE + "sessions.py", 'if whole.get("o", owner) == owner:', "if True:"),
+        _TEST_OWNERS,
+    ),
+    _fault(
+        "owner of a session follows the password",
+        "42, 47",
+        "a write that is repeated with a new password takes effect twice",
+        Edit(_GATEWAY + "mongo/owners.py", "sha256(login.user.encode())", "sha256(login.user.encode() + login.proof)"),
+        _TEST_OWNERS,
+    ),
+    _fault(
+        "users share a Lua state",
+        "47",
+        "a function keeps the variables of another user's call",
+        Edit(_GATEWAY + "redis/scripts/runner.py", "m.Run(self.user,", 'm.Run("",'),
+        "tests/gateway/redis/test_script_state.py",
+    ),
+    _fault(
+        "gateway accepts older users",
+        "48",
+        "a revoked right applies again",
+        Edit(_GATEWAY + "access/access.py", "if policy.version < last.version:", "if False:"),
+        _TEST_ACCESS,
+    ),
+    _fault(
+        "known password passes the limit of logins",
+        "49",
+        "passwords can be guessed without a limit",
+        Edit(_GATEWAY + "access/logins.py", "await self._require_turn(host, user)", "pass"),
+        _TEST_ACCESS,
+    ),
+    _fault(
+        "smallest connection is closed first",
+        "50",
+        "one client's unread replies close the connections of all others",
+        Edit(_GATEWAY + "connections/registry.py", "-one.held_bytes)", "one.held_bytes)"),
+        _TEST_CONNECTIONS,
+        _WITHIN_LIMITS,
+    ),
+    _fault(
+        "turn of a connection never ends",
+        "51",
+        "a long pipeline stops all other clients",
+        Edit(_GATEWAY + "connections/connection.py", "if self._worked_s < limits.TURN_S:", "if True:"),
+        _TEST_CONNECTIONS,
+        _WITHIN_LIMITS,
+    ),
+)

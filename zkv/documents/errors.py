@@ -56,6 +56,7 @@ class Code(IntEnum):
     ExceededMemoryLimit = 146
     CannotIndexParallelArrays = 171
     QueryPlanKilled = 175
+    ClientMetadataAppNameTooLarge = 184
     IncompleteTransactionHistory = 217
     QueryFeatureNotAllowed = 224
     TransactionTooOld = 225

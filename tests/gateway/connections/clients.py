@@ -115,14 +115,14 @@ class MemoryGateway:
         self.rows = MemoryRows()
         self.mongo = Gateway(None, ReplicaSet(None, ["a:1"]), access=access, fail_points=FailPoints())
         http = HttpServer("http", access, failure=problem, refusal=refusal)
-        self._new = {
+        self.new = {
             "http": lambda: http.connection(lambda request: self.handle(request)),
             "redis": RedisServer(self.rows, start, 6379, Channels(), access=access).connection,
             "mongo": lambda: Connection(self.mongo, "a:1"),
         }
 
     def connect(self, protocol, *, reads=True):
-        return Client(self._new[protocol](), reads=reads)
+        return Client(self.new[protocol](), reads=reads)
 
 
 async def settle():

@@ -24,10 +24,13 @@ from zkv.core.access.rules import Right
 from zkv.gateway import client_log, limits
 from zkv.gateway.http.connection import Pending
 from zkv.gateway.http.messages import Response
+from zkv.gateway.http.reader import RequestReader
 from zkv.gateway.mongo import connection as mongo_connection
 from zkv.gateway.mongo import limits as mongo_limits
 from zkv.gateway.mongo.frames import EXHAUST_ALLOWED, MORE_TO_COME
 from zkv.gateway.redis import limits as redis_limits
+from zkv.gateway.redis.connection import RedisConnection
+from zkv.gateway.redis.parser import CommandParser
 from zkv.gateway.redis.plain_strings import PlainBatch
 from zkv.gateway.redis.sessions.session import Session
 from zkv.net import machine
@@ -148,6 +151,17 @@ async def test_a_large_request_needs_a_login(protocol):
     error = {"http": b"WWW-Authenticate: Basic", "redis": b"without a login", "mongo": b"requires authentication"}
     assert error[protocol] in client.written
     assert gateway.connections.held_bytes == 0
+
+
+@in_loop
+async def test_a_large_first_request_with_a_password_can_wait_for_its_turn(monkeypatch):
+    monkeypatch.setattr(limits, "TURN_S", 0.0)
+    client = with_users().connect("http")
+    await client.send(upload("http", 2_000_000, b"Authorization: Basic YWRhOmFkYWFkYQ==\r\n"))
+    await until(lambda: not client.connection._unread)
+    client.connection.data_received(bytes(1) + b"\r\n" * 10_000)
+    await until(lambda: client.written)
+    assert client.written.startswith(PONG["http"])
 
 
 @pytest.mark.parametrize(("protocol", "first"), [("redis", b"AUTH ada adaada\r\n"), ("mongo", PING["mongo"])], ids=len)
@@ -335,6 +349,42 @@ async def test_a_reply_that_cannot_be_encoded_gives_an_error(monkeypatch, protoc
     assert (b"unexpected error" in client.written, client.is_closed) == (True, False)
 
 
+@pytest.mark.parametrize(
+    ("protocol", "owner", "name", "reply"),
+    [
+        ("http", RequestReader, "on_headers_complete", b"HTTP/1.1 500 "),
+        ("redis", CommandParser, "feed", b"-UNKNOWN "),
+        ("redis", RedisConnection, "_start_plain", b"-UNKNOWN "),
+        ("redis", RedisConnection, "_count", b"-UNKNOWN "),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+@in_loop
+async def test_an_unexpected_error_outside_a_command_gives_a_last_reply(
+    monkeypatch, caplog, protocol, owner, name, reply
+):
+    monkeypatch.setattr(owner, name, lambda *_: 1 / 0)
+    gateway = MemoryGateway()
+    client = gateway.connect(protocol)
+    await client.send(PING[protocol] * 2)
+    assert (client.written[: len(reply)], client.written.count(b"unexpected error")) == (reply, 1)
+    assert ["ZeroDivisionError" in line for line in caplog.messages] == [True]
+    await until(lambda: not gateway.connections.of(protocol))
+
+
+@in_loop
+async def test_a_stream_that_is_cancelled_from_within_ends_its_connection():
+    async def parts():
+        yield b"a"
+        raise asyncio.CancelledError
+
+    gateway = MemoryGateway()
+    gateway.handle = lambda request: Response(200, stream=parts())
+    client = gateway.connect("http")
+    await client.send(PING["http"])
+    assert client.is_closed
+
+
 @in_loop
 async def test_lines_of_one_kind_are_logged_once_a_minute_with_their_number(monkeypatch, caplog):
     now_s, gateway = [0.0], MemoryGateway()
@@ -348,7 +398,7 @@ async def test_lines_of_one_kind_are_logged_once_a_minute_with_their_number(monk
     assert other.startswith("redis: ")
 
 
-@pytest.mark.parametrize(("wait", "code"), [({}, 51756), ({"maxAwaitTimeMS": 0}, None), ({"maxAwaitTimeMS": 1}, None)])
+@pytest.mark.parametrize(("wait", "code"), [({}, 31368), ({"maxAwaitTimeMS": 0}, None), ({"maxAwaitTimeMS": 1}, None)])
 @in_loop
 async def test_a_streamed_hello_waits(monkeypatch, wait, code):
     monkeypatch.setattr(mongo_limits, "HELLO_STREAM_S", 60.0)
@@ -371,7 +421,7 @@ async def test_the_parts_of_a_message_have_limits(monkeypatch):
     await client.send(
         command(ping=1, comment=bytes(1_000)) + command(hello=1, client={"application": {"name": "a" * 129}})
     )
-    assert [reply["code"] for reply in documents(client.written)] == [16, 9, 10334, 185]
+    assert [reply["code"] for reply in documents(client.written)] == [16, 9, 10334, 184]
 
 
 @in_loop

@@ -1,7 +1,10 @@
 """Requests from bytes, in any pieces and within limits."""
 
+import random
+
 import pytest
 
+from tests.fuzz.gateways.mutations import damaged
 from zkv.gateway.connections.connection import SLICE_BYTES
 from zkv.gateway.http.limits import BODY_BYTES_MAX, HEAD_BYTES_MAX
 from zkv.gateway.http.messages import Request
@@ -62,6 +65,39 @@ def test_a_request_that_offers_another_protocol_keeps_its_body(body: bytes, size
     assert found == [("PUT", b"/a", b"abc", "h")] * 2
 
 
+def test_a_request_of_http_10_in_chunks_is_the_last() -> None:
+    """A proxy of that version takes the chunks for the next request."""
+    first = CHUNKS.replace(b"1.1", b"1.0\r\nConnection: keep-alive") + b"\r\n"
+    assert [(one.body, one.keep_alive) for one in requests_of(first + PIPELINED)] == [(b"x", False)]
+
+
+def outcome(data: bytes, size: int) -> list[object]:
+    reader, status = RequestReader(), 0
+    try:
+        for start in range(0, len(data), size):
+            reader.feed(data[start : start + size])
+    except Refused as error:
+        status = error.status
+    return [status, *[(one.method, one.target, one.headers, one.body, one.keep_alive) for one, _ in reader.requests]]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_damaged_requests_give_the_same_result_from_any_pieces(seed: int) -> None:
+    rng, inner = random.Random(seed), b"GET /inner HTTP/1.1\r\nHost: h\r\n\r\n"
+    offer = b"PUT http://h/a HTTP/1.1\r\nHost: h\r\nEmpty:\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n"
+    samples = [
+        offer + b"Content-Length: %d\r\n\r\n%b" % (len(inner), inner),
+        offer + b"Transfer-Encoding: chunked\r\n\r\n%x;a=b\r\n%b\r\n0\r\nA: b\r\n\r\n" % (len(inner), inner),
+        offer + b"\r\n",
+        b"GET /b HTTP/1.1\r\nHost: h \r\nExpect: 100-continue \r\nContent-Length: 1 \r\n\r\na",
+        b"GET /c HTTP/1.0\r\nConnection: keep-alive\r\n\r\n\r\n",
+    ]
+    assert [one.body for one in requests_of(b"".join(samples))] == [inner, inner, b"", b"a", b""]
+    for _ in range(100):
+        data = damaged(rng, b"".join(rng.choices(samples, k=3)), rng.choice(samples))[:2_000]
+        assert outcome(data, 1) == outcome(data, rng.randrange(2, 60)) == outcome(data, SLICE_BYTES), data
+
+
 def test_trailers_are_no_headers() -> None:
     (request,) = requests_of(CHUNKS + b"Authorization: Basic YTpi\r\nHost: other\r\n\r\n")
     assert (request.body, request.headers) == (b"x", {b"host": b"h", b"transfer-encoding": b"chunked"})
@@ -93,6 +129,7 @@ def test_only_a_client_without_a_sent_body_waits_for_continue() -> None:
         (CHUNKS + b"A: " + b"b" * 100_000, 431),
         (CHUNKS[:-2] + b";a=" + b"b" * 100_000, 431),
         (b"GET / HTTP/1.1\r\n\r\n", 400),
+        (CHUNKS.replace(b"chunked", b"gzip, chunked"), 501),
         (b"GET / HTTP/1.1\r\nHost: h\r\nhost: h\r\n\r\n", 400),
         (b"CONNECT h:1 HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na", 400),
     ],

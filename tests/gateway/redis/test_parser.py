@@ -7,8 +7,9 @@ from collections import deque
 import hiredis
 import pytest
 
+from tests.fuzz.gateways.mutations import damaged
 from zkv.gateway.redis import limits
-from zkv.gateway.redis.parser import CommandParser
+from zkv.gateway.redis.parser import CommandParser, SpeaksHttp
 from zkv.gateway.redis.replies import RedisError
 
 
@@ -33,6 +34,27 @@ def test_any_pipeline_is_read_from_any_pieces(seed):
         commands += [words, [b"PING"]] if other == b"PING\r\n" else [words]
     for size in (3, 17, 100, 16_384):
         assert parsed(sent, size) == commands
+
+
+def outcome(data, size):
+    commands = deque()
+    parser = CommandParser(commands)
+    try:
+        for start in range(0, len(data), size):
+            parser.feed(data[start : start + size])
+    except (RedisError, SpeaksHttp) as error:
+        commands.append(repr(error))
+    return list(commands)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_damaged_commands_give_the_same_result_from_any_pieces(seed):
+    rng = random.Random(seed)
+    arrays = [(b"GET", b"a"), (b"SET", b"POST", b"*1\r\n$1\r\na\r\n"), (b"SET", b"", b"\r\nHost: h\r\n")]
+    samples = [*map(hiredis.pack_command, arrays), b"SET 'a b' \"\\x41\"\n", b"*0\r\n"]
+    for _ in range(200):
+        data = damaged(rng, b"".join(rng.choices(samples, k=4)), rng.choice(samples))[:2_000]
+        assert outcome(data, 1) == outcome(data, rng.randrange(2, 30)) == outcome(data, 16_384), data
 
 
 @pytest.mark.parametrize(

@@ -7,11 +7,13 @@ size in memory, and other connections have their turns between its parts.
 import asyncio
 from abc import ABC, abstractmethod
 from collections import deque
-from typing import Final, cast
+from contextlib import suppress
+from typing import Any, Final, cast
 
 from zkv.gateway import client_log, limits
 from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.registry import SMALL_BYTES, ConnectionSet
+from zkv.gateway.connections.send_queue import queued_bytes
 from zkv.gateway.connections.unsent import PART_BYTES, Unsent
 from zkv.net import machine
 
@@ -20,7 +22,7 @@ _OBJECT_BYTES: Final = 64  # the memory of a slice beside its content
 _UNREAD_BYTES: Final = 64 * 1024  # with more, the socket is not read
 _UNCOUNTED_BYTES: Final = 2 * 1024  # a usual command is too small to be worth counting
 _PARTS_PER_TURN: Final = 8
-_LINGER_S: Final = 2.0  # a client that still sends gets this long to read the last reply
+_LINGER_S: Final = 2.0  # without input; then a client that was still sending has had time to read the last reply
 
 
 class Connection(asyncio.Protocol, ABC):
@@ -44,15 +46,18 @@ class Connection(asyncio.Protocol, ABC):
         self._unread_bytes = 0
         self._unsent = Unsent()
         self._buffered_bytes = 0  # in the transport, while it takes no more
+        self._queued_bytes: int | None = None  # in the socket, at the last look
         self._state_bytes = 0  # see `hold`
         self._worked_s = 0.0  # since the last time that it let the others run
         self._writable: asyncio.Event | None = None
         self._is_member = False
+        self._has_tls = False
         self._is_reading = True
         self._is_advancing = False
         self._is_scheduled = False  # `advance` runs in the next turn of the event loop
         self._has_input = True  # further bytes can arrive, and are used
         self._lingers = False  # input was dropped, so the client may still be sending
+        self._still_sends = False  # input was dropped since the last look
         self._is_closed = False  # no further replies are accepted
         self._is_lost = False
 
@@ -111,6 +116,10 @@ class Connection(asyncio.Protocol, ABC):
         """The connection holds too much."""
         self.abort()
 
+    def _break_off(self, error: UnexpectedError) -> None:
+        """There was a bug outside a command, so the state of the connection is unknown."""
+        self.abort()
+
     def _end(self) -> None:
         """The connection and its commands have ended."""
 
@@ -124,6 +133,9 @@ class Connection(asyncio.Protocol, ABC):
         self._transport = cast(asyncio.Transport, transport)  # those of uvloop have other classes
         self._loop = asyncio.get_running_loop()
         self.host, self.port, *_ = transport.get_extra_info("peername") or ("", 0)
+        self._has_tls = transport.get_extra_info("ssl_object") is not None
+        if self._has_tls:  # a pause must reach the socket: at its end, uvloop drops what it has not decrypted
+            cast(Any, transport).set_read_buffer_limits(high=1, low=0)
         self._is_member = self._connections.add(self)
         if self._is_member:
             self._begin()
@@ -134,6 +146,7 @@ class Connection(asyncio.Protocol, ABC):
     def data_received(self, data: bytes) -> None:
         """Keep the bytes, and parse as many as the protocol wants."""
         if not self._has_input:
+            self._still_sends = True
             return
         self.active_s = machine.monotonic_s()
         if len(data) <= SLICE_BYTES and not self._unread and self._wants_input():  # the usual case, for speed
@@ -152,7 +165,7 @@ class Connection(asyncio.Protocol, ABC):
         if self._is_closed and not self._unsent.size:
             return False
         self.advance()
-        return self._transport.get_extra_info("ssl_object") is None  # TLS has no half-open state
+        return not self._has_tls  # TLS has no half-open state
 
     def connection_lost(self, error: Exception | None) -> None:
         """End the connection after the commands that have arrived."""
@@ -182,14 +195,26 @@ class Connection(asyncio.Protocol, ABC):
         """Close the connection if it has exceeded a time limit."""
         if self._is_lost:
             return
+        if self._is_closed or not self.can_write:
+            self._notice_reading(now_s)
         is_stuck = self._is_closed or not (self.can_write or (self._is_reading and self._has_input))
         if is_stuck and now_s > self.active_s + limits.STALLED_S_MAX:
             self.abort()
         elif not self._is_closed:
             self._check_times(now_s)
 
+    def _notice_reading(self, now_s: float) -> None:
+        """A socket holds megabytes, so a slow client reads for long before the transport can write again."""
+        before, self._queued_bytes = self._queued_bytes, queued_bytes(self._transport)
+        if self._queued_bytes != before:
+            self.active_s = now_s
+
     def finish(self) -> None:
-        """Close the connection after the commands in progress, because the gateway stops."""
+        """Close the connection after the commands in progress, because the gateway stops. Call it until it ends."""
+        if self._has_tls and self._transport.is_closing() and not self._is_lost:
+            before, self._queued_bytes = self._queued_bytes, queued_bytes(self._transport)
+            if before == self._queued_bytes == 0:  # the client has all; an idle one would not confirm the end of TLS
+                self.abort()
         self._finish()
         self.stop_input(lingers=bool(self._unread))
         self.advance()
@@ -216,8 +241,7 @@ class Connection(asyncio.Protocol, ABC):
                 self._parse_unread()
             self._proceed()
         except Exception as error:
-            self.unexpected(error)
-            self.abort()
+            self._break_off(self.unexpected(error))
         finally:
             self._is_advancing = False
         if self._unread or not self._is_reading:
@@ -388,11 +412,21 @@ class Connection(asyncio.Protocol, ABC):
         """If the client still sends, an immediate close resets the connection, which can destroy the last reply."""
         if self._transport.is_closing():
             return
-        if self._lingers and self._transport.can_write_eof():
-            self._control_input()
-            self._transport.write_eof()
-            self._loop.call_later(_LINGER_S, self._transport.close)
-        else:
+        self._control_input()
+        if not self._lingers or not (self._has_tls or self._transport.can_write_eof()):
+            self._transport.close()
+            return
+        if not self._has_tls:
+            with suppress(OSError):  # it was just reset
+                self._transport.write_eof()
+        self._loop.call_later(_LINGER_S, self._linger)
+
+    def _linger(self) -> None:
+        """Close when the client has stopped sending. `check_times` ends a member that never does."""
+        if self._still_sends and self._is_member:
+            self._still_sends = False
+            self._loop.call_later(_LINGER_S, self._linger)
+        elif not self._transport.is_closing():
             self._transport.close()
 
     def _close_idle(self) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from zkv.errors import Effect, Unavailable, ZkvError
 from zkv.gateway import limits as gateway_limits
+from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.connection import Connection
 from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Request, Response, encode
@@ -90,8 +91,7 @@ class HttpConnection(Connection):
 
     def _bytes_max(self) -> int:
         """A password is checked only after the body has arrived."""
-        has_credentials = self._has_credentials or b"authorization" in self._reader.headers
-        return gateway_limits.CONNECTION_BYTES_MAX if has_credentials else super()._bytes_max()
+        return gateway_limits.CONNECTION_BYTES_MAX if self._has_credentials else super()._bytes_max()
 
     def _command_bytes(self) -> int:
         reader = self._reader
@@ -123,10 +123,16 @@ class HttpConnection(Connection):
         self._refuse(Refused(503, "the gateway has too many connections"))
 
     def _refuse_memory(self, reason: str) -> None:
+        self._refuse_at_once(Refused(503, f"the gateway has no memory for this request: {reason}"))
+
+    def _break_off(self, error: UnexpectedError) -> None:
+        self._refuse_at_once(Refused(500, error.what))
+
+    def _refuse_at_once(self, refused: Refused) -> None:
         if self._replies or not self.can_write or not self.is_open():
             self.abort()
         else:
-            self._refuse(Refused(503, f"the gateway has no memory for this request: {reason}"))
+            self._refuse(refused)
 
     def _check_times(self, now_s: float) -> None:
         reader, quiet_s = self._reader, now_s - self.active_s
@@ -165,8 +171,8 @@ class HttpConnection(Connection):
         reader = self._reader
         try:
             reader.feed(data)
-            if reader.body_bytes > gateway_limits.COMMAND_BEFORE_LOGIN_BYTES_MAX and self._lacks_credentials():
-                raise Refused(401, "this gateway serves only users of the cluster")
+            if reader.body_bytes > gateway_limits.COMMAND_BEFORE_LOGIN_BYTES_MAX:
+                self._require_credentials()
         except Refused as error:
             self._refused = error
             self.stop_input()
@@ -175,8 +181,11 @@ class HttpConnection(Connection):
         elif self._head_s is None or reader.requests:
             self._head_s = machine.monotonic_s()
 
-    def _lacks_credentials(self) -> bool:
-        return b"authorization" not in self._reader.headers and not self._server.access.is_admitted(None)
+    def _require_credentials(self) -> None:
+        if b"authorization" in self._reader.headers:
+            self._has_credentials = True
+        elif not self._server.access.is_admitted(None):
+            raise Refused(401, "this gateway serves only users of the cluster")
 
     def _proceed(self) -> None:
         """Begin the requests that have arrived. A write waits for all earlier requests, and later ones wait for it."""
@@ -328,8 +337,11 @@ class HttpConnection(Connection):
         error = None if task.cancelled() else task.exception()
         if error is not None:
             self.unexpected(error)
+        if not self._replies:  # it was dropped
+            return
+        if error is not None or task.cancelled():
             self.abort()
-        elif not task.cancelled() and self._replies:
+        else:
             self._streaming = None
             reply = self._replies.popleft()
             self._reader.held_bytes -= reply.size

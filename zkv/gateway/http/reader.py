@@ -41,7 +41,6 @@ class RequestReader:
         self._silent_bytes = 0  # of the last slices in which no request began, and no head or part of a body ended
         self._body: bytes | bytearray = b""
         self._head_again = b""  # of a request whose body the parser has skipped
-        self._refused: Refused | None = None
         self._parser = httptools.HttpRequestParser(self)
 
     @property
@@ -74,16 +73,15 @@ class RequestReader:
             self._parser = httptools.HttpRequestParser(self)
             return head + data[upgrade.args[0] :]
         except httptools.HttpParserError as error:
-            if not self.is_ended:  # otherwise there are bytes after the last request
-                raise self._refused or Refused(400, f"this is not a valid HTTP/1.1 request: {error}") from None
+            if self.is_ended:  # there are bytes after the last request
+                return b""
+            if isinstance(error, httptools.HttpParserCallbackError):
+                raise error.__context__ or error from None
+            raise Refused(400, f"this is not a valid HTTP/1.1 request: {error}") from None
         return b""
 
-    def _refuse(self, status: int, what: str) -> None:
-        self._refused = Refused(status, what)
-        raise self._refused
-
     def _refuse_head(self) -> None:
-        self._refuse(431, f"the URL, headers and trailers have more than {limits.HEAD_BYTES_MAX} bytes")
+        raise Refused(431, f"the URL, headers and trailers have more than {limits.HEAD_BYTES_MAX} bytes")
 
     def _head_without_upgrade(self) -> bytes:
         method, version = self._parser.get_method(), self._parser.get_http_version().encode()
@@ -94,6 +92,8 @@ class RequestReader:
 
     def on_message_begin(self) -> None:
         """The first byte of a request has arrived."""
+        if self.is_ended:
+            raise Refused(400, "there are bytes after the last request")  # stops the parser, and is not sent
         self.is_between_requests = False
         self.is_in_head = True
         self._head_bytes = self._silent_bytes = 0
@@ -114,7 +114,7 @@ class RequestReader:
         name = name.lower()
         before = self.headers.get(name)
         if before is not None and name == b"host":
-            self._refuse(400, "the request has two headers `Host`")
+            raise Refused(400, "the request has two headers `Host`")
         self.headers[name] = value if before is None else before + b", " + value
 
     def on_headers_complete(self) -> None:
@@ -125,19 +125,22 @@ class RequestReader:
             if self._head_bytes > limits.HEAD_BYTES_MAX:
                 self._refuse_head()
             if parser.get_http_version() != "1.0":
-                self._refuse(400, "the request has no header `Host`")
+                raise Refused(400, "the request has no header `Host`")
         elif len(headers) == 1:
             return
         length = headers.get(b"content-length", b"0")
         if len(length) > _LENGTH_DIGITS_MAX or int(length) > limits.BODY_BYTES_MAX:
-            self._refuse(413, f"the body has {length[:40].decode()} bytes; the maximum is {limits.BODY_BYTES_MAX}")
-        if parser.should_upgrade() and (int(length) or b"transfer-encoding" in headers):
+            raise Refused(413, f"the body has {length[:40].decode()} bytes; the maximum is {limits.BODY_BYTES_MAX}")
+        coding = headers.get(b"transfer-encoding")
+        if coding is not None and coding.strip().lower() != b"chunked":
+            raise Refused(501, "the only Transfer-Encoding that the gateway decodes is `chunked`")
+        if parser.should_upgrade() and (int(length) or coding is not None):
             if parser.get_method() == b"CONNECT":
-                self._refuse(400, "CONNECT cannot have a body")
+                raise Refused(400, "CONNECT cannot have a body")
             self._head_again = self._head_without_upgrade()
         expected = headers.get(b"expect")
-        if expected is not None and expected.lower() != b"100-continue":
-            self._refuse(417, "the only expectation that can be met is `100-continue`")
+        if expected is not None and expected.strip().lower() != b"100-continue":
+            raise Refused(417, "the only expectation that can be met is `100-continue`")
         self.wants_continue = expected is not None and parser.get_http_version() != "1.0"
 
     def on_body(self, part: bytes) -> None:
@@ -145,7 +148,7 @@ class RequestReader:
         self.wants_continue, self._silent_bytes = False, 0
         self.body_bytes += len(part)
         if self.body_bytes > limits.BODY_BYTES_MAX:  # of a body in chunks, which has no length in its headers
-            self._refuse(413, f"the body has more than {limits.BODY_BYTES_MAX} bytes")
+            raise Refused(413, f"the body has more than {limits.BODY_BYTES_MAX} bytes")
         if not self._body:
             self._body = part
         elif isinstance(self._body, bytearray):
@@ -161,6 +164,8 @@ class RequestReader:
         request = Request(parser.get_method().decode("latin-1"), self._target, headers, bytes(self._body))
         request.is_http_10 = parser.get_http_version() == "1.0"
         request.keep_alive = parser.should_keep_alive()
+        if request.is_http_10 and b"transfer-encoding" in headers:  # a proxy of that version sees other requests
+            request.keep_alive = False
         size = _REQUEST_BYTES + self._head_bytes + _HEADER_BYTES * len(headers) + self.body_bytes
         self._body, self.body_bytes = b"", 0
         self.wants_continue = False

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from zkv.gateway import client_log
 from zkv.gateway import limits as gateway_limits
+from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.connection import Connection
 from zkv.gateway.connections.registry import ConnectionSet
 from zkv.gateway.redis import limits
@@ -72,6 +73,11 @@ class RedisConnection(Connection):
     def _turn_away(self) -> None:
         self.write(b"-ERR max number of clients reached\r\n")
         self.close()
+
+    def _break_off(self, error: UnexpectedError) -> None:
+        self.write(encode(error_reply(error), 2))
+        self.stop_input()
+        self.disconnect()
 
     def _check_times(self, now_s: float) -> None:
         self._was_admitted = self._was_admitted or self.is_admitted
@@ -267,6 +273,7 @@ class RedisConnection(Connection):
             return
         self._task = None
         if not task.cancelled() and (error := task.exception()) is not None:
-            self.unexpected(error)
-        self.disconnect()
+            self._break_off(self.unexpected(error))
+        else:
+            self.disconnect()
         self.advance()

@@ -48,7 +48,8 @@ def _wait_s(call: Call) -> float:
     if not call.request.flags & EXHAUST_ALLOWED:
         return wait_s
     if "maxAwaitTimeMS" not in call.command:
-        raise DocumentError("An isMaster or hello request with exhaust must specify 'maxAwaitTimeMS'", 51756)
+        code = 31368 if "topologyVersion" in call.command else 51756
+        raise DocumentError("An isMaster or hello request with exhaust must specify 'maxAwaitTimeMS'", code)
     return max(wait_s, limits.HELLO_STREAM_S)
 
 
@@ -60,7 +61,8 @@ def _remember_client(call: Call) -> None:
         if not isinstance(name, str):
             raise DocumentError("the field 'application.name' must be a string", Code.TypeMismatch)
         if len(name.encode()) > limits.APPLICATION_BYTES_MAX:
-            raise DocumentError(f"the field 'application.name' has more than {limits.APPLICATION_BYTES_MAX} bytes", 185)
+            what = f"the field 'application.name' has more than {limits.APPLICATION_BYTES_MAX} bytes"
+            raise DocumentError(what, Code.ClientMetadataAppNameTooLarge)
         call.peer.application = name
 
 

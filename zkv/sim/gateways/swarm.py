@@ -65,6 +65,7 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _STORE + "SESSION_OUTCOMES": (1, 2),
     _STORE + "CACHED_LOOKUPS": (2,),
     _STORE + "CACHED_SESSIONS": (1, 3),
+    "zkv.documents.limits.SLICE_STEPS": (1, 8),
 }
 
 

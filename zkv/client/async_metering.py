@@ -45,6 +45,9 @@ async def run_metered(
         raise error.with_traceback(None) from error.__cause__  # its frames can have large values
     except LIMITS_OF_PYTHON as error:
         raise refusal_for(error) from None
+    except BaseException:  # a cancelled task keeps this frame, and other updates can wait for the operation
+        steps.close()
+        raise
 
 
 class _LoopMeter(Meter):

@@ -107,6 +107,7 @@ class DocumentTooLarge(DocumentError, TooLarge):
 
 
 LIMITS_OF_PYTHON: Final = (RecursionError, MemoryError, OverflowError, DecimalException)
+FAILURES: Final = (ZkvError, *LIMITS_OF_PYTHON)  # each step of a computation can end with one
 
 
 def refusal_for(error: BaseException) -> DocumentError:
@@ -116,3 +117,15 @@ def refusal_for(error: BaseException) -> DocumentError:
     if isinstance(error, ArithmeticError):
         return DocumentError("a number or a date is out of range", Code.Overflow)
     return DocumentError("the process has too little memory for the request", Code.ExceededMemoryLimit)
+
+
+def after_writes(error: BaseException, has_written: bool) -> None:
+    """If the command may have written something before one of the `FAILURES`, its error must not say that it has not.
+
+    The caller raises the error again, unless this raises a DocumentError in its place.
+    """
+    if has_written:
+        reported = error if isinstance(error, ZkvError) else refusal_for(error)
+        reported.effect = "unknown"
+        if reported is not error:
+            raise reported from None

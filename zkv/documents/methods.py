@@ -7,13 +7,12 @@ from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
-from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
+from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, after_writes
 from zkv.documents.store.bson_codec import Document, decode
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.writing.commits import after_writes
 from zkv.errors import Effect, ZkvError
 
 _INSERT_MAX = 1_000  # documents in one command
@@ -70,7 +69,7 @@ class CollectionMethods:
             some = given[start : start + _INSERT_MAX]
             try:
                 _raise_write_error((yield from self._store.insert(self._namespace, some, ordered=ordered)))
-            except ZkvError as error:
+            except FAILURES as error:
                 after_writes(error, start > 0)
                 raise
         return InsertManyResult([document["_id"] for document in given])

@@ -77,3 +77,11 @@ def test_update_that_cannot_keep_the_bytes_is_refused(name: str, change: Any) ->
     assert stored(shop) == document(ID, FIELDS[name])
     update(shop, {"z": 1})
     assert stored(shop) == document(ID, Z)
+
+
+@pytest.mark.parametrize("name", FIELDS)
+def test_projection_keeps_the_bytes(name: str) -> None:
+    shop = Shop()
+    shop.insert(document(ID, FIELDS[name], Z))
+    cursor = shop.run(shop.client.find(USERS, projection={"z": 0}))
+    assert shop.run(cursor.next_batch(2)) == [document(ID, FIELDS[name])]

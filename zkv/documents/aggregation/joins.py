@@ -8,6 +8,7 @@ from zkv.documents.meter import Hold, each, ordered
 from zkv.documents.query import compile_filter
 from zkv.documents.scalars.sizes import (
     OBJECT_BYTES,
+    VALUE_BYTES,
     check_array_size,
     size_of,
 )
@@ -80,7 +81,7 @@ class ForeignIndex:
         is_null = compile_filter({path: None}).matches  # or missing, also in one of several documents
         self._hold = Hold()
         for place, document in enumerate(self._documents):
-            self._hold.add(_key_bytes(lookup(document, path)))
+            self._hold.add(sum(map(_key_bytes, lookup(document, path))) or VALUE_BYTES)
             keys = dict.fromkeys(self._keys(document, path))
             if is_null(document):
                 keys[_NULL] = None

@@ -63,11 +63,14 @@ OPERATORS: Final[dict[str, Function | Named | Form]] = {
 _SYSTEM_VARIABLES = frozenset(("ROOT", "CURRENT", "REMOVE", "NOW"))
 
 
-def compile_expression(spec: Any, names: Iterable[str] = ()) -> Evaluate:
-    """Return the expression as a function of a document and variables. `names` are the variables that it may use."""
+def compile_expression(spec: Any, names: Iterable[str] = (), *, is_test: bool = False) -> Evaluate:
+    """Return the expression as a function of a document and variables. `names` are the variables that it may use.
+
+    `is_test`: the caller only asks whether the result is true.
+    """
     evaluate = _compile(spec, Scope(frozenset(names), _compile))
     is_plain = isinstance(evaluate, Constant) or (isinstance(spec, str) and "." not in spec)
-    return evaluate if is_plain else metered(evaluate)
+    return evaluate if is_plain else metered(evaluate, is_test=is_test)
 
 
 def _compile(spec: Any, scope: Scope) -> Evaluate:

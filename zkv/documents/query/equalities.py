@@ -8,6 +8,7 @@ from bson import Regex
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query.conditions import is_operators
+from zkv.documents.values.order import Verbatim
 from zkv.documents.values.paths import split
 
 
@@ -47,7 +48,7 @@ def _pairs(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
             raise DocumentError(
                 "$expr is not allowed in the query predicate for an upsert", Code.QueryFeatureNotAllowed
             )
-        elif not name.startswith("$") and not isinstance(value, Regex):
+        elif not name.startswith("$") and not _is_pattern(value):
             yield from ((name, item) for item in _values(value))
 
 
@@ -59,7 +60,11 @@ def _values(value: Any) -> Iterator[Any]:
         if name == "$eq":
             yield operand
         elif name == "$all" or (name == "$in" and len(operand) == 1):
-            yield from (item for item in operand if not isinstance(item, Regex) and not is_operators(item))
+            yield from (item for item in operand if not _is_pattern(item) and not is_operators(item))
+
+
+def _is_pattern(value: object) -> bool:
+    return isinstance(value.decoded if isinstance(value, Verbatim) else value, Regex)
 
 
 def _ambiguous(what: str) -> DocumentError:

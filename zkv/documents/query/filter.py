@@ -119,7 +119,7 @@ def _top_level(name: str, value: Any, scope: _Scope) -> list[Filter]:
 
 
 def _expression(spec: Any, variables: Mapping[str, Any]) -> Filter:
-    evaluate = compile_expression(spec, variables)
+    evaluate = compile_expression(spec, variables, is_test=True)
     return Filter(lambda document: is_true(evaluate(document, variables)), _no_position)
 
 

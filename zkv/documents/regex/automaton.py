@@ -7,13 +7,15 @@ characters cost a single lookup.
 import functools
 import operator
 import re
+import weakref
 from typing import Final, NamedTuple
 
-from zkv.documents.meter import Hold, each, tick
+from zkv.documents.meter import CURRENT, Hold, each, tick
 from zkv.documents.regex.nodes import Assertion, Backtracking, Character, Choice, Group, Node, Repeat, Sequence
 
 _PARTS_MAX = 5_000  # of an expression with its repetitions written out
 _KEPT_BYTES = 32 * 1024 * 1024  # of states and transitions; above this, all are dropped
+_IDLE_BYTES = 256 * 1024  # the same after the end of an operation: a validator keeps its automatons
 _ENTRY_BYTES = 64  # a transition, or a part of a state
 
 _CHARACTERS_AT_ONCE = 10_000  # between two ticks
@@ -80,6 +82,7 @@ class Automaton:
         self._representatives: dict[object, str] = {}
         self._states: dict[tuple[frozenset[int], str | None], _State] = {}
         self._hold = Hold()
+        self._user: object = None  # drops many states at the end of the operation that has made them
 
     def finds(self, text: str) -> bool:
         """Return whether the expression matches somewhere in the text."""
@@ -96,14 +99,15 @@ class Automaton:
 
     def forget(self) -> None:
         """Drop all states. They refer to each other, so without this only the garbage collector frees them."""
-        for state in self._states.values():
+        states, self._states, self._hold, self._user = self._states, {}, Hold(), None
+        for state in list(states.values()):  # another thread can still add one
             state.clear()
-        self._states.clear()
-        self._hold = Hold()
 
     def _count(self, entries: int) -> None:
         if self._hold.size > _KEPT_BYTES:
             self.forget()
+        if self._user is None and self._hold.size > _IDLE_BYTES:
+            self._user = weakref.ref(CURRENT.get(), lambda _: self.forget())
         self._hold.add(entries * _ENTRY_BYTES)
 
     def representative(self, character: str) -> str:
@@ -130,9 +134,8 @@ class Automaton:
 
     def _state(self, parts: frozenset[int], previous: str | None) -> _State:
         key = (parts, previous)
-        if key not in self._states:
-            self._states[key] = _State(self, parts, previous)
-        return self._states[key]
+        state = self._states.get(key)
+        return self._states.setdefault(key, _State(self, parts, previous)) if state is None else state
 
     def _reachable(self, state: _State, character: str) -> set[int]:
         """Return the parts that can read the next character, and _FOUND if the expression matches before it."""

@@ -180,11 +180,11 @@ def _at_most(value: Any, allocated: int) -> int:
     return 0 if type(value) in _ENCODED_BYTES else min(allocated, size_of(value, most_in_memory=allocated).in_memory)
 
 
-def metered(function: Callable[[Any, Any], T]) -> Callable[[Any, Any], T]:
+def metered(function: Callable[[Any, Any], T], *, is_test: bool = False) -> Callable[[Any, Any], T]:
     """Return the function as an evaluation: what it allocates is free at its end, apart from its result.
 
     The result counts for the evaluation around this one. Without one, it counts for the process until the next call.
-    Whatever keeps it longer must count it.
+    Whatever keeps it longer must count it. `is_test`: the caller drops the result, so that a cached test keeps nothing.
     """
     last: list[Hold | None] = [None]
 
@@ -205,7 +205,7 @@ def metered(function: Callable[[Any, Any], T]) -> Callable[[Any, Any], T]:
             meter.is_evaluating = is_inner
             if meter.used != start:
                 meter.shrink_to(start + kept if is_inner else start)
-        if not is_inner:
+        if not is_inner and not is_test:
             last[0] = None
             last[0] = Hold(kept) if kept > _SMALL_BYTES else None
         return result

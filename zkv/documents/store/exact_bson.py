@@ -1,12 +1,16 @@
-"""Updates of documents whose bytes change by decoding and encoding.
+"""Updates and projections of documents whose bytes change by decoding and encoding.
 
 `bson` turns a symbol into a string and undefined into null, drops repeated names and unknown flags of regular
 expressions, and sorts the fields of a DBRef. This module decodes such a document with these parts as bytes.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
+from bson.errors import InvalidDocument
+
+from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each, tick
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.values.order import Verbatim
@@ -29,6 +33,31 @@ class _Repeated(str):
         return self is other
 
 
+class Inexact(Document):
+    """A statement or command that has lost something by decoding. `content` has its bytes."""
+
+    def __init__(self, decoded: Document, content: bytes) -> None:
+        super().__init__(decoded)
+        self.content = content
+
+
+def with_bytes(decoded: Document, content: bytes) -> Document:
+    """Return the decoded document; as `Inexact` if it does not give these bytes again. Raises DocumentError."""
+    return decoded if encode(decoded) == content else Inexact(decoded, content)
+
+
+def exact_result(content: bytes, compute: Callable[[], Mapping[str, Any]]) -> bytes | None:
+    """Compute a document again, from results of `decode_exactly`. None: that fails, or gives other values.
+
+    `content` is the result for the decoded values.
+    """
+    with suppress(DocumentError, InvalidDocument):
+        exact = encode_exactly(compute())
+        if encode(decode(exact)) == encode(decode(content)):
+            return exact
+    return None
+
+
 def decode_exactly(content: bytes) -> Document:
     """Decode valid BSON, so that `encode_exactly` gives the same bytes."""
     elements = list(_elements(content))
@@ -42,6 +71,15 @@ def decode_exactly(content: bytes) -> Document:
 def encode_exactly(document: Mapping[str, Any]) -> bytes:
     """Encode a document that can have parts from `decode_exactly`. Raises DocumentError."""
     return _document(b"".join([_element(name, value) for name, value in each(document.items())]))
+
+
+def without_bytes(value: Any) -> Any:
+    """Return a part of a result of `decode_exactly` with decoded values. The order of its fields stays."""
+    if isinstance(value, dict):
+        return {name: without_bytes(part) for name, part in each(value.items())}
+    if isinstance(value, list):
+        return list(map(without_bytes, each(value)))
+    return value.decoded if isinstance(value, Verbatim) else value
 
 
 def with_id(content: bytes, identifier: object) -> bytes:

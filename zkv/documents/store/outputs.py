@@ -5,7 +5,7 @@ client drops it. No insert creates it again, so the target gets all results or n
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -14,7 +14,7 @@ from zkv.core.access.rules import Right
 from zkv.documents.aggregation.output import Output
 from zkv.documents.aggregation.stage import Batch
 from zkv.documents.environment import Environment
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.store import limits
 from zkv.documents.store.authority import StandIn
 from zkv.documents.store.bson_codec import Document
@@ -24,7 +24,7 @@ from zkv.documents.store.garbage import delete_some
 from zkv.documents.store.leases import Lease
 from zkv.documents.store.parallel import each
 from zkv.documents.store.reading.matches import Query
-from zkv.documents.store.requests import Steps, unfinished
+from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.writing.effects import Effect, Modification
@@ -81,10 +81,14 @@ def merge(state: StoreState, target: Namespace, output: Output, results: Iterato
             catalogue=state.catalogue.requiring(target, partial(_require_unique, output.on)), queues={}
         )
         yield from state.catalogue.current(target)
-    while batch := _take(results, None):
-        yield from unfinished(
-            _merge_all(state, target, output, batch), "some results may be stored; repeat the command"
-        )
+    has_written = False
+    try:
+        while batch := _take(results, None):
+            for result in batch:
+                has_written |= (yield from _merge_one(state, target, output, result))["n"] > 0
+    except FAILURES as error:
+        after_writes(error, has_written)
+        raise
 
 
 def _take(results: Iterator[Document], lease: Lease | None) -> list[Document]:
@@ -132,14 +136,12 @@ def _require_unique(paths: Sequence[str], collection: Collection | None) -> None
         raise DocumentError("Cannot find index to verify that join fields will be unique", _NO_UNIQUE_INDEX)
 
 
-def _merge_all(state: StoreState, target: Namespace, output: Output, results: Iterable[Document]) -> Steps[None]:
-    for result in results:
-        if "_id" not in result:
-            result["_id"] = state.environment().new_object_id()
-        spec = {path: (lookup(result, path) or [None])[0] for path in output.on}
-        is_upsert = output.when_not_matched != "discard"
-        modification = Modification(Query(spec), _MergedResult(output, result), _no_answer, is_upsert)
-        yield from modify(state, target, modification, None)
+def _merge_one(state: StoreState, target: Namespace, output: Output, result: Document) -> Steps[Answer]:
+    if "_id" not in result:
+        result["_id"] = state.environment().new_object_id()
+    spec = {path: (lookup(result, path) or [None])[0] for path in output.on}
+    is_upsert = output.when_not_matched != "discard"
+    return modify(state, target, Modification(Query(spec), _MergedResult(output, result), _changed, is_upsert), None)
 
 
 class _MergedResult(NamedTuple):
@@ -157,5 +159,5 @@ class _MergedResult(NamedTuple):
         return document if merged is None else merged
 
 
-def _no_answer(_: Effect) -> Answer:
-    return {}
+def _changed(effect: Effect) -> Answer:
+    return {"n": int(effect.is_changed)}

@@ -22,7 +22,7 @@ from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
 from zkv.core.shard.key_layout import Row, unpack_row
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
 from zkv.documents.store.keys import DELIMITER, SLASH, SPLITS, TABLE, group_of
 from zkv.errors import NoSuchTable, TooLarge, ZkvError
 
@@ -86,6 +86,9 @@ def unfinished(steps: Steps[T], advice: str) -> Steps[T]:
     except ZkvError as error:
         if not isinstance(error, DocumentError):
             error.effect, error.advice = "unknown", advice
+        raise
+    except LIMITS_OF_PYTHON as error:
+        after_writes(error, has_written=True)
         raise
 
 

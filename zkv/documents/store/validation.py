@@ -16,17 +16,14 @@ OPTIONS: Final = ("validator", "validationLevel", "validationAction", IMAGES)
 _CHOICES: Final = {"validationLevel": ("off", "moderate", "strict"), "validationAction": ("error", "warn")}
 _REASONS_BYTES: Final = 64 * 1024
 _SCHEMA: Final = "$jsonSchema"
+_KEEPS_BEFORE: Final = encode({"before": True})[4:]  # the last field of `validation_of`
 
 
 class _Rules(NamedTuple):
-    """`reasons`: why a document is refused, as MongoDB describes it; none: it is accepted.
-
-    `keeps_before`: change streams get documents as they were before a change.
-    """
+    """`reasons`: why a document is refused, as MongoDB describes it; none: it is accepted."""
 
     reasons: Callable[[Document], Document]
     is_moderate: bool
-    keeps_before: bool
 
 
 def check_options(command: str, options: Mapping[str, Any]) -> None:
@@ -53,7 +50,7 @@ def validation_of(options: Mapping[str, Any]) -> bytes:
 
 def keeps_before(validation: bytes) -> bool:
     """Whether change streams get documents as they were before a change."""
-    return bool(validation) and _compiled(validation).keeps_before
+    return validation.endswith(_KEEPS_BEFORE)  # a write without a check must not need the compiled validator
 
 
 def require_valid(validation: bytes, before: Document | None, after: Document) -> None:
@@ -76,7 +73,7 @@ def _shortened(reasons: Document) -> Document:
 @lru_cache(maxsize=256)
 def _compiled(validation: bytes) -> _Rules:
     stored = decode(validation)
-    return _Rules(_reasons(stored["validator"]), stored["moderate"], stored["before"])
+    return _Rules(_reasons(stored["validator"]), stored["moderate"])
 
 
 def _reasons(spec: Document) -> Callable[[Document], Document]:

@@ -20,6 +20,7 @@ from zkv.documents.store.bson_codec import decode
 from zkv.documents.store.catalogue import check_name
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.exact_bson import with_bytes
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId
@@ -297,7 +298,7 @@ class Call:
         beside = self.request.sequences.get(name)
         if beside is None:
             return self.array(name)
-        found = list(map(decode, beside))
+        found = [with_bytes(decode(content), content) for content in beside]
         check_value(f"{self.name}.{name}", found, self.declared.fields[name])
         return found
 

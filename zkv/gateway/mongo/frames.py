@@ -10,6 +10,8 @@ from bson.errors import BSONError
 from bson.raw_bson import RawBSONDocument
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.bson_codec import encode
+from zkv.documents.store.exact_bson import with_bytes
 from zkv.errors import BadFrame
 from zkv.gateway.mongo import limits
 
@@ -29,6 +31,7 @@ _MESSAGE: Final = Struct("<iiiiIB")  # the header, flags, kind of the section
 _LEGACY_REPLY: Final = Struct("<iiiiiqii")  # the header, flags, cursor, first document, number of documents
 _AWAIT_CAPABLE: Final = 8
 _EMPTY_DOCUMENT_BYTES: Final = 5
+_FIND_AND_MODIFY: Final = ("findAndModify", "findandmodify")
 ENVELOPE_BYTES: Final = HEADER.size + _FLAGS.size
 
 # Dates that Python cannot represent stay as they are. `tz_aware` is False: a date is milliseconds in UTC.
@@ -142,8 +145,13 @@ def _request(request_id: int, raw: bytes, sequences: dict[str, list[bytes]], fla
         if "documents" in sequences:
             raise DocumentError("BSON field 'insert.documents' is a duplicate field", 40413)
         # Bytes that were stored and read again are those that the client sent.
-        sequences["documents"] = _raw_documents(raw)
+        sequences["documents"] = _raw_documents(raw, name, "documents")
         del body["documents"]
+    elif name in _FIND_AND_MODIFY:
+        body = with_bytes(body, raw)
+    elif name == "update" and "updates" in body and not sequences and encode(body) != raw:
+        sequences["updates"] = _raw_documents(raw, name, "updates")
+        del body["updates"]
     return Request(request_id, name, body, sequences, flags)
 
 
@@ -154,10 +162,10 @@ def _decoded(raw: bytes) -> dict[str, Any]:
     return bson.decode(raw, OPTIONS)
 
 
-def _raw_documents(raw: bytes) -> list[bytes]:
-    documents = bson.decode(raw, _RAW_OPTIONS)["documents"]
+def _raw_documents(raw: bytes, name: str, field: str) -> list[bytes]:
+    documents = bson.decode(raw, _RAW_OPTIONS)[field]
     if not isinstance(documents, list) or not all(isinstance(document, RawBSONDocument) for document in documents):
-        raise DocumentError("the field 'insert.documents' must be an array of documents", Code.TypeMismatch)
+        raise DocumentError(f"the field '{name}.{field}' must be an array of documents", Code.TypeMismatch)
     return [bytes(document.raw) for document in documents]  # from 4 KiB on, `raw` can be a memoryview
 
 

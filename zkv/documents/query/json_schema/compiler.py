@@ -19,7 +19,7 @@ _UNSUPPORTED: Final = ("$ref", "$schema", "default", "definitions", "format", "i
 def compile_schema(spec: Any) -> Schema:
     """Return a function that lists the rules that a value breaks. Raises DocumentError for an invalid schema."""
     schema = _compile(spec)
-    check = metered(lambda value, _: schema(value))
+    check = metered(lambda value, _: schema(value), is_test=True)
     return lambda value: check(value, None)
 
 

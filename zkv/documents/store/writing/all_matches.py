@@ -6,7 +6,7 @@ Documents of one page are written together. If another client has changed one of
 from collections.abc import Sequence
 from itertools import islice, takewhile
 
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
@@ -16,9 +16,9 @@ from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
 from zkv.documents.store.writing.changes import Change, change_of
-from zkv.documents.store.writing.commits import Interfered, Refused, after_writes, commit_changes, confirm, until_done
+from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes, confirm, until_done
 from zkv.documents.store.writing.effects import Effect, Updating, updated
-from zkv.errors import TooLarge, ZkvError
+from zkv.errors import TooLarge
 
 
 def modify_all(
@@ -32,7 +32,7 @@ def modify_all(
     writer = _Writer(state, Matches(state, namespace, query), update)
     try:
         yield from writer.run(namespace)
-    except ZkvError as error:
+    except FAILURES as error:
         after_writes(error, writer.changed > 0)
         raise
     return writer.matched, writer.changed

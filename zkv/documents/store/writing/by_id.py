@@ -11,7 +11,7 @@ from functools import partial
 from itertools import takewhile
 
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError
+from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
 from zkv.documents.meter import CURRENT, NotBrief, tick
 from zkv.documents.query import EVERYTHING, compile_filter, is_plain
 from zkv.documents.store import limits, requests
@@ -27,7 +27,6 @@ from zkv.documents.store.writing.commits import (
     Interfered,
     Recorded,
     Refused,
-    after_writes,
     commit_changes,
     refuse,
     until_done,

@@ -144,8 +144,8 @@ def _stored_entries(index: Index, document: Document) -> frozenset[bytes]:
     """The entries that a stored document can have. An index that is being built may be unable to have it."""
     try:
         return entries_of(index, document).values
-    except DocumentError:
-        if index.is_ready:
+    except DocumentError as error:
+        if index.is_ready or error.code == Code.ExceededMemoryLimit:  # the build may have had enough
             raise
         return frozenset()
 

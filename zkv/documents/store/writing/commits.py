@@ -23,7 +23,7 @@ from zkv.documents.store.requests import LOCKED, Steps
 from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, read_sessions
 from zkv.documents.store.state import StoreState, attempts
 from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, shared_entries
-from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
+from zkv.errors import NoSuchTable, TooLarge, Unavailable
 
 T = TypeVar("T")
 _WITH_VALUE: Final = (PutIf, PutWithTtl)
@@ -155,12 +155,6 @@ def confirm(collection: Collection) -> Steps[None]:
     key = collection.prefixes[0] + INDEXES
     if not is_current(collection, 0, (yield requests.read_rows([key]))[key]):
         raise ChangedCollection
-
-
-def after_writes(error: ZkvError, has_written: bool) -> None:
-    """If the command may have written something before this error, the error must not say that it has not."""
-    if has_written:
-        error.effect = "unknown"
 
 
 def commit(

@@ -1,17 +1,13 @@
 """What a modification makes of the document that it finds: a changed one, none, or a new one."""
 
-from collections.abc import Callable
-from contextlib import suppress
-from functools import partial
-from typing import NamedTuple, Protocol
-
-from bson.errors import InvalidDocument
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, Protocol
 
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter, equalities
-from zkv.documents.store.bson_codec import Document, decode, encode
-from zkv.documents.store.exact_bson import decode_exactly, encode_exactly
+from zkv.documents.store.bson_codec import Document, encode, require_size
+from zkv.documents.store.exact_bson import decode_exactly, exact_result
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.sessions import Answer
 from zkv.documents.store.stored_documents import NewDocument, Stored, changed_document, new_document
@@ -30,6 +26,24 @@ class Updating(Protocol):
     ) -> Document:
         """The changed document."""
         ...
+
+
+class InexactUpdate(NamedTuple):
+    """An update whose statement is `Inexact`. `exact` compiles it with its bytes, and returns its filter with them."""
+
+    decoded: Updating
+    exact: Callable[[], tuple[Updating, Document]]
+
+    @property
+    def is_replacement(self) -> bool:
+        """See Updating."""
+        return self.decoded.is_replacement
+
+    def apply(
+        self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
+    ) -> Document:
+        """See Updating."""
+        return self.decoded.apply(document, environment, position=position, is_insert=is_insert)
 
 
 class Effect(NamedTuple):
@@ -57,21 +71,29 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
     """The effect of an update on a document that matches. Raises DocumentError."""
     document = update.apply(stored.document, environment, position=position)
     content = encode(document)
-    if encode(stored.document) != stored.row.value:
-        content = _exactly(content, stored, partial(update.apply, environment=environment, position=position))
+    if type(update) is InexactUpdate or encode(stored.document) != stored.row.value:
+
+        def again() -> Document:
+            exact = update.exact()[0] if isinstance(update, InexactUpdate) else update
+            return exact.apply(decode_exactly(stored.row.value), environment, position=position)
+
+        content = _exactly(content, again)
     if content == stored.row.value:
         return Effect(stored, NewDocument(0, stored.document, content, stored.encoded_id))
     return Effect(stored, changed_document(content, stored.encoded_id), True, update.is_replacement)
 
 
-def _exactly(content: bytes, stored: Stored, apply: Callable[[Document], Document]) -> bytes:
-    """The result of an update, with the stored bytes of the values that it keeps. `content`: that without them."""
-    with suppress(DocumentError, InvalidDocument):
-        exact = encode_exactly(apply(decode_exactly(stored.row.value)))
-        if encode(decode(exact)) == encode(decode(content)):
-            return exact
-    what = "the document has BSON that this update cannot keep, such as a symbol, undefined or a repeated field name"
-    raise DocumentError(f"{what}; set these fields with $set, or replace the document", Code.NotImplemented)
+def _exactly(content: bytes, compute: Callable[[], Document]) -> bytes:
+    """The result of an update with the bytes of the values that it keeps or sets. `content`: that without them."""
+    exact = exact_result(content, compute)
+    if exact is None:
+        what = "the update cannot keep some BSON, such as a symbol, undefined or a repeated field name"
+        raise DocumentError(f"{what}; set these fields with one $set, or replace the document", Code.NotImplemented)
+    return exact
+
+
+def _upserted(update: Updating, filter: Mapping[str, Any], environment: Environment) -> Document:
+    return update.apply(equalities(filter, only_id=update.is_replacement), environment, is_insert=True)
 
 
 def effect_of(
@@ -85,6 +107,9 @@ def effect_of(
         return updated(update, stored, matches.position(stored.document), environment)
     if update is None or not modification.is_upsert:
         return Effect()
-    given = equalities(modification.query.filter, only_id=update.is_replacement)
-    document = update.apply(given, environment, is_insert=True)
-    return Effect(None, new_document(0, document, lambda: new_id), True)
+    new = new_document(0, _upserted(update, modification.query.filter, environment), lambda: new_id)
+    if isinstance(update, InexactUpdate):
+        first = {"_id": new.document["_id"]}
+        new = new._replace(content=_exactly(new.content, lambda: first | _upserted(*update.exact(), environment)))
+        require_size(new.content)
+    return Effect(None, new, True)

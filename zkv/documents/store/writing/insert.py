@@ -8,7 +8,7 @@ from typing import Any
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import ANY_VERSION, CheckVersion
 from zkv.core.shard.commands import OPERATION_BYTES
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Collection, Namespace
@@ -21,14 +21,12 @@ from zkv.documents.store.writing.commits import (
     Interfered,
     Recorded,
     Refused,
-    after_writes,
     commit_changes,
     confirm,
     refuse,
     until_done,
 )
 from zkv.documents.store.writing.effects import Effect
-from zkv.errors import ZkvError
 
 Errors = dict[int, DocumentError]  # by the place of the document
 _INSERTED: Answer = {"n": 1}
@@ -83,7 +81,7 @@ def _insert(
         while batch.pending:
             try:
                 entry = yield from until_done(state, namespace, batch.attempt, creates=True, retry=write)
-            except ZkvError as error:
+            except FAILURES as error:
                 after_writes(error, inserted > 0)
                 raise
             assert entry is not None

@@ -1,11 +1,11 @@
 """The commands update, delete and findAndModify."""
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import parse_collation
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.expressions import Variables
 from zkv.documents.meter import tick
 from zkv.documents.query import compile_projection
@@ -13,6 +13,7 @@ from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
+from zkv.documents.store.exact_bson import Inexact, decode_exactly, without_bytes
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.requests import Steps
@@ -20,11 +21,9 @@ from zkv.documents.store.sessions import Answer, OutdatedNumber, RetryableWrite,
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.writing.all_matches import modify_all
 from zkv.documents.store.writing.by_id import Job, JobGroup
-from zkv.documents.store.writing.commits import after_writes
-from zkv.documents.store.writing.effects import Effect, Modification
+from zkv.documents.store.writing.effects import Effect, InexactUpdate, Modification, Updating
 from zkv.documents.store.writing.first_match import modify
 from zkv.documents.updates import Update, compile_update
-from zkv.errors import ZkvError
 
 Errors = dict[int, DocumentError]
 
@@ -60,13 +59,13 @@ def run_statements(
     errors: Errors = {}
     group: JobGroup | None = None
     for place, given in enumerate(statements):
-        if group is None or not group.left:
-            jobs = _group(state, parse, statements, place, retry) if place < len(statements) - 1 else []
-            group = JobGroup(state, namespace, jobs, ordered=ordered) if len(jobs) > 1 else None
         try:
+            if group is None or not group.left:
+                jobs = _group(state, parse, statements, place, retry) if place < len(statements) - 1 else []
+                group = JobGroup(state, namespace, jobs, ordered=ordered) if len(jobs) > 1 else None
             steps = group.next_answer() if group is not None else _run(state, namespace, parse(given), retry, place)
             answers.append((place, (yield from steps)))
-        except ZkvError as error:
+        except FAILURES as error:
             if not isinstance(error, DocumentError) or isinstance(error, OutdatedNumber):  # it ends the command
                 after_writes(error, bool(answers) or any(one.effect != "none" for one in errors.values()))
                 raise
@@ -81,7 +80,7 @@ def parse_update(statement: Mapping[str, Any], variables: Variables = NO_VARIABL
     query = _query(_filter(statement), statement, variables)
     if "u" not in statement:
         raise DocumentError("BSON field 'update.updates.u' is missing but a required field", _MISSING_FIELD)
-    update = _compile_update(statement["u"], statement.get("arrayFilters"), variables, statement.get("c"))
+    update = _update_of(statement, "q", "u", variables)
     if statement.get("multi") and update.is_replacement:
         raise DocumentError("multi update is not supported for replacement-style update", Code.FailedToParse)
     modification = Modification(query, update, _update_answer, bool(statement.get("upsert")))
@@ -96,6 +95,24 @@ def parse_delete(statement: Mapping[str, Any], variables: Variables = NO_VARIABL
         raise DocumentError(what, Code.FailedToParse)
     query = _query(_filter(statement), statement, variables)
     return Statement(Modification(query, None, _delete_answer), not limit)
+
+
+def _update_of(statement: Mapping[str, Any], filter_name: str, name: str, variables: Variables) -> Updating:
+    """Compile the update in the field `name` of a statement or command."""
+    array_filters, constants = statement.get("arrayFilters"), statement.get("c")
+    update = _compile_update(statement[name], array_filters, variables, constants)
+    if type(statement) is not Inexact:
+        return update
+
+    @cache
+    def exact() -> tuple[Updating, Document]:
+        sent = decode_exactly(statement.content)
+        change = sent[name]
+        if isinstance(change, dict) and "$pull" in change:  # it has filters, and stores nothing
+            change["$pull"] = without_bytes(change["$pull"])
+        return _compile_update(change, array_filters, variables, constants), sent.get(filter_name) or {}
+
+    return InexactUpdate(update, exact)
 
 
 def _compile_update(update: Any, array_filters: Any, variables: Variables, constants: Any = None) -> Update:
@@ -165,7 +182,7 @@ def find_and_modify(
         raise DocumentError("Cannot specify both new=true or upsert=true and remove=true", Code.FailedToParse)
     changed = None
     if not is_removal:
-        changed = _compile_update(command["update"], command.get("arrayFilters"), variables)
+        changed = _update_of(command, "query", "update", variables)
     fields = command.get("fields") or {}
     project = compile_projection(fields, Matches(state, namespace, query).filter, variables) if fields else None
     answer = partial(_found_answer, project, is_new=bool(command.get("new")))

@@ -26,6 +26,8 @@ PIPELINE_STAGES_MAX = 1_000  # of one pipeline; above it, error 7749501
 
 # Regular expressions
 PATTERN_CHARACTERS_MAX = 32_764  # of a regular expression; above it, error 51091
+PATTERN_LEVELS_MAX = 50  # of nested groups in a regular expression; above it, error 51091
+PATTERN_REPETITIONS_MAX = 65_535  # in a quantifier such as `{2,5}`; above it, error 51091
 # Ranges in all character classes of a regular expression; `\p{L}` has about 1,000. Above it, error 51091.
 PATTERN_RANGES_MAX = 20_000
 # That a regular expression with groups to return, back references or lookarounds can need for one text in the worst

@@ -72,6 +72,11 @@ def watched(shop: Shop) -> Steps[Any]:
     return (yield from stream.next_batch(1, wait_ms=1))
 
 
+def dropped_indexes(shop: Shop) -> Steps[Any]:
+    yield from shop.client.create_indexes(USERS, [{"key": {"n": 1}}])
+    return (yield from shop.client.drop_indexes(USERS, ["n_1"] * 10_000))
+
+
 def joined(inner: list[Any]) -> Any:
     return {"$lookup": {"from": "users", "let": {"n": "$n"}, "pipeline": inner, "as": "j"}}
 
@@ -125,6 +130,7 @@ LONG: dict[str, Operation] = {
     "$all": find(filter={"a": {"$all": NUMBERS[::-1]}}),
     "$elemMatch": find(filter={"$or": [{"a": {"$elemMatch": {"$lt": -number}}} for number in range(300)]}),
     "$pull": update({"$pull": {"a": {"$all": [{"$elemMatch": {"b": 1}}] * 9}}}),
+    "dropped indexes": dropped_indexes,
     "patterns": find(filter={"text": {"$in": [bson.Regex(f"a*[b{number}]") for number in range(60)]}}),
     "schema": find(filter={"$jsonSchema": {"properties": {"a": {"items": {"allOf": [{}] * 500}}}}}),
 }
@@ -254,6 +260,8 @@ def test_sort_in_parts_is_stable(reverse: bool) -> None:
 
 NAN = bson.Decimal128("sNaN")
 ODD: dict[str, tuple[Operation, int]] = {
+    "many indexes": (lambda shop: shop.client.create_indexes(USERS, [{"key": {f"f{n}": 1}} for n in range(201)]), 67),
+    "wide index": (lambda shop: shop.client.create_indexes(USERS, [{"key": {f"f{n}": 1 for n in range(65)}}]), 13103),
     "long path": (find(filter={".".join("a" * 5_000): 1}), 15),
     "long position": (update({"$set": {"a." + "9" * 5_000: 1}}), 34),
     "many stages": (aggregate(*[{"$skip": 1}] * 1_001), 7749501),

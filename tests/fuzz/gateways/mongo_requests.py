@@ -16,6 +16,9 @@ from tests.fuzz.gateways.links import Fault, FuzzLink, send_and_close
 from tests.fuzz.gateways.mutations import Trees, damaged
 from tests.scenarios import recorded
 from tests.scenarios.documents_script import VERBS
+from zkv.documents.errors import DocumentError
+from zkv.documents.store.exact_bson import encode_exactly
+from zkv.documents.values.order import Verbatim
 
 _HEADER = struct.Struct("<iiii")  # length, id, id of the request, operation
 _OP_MSG, _OP_QUERY, _OP_COMPRESSED = 2013, 2004, 2012
@@ -37,6 +40,8 @@ _EDGES = (
         Binary(b"a", 9),
     ),
     *(Code("x"), Code("x", {"a": 1}), DBRef("c", 1), {"$literal": 1}, {"": 1}, {"a.b": 1}, [1] * 1_500, [[1, 2], [3]]),
+    *(Verbatim("$a", 14, b"\3\0\0\0$a\0"), Verbatim(None, 6, b""), Verbatim(Regex("a"), 11, b"a\0sm\0")),
+    *(Verbatim(None, 12, b"\2\0\0\0c\0" + bytes(12)), {"$id": 1, "$ref": "c"}, {"$ref": "c", "$id": [], "$db": None}),
 )
 _FURTHER = [
     {"saslStart": 1, "mechanism": "SCRAM-SHA-256", "payload": b"n,,n=ada,r=abcdefgh", "$db": "admin"},
@@ -108,8 +113,8 @@ class MongoRequests:
         if "getMore" in command or not isinstance(command.get("maxTimeMS"), str | list | dict):
             command["maxTimeMS"] = 1 if "getMore" in command else 3_000  # it can ask for endless work
         try:
-            body = bson.encode(command)
-        except (bson.InvalidDocument, OverflowError, RecursionError):
+            body = encode_exactly(command)
+        except (DocumentError, RecursionError):
             return
         try:
             link.send(_message(_OP_MSG, bytes(5) + body))

@@ -143,7 +143,8 @@ def _insert(tree: _Tree, path: list[str], part: Fate | Evaluate) -> None:
 
 def _shape(tree: _Tree, *, keeps_others: bool) -> Shape:
     fields = {
-        name: _shape(part, keeps_others=keeps_others) if type(part) is dict else part for name, part in tree.items()
+        name: _shape(part, keeps_others=keeps_others) if type(part) is dict else part
+        for name, part in each(tree.items())
     }
     computes = any(part.computes if type(part) is Shape else type(part) is not Fate for part in fields.values())
     return Shape(fields, keeps_others, computes)

@@ -128,7 +128,7 @@ def _filters(name: str, value: Any) -> list[Mapping[str, Any]]:
         raise DocumentError(f"{name} argument must be an array")
     if not value:
         raise DocumentError(f"{name} argument must be a non-empty array")
-    if not all(isinstance(item, Mapping) for item in value):
+    if not all(isinstance(item, Mapping) for item in each(value)):
         raise DocumentError(f"{name} argument's entries must be objects")
     return value
 
@@ -153,7 +153,9 @@ def _constant(result: bool) -> Filter:
 
 
 def _tests(filters: list[Filter]) -> list[Callable[[Mapping[str, Any]], bool]]:
-    return [ticking(item.matches) if len(filters) > _FEW else item.matches for item in filters]
+    return (
+        [ticking(item.matches) for item in each(filters)] if len(filters) > _FEW else [one.matches for one in filters]
+    )
 
 
 def _all_of(filters: list[Filter]) -> Filter:

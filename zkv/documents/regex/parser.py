@@ -19,9 +19,6 @@ from zkv.documents.regex.nodes import (
 )
 from zkv.documents.regex.ranges import Ranges, class_source
 
-_DEPTH_MAX = 50
-_COUNT_MAX = 65_535
-
 _QUOTED = re.compile(r"(\\c.|\\[^Q])|\\Q(.*?)(?:\\E|\Z)", re.S)
 _REPEAT = re.compile(r"([*+?])|\{([0-9]{1,99})(,?)([0-9]{0,99})\}")
 _IGNORED = re.compile(r"\(\?#[^)]*\)|\\E")
@@ -65,7 +62,7 @@ class _Parser:
         """Parse up to the end of the group. Flags that are set within it end there."""
         flags = self.flags
         self.depth += 1
-        if self.depth > _DEPTH_MAX:
+        if self.depth > limits.PATTERN_LEVELS_MAX:
             raise invalid("parentheses are too deeply nested")
         items = [self._sequence()]
         while self.pattern.startswith("|", self.position):
@@ -104,7 +101,7 @@ class _Parser:
         suffix = suffix if suffix in ("?", "+") else ""
         self.position += len(suffix)
         counts = _COUNTS[sign] if sign else (int(least), int(most) if most else None if comma else int(least))
-        if max(counts[0], counts[1] or 0) > _COUNT_MAX:
+        if max(counts[0], counts[1] or 0) > limits.PATTERN_REPETITIONS_MAX:
             raise invalid("number too big in {} quantifier")
         if counts[1] is not None and counts[1] < counts[0]:
             raise invalid("numbers out of order in {} quantifier")

@@ -9,8 +9,7 @@ from bson.errors import InvalidBSON, InvalidDocument
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.sizes import check_result
-
-DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
+from zkv.documents.store import limits
 
 Document = dict[str, Any]
 # A date outside of the years 1 to 9999 becomes DatetimeMS.
@@ -40,6 +39,6 @@ def encode_result(document: Mapping[str, Any]) -> bytes:
 
 def require_size(content: bytes) -> None:
     """Raise DocumentError if the document is too large to store."""
-    if len(content) > DOCUMENT_BYTES_MAX:
-        what = f"the document has {len(content)} bytes; the maximum is {DOCUMENT_BYTES_MAX}"
+    if len(content) > limits.DOCUMENT_BYTES_MAX:
+        what = f"the document has {len(content)} bytes; the maximum is {limits.DOCUMENT_BYTES_MAX}"
         raise DocumentError(what, Code.BSONObjectTooLarge)

@@ -60,7 +60,6 @@ MARKERS: Final = (INDEXES, DESCRIPTION, COUNT)  # each write of documents or cha
 
 COLLECTION_ID_BYTES: Final = 16  # longer than the first part of all other keys
 INDEX_NUMBER_BYTES: Final = 2
-INDEX_NUMBER_MAX: Final = 256**INDEX_NUMBER_BYTES - 1
 SLASH: Final = b"/"
 
 

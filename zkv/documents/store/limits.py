@@ -6,9 +6,25 @@ result, except the first ones, which refuse a command, and those of snapshots.
 
 from zkv import limits
 
-SORT_BYTES_MAX = 100 * 1024 * 1024  # of the documents that are sorted in memory
-PIPELINE_BYTES_MAX = 100 * 1024 * 1024  # of the documents of one collection that a pipeline has in memory
-ATTEMPTS_MAX = 1_000  # of an operation that other writes interfere with
+DOCUMENT_BYTES_MAX = 16 * 1024 * 1024  # the BSON of one stored document; above it, error 10334
+# The BSON of the documents that a query sorts without an index. Above it, error 292.
+SORT_BYTES_MAX = 100 * 1024 * 1024
+# The BSON that a pipeline reads at once from one collection: for a join, `$out` or `$merge`. Above it, error 146.
+PIPELINE_BYTES_MAX = 100 * 1024 * 1024
+ATTEMPTS_MAX = 1_000  # the attempts of an operation that other writes interfere with; then it fails with WriteConflict
+# The entries of one document in one index. One write must change fewer in all indexes together. Above it, error 67.
+INDEX_ENTRIES_MAX = limits.BATCH_OPERATIONS_MAX - 50
+INDEXES_MAX = 200  # the indexes of a collection beside that of `_id`; above it, error 67
+INDEX_FIELDS_MAX = 64  # the fields of one index; above it, error 13103
+# The indexes of a sharded collection that one command creates. Above it, error 67.
+SHARDED_INDEXES_MAX = 60
+# The indexes in the life of a collection, with dropped ones. Above it, error 67.
+COLLECTION_INDEXES_MAX = 2**16 - 1
+INDEX_TTL_S_MAX = 2**31 - 1  # the `expireAfterSeconds` of an index; above it, error 67
+# The changed fields in the event of an update. Above it, a change stream gets the event of a replacement.
+EVENT_FIELDS_BYTES_MAX = 256 * 1024
+# A document as it was before a change. Above it, the event has no `fullDocumentBeforeChange`.
+EVENT_BEFORE_BYTES_MAX = 512 * 1024
 # The name of a database. Above it, the error is InvalidNamespace.
 DATABASE_BYTES_MAX = 63
 # The names of a database and a collection together, with the dot. Above it, the error is InvalidNamespace.

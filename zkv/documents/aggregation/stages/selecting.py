@@ -33,7 +33,7 @@ def has_expression(spec: Any) -> bool:
     if not isinstance(spec, Mapping):
         return False
     parts = [item for name in _LOGICAL if isinstance(spec.get(name), list) for item in spec[name]]
-    return "$expr" in spec or any(map(has_expression, parts))
+    return "$expr" in spec or any(map(has_expression, each(parts)))
 
 
 def compile_match(spec: Any, scope: Scope) -> Matches:

@@ -8,6 +8,7 @@ without a description was inserted. Only the changefeed keeps earlier descriptio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.change_streams.differences import differences
 
@@ -18,8 +19,6 @@ DELETE: Final = "delete"
 RENAME: Final = "rename"
 SHARD: Final = "shard"
 DROP_DATABASE: Final = "dropDatabase"
-_UPDATE_BYTES_MAX: Final = 256 * 1024  # of the changed fields of a document
-_BEFORE_BYTES_MAX: Final = 512 * 1024  # of a document as it was before a change
 
 
 class DocumentChange(NamedTuple):
@@ -86,11 +85,11 @@ def _describe(change: DocumentChange, before: Document) -> bytes:
         updated, removed = differences(change.before, change.after)
         fields = {"type": UPDATE, "_id": identity, "updated": updated, "removed": removed}
         content = encode({**fields, **before})
-        if len(content) <= _UPDATE_BYTES_MAX or len(encode(fields)) <= _UPDATE_BYTES_MAX:
+        if len(content) <= limits.EVENT_FIELDS_BYTES_MAX or len(encode(fields)) <= limits.EVENT_FIELDS_BYTES_MAX:
             return content
     # The whole document says the same as many changed fields, and the changefeed has it already.
     return encode({"type": REPLACE, "_id": identity, **before})
 
 
 def _before(document: Document) -> Document:
-    return {"before": document} if len(encode(document)) <= _BEFORE_BYTES_MAX else {}
+    return {"before": document} if len(encode(document)) <= limits.EVENT_BEFORE_BYTES_MAX else {}

@@ -13,6 +13,7 @@ from typing import Any, Final
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.catalogue import read_rows
@@ -27,7 +28,6 @@ from zkv.documents.store.requests import Steps, unfinished
 from zkv.documents.store.state import StoreState, attempts
 from zkv.errors import NoSuchTable
 
-_SHARDED_BUILD_MAX: Final = 60  # indexes: their rollback is one transaction with a row for each bucket and index
 _FAILURE_BYTES_MAX: Final = 16 * 1024
 
 
@@ -48,8 +48,8 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
         if other is not None:  # the outcome of that build decides what this command has to do
             yield from _Build(state, collection, other.build).help()
             continue
-        if collection.is_sharded and len(added) > _SHARDED_BUILD_MAX:
-            what = f"one command creates at most {_SHARDED_BUILD_MAX} indexes of a sharded collection"
+        if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
+            what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
             raise DocumentError(what, Code.CannotCreateIndex)
         indexes = (*collection.indexes, *[index._replace(has_progress_rows=True) for index in added])
         rows = [Put(progress_key(prefix, added[0].build), b"") for prefix in collection.prefixes]
@@ -173,16 +173,17 @@ def _chosen(collection: Collection, wanted: object) -> list[Index]:
     """The indexes to drop. Raises DocumentError if one does not exist."""
     if wanted == "*":
         return list(collection.indexes)
-    chosen: list[Index] = []
+    chosen: dict[int, Index] = {}
     for one in wanted if isinstance(wanted, list) else [wanted]:
+        tick()
         if one == ID_INDEX or one == {"_id": 1}:
             raise DocumentError("cannot drop _id index", Code.InvalidOptions)
         found = [index for index in collection.indexes if one in (index.name, index.key_pattern)]
         if not found:
             raise DocumentError(f"index not found with name [{one}]", Code.IndexNotFound)
-        chosen += found
-    builds = {index.build for index in chosen if not index.is_ready}
-    return [index for index in collection.indexes if index in chosen or index.build in builds]
+        chosen |= {index.number: index for index in found}
+    builds = {index.build for index in chosen.values() if not index.is_ready}
+    return [index for index in collection.indexes if index.number in chosen or index.build in builds]
 
 
 def _remove(state: StoreState, collection: Collection, dropped: Sequence[Index]) -> Steps[bool]:

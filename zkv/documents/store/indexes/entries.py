@@ -6,18 +6,17 @@ from hashlib import blake2b
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from zkv import limits
 from zkv.documents.collation import fold
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.query import Filter, compile_filter
+from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.collection import Index
 from zkv.documents.values import encode_key, index_entries, is_exact, lookup
 
 VALUES_BYTES_MAX: Final = 2_000  # of an entry, so that the encoded `_id` fits into the key, too
 HASH_BYTES: Final = 16
-ENTRIES_MAX: Final = limits.BATCH_OPERATIONS_MAX - 50  # of one document: they are one log entry
 
 
 class Entries(NamedTuple):
@@ -45,9 +44,9 @@ def entries_of(index: Index, document: Document) -> Entries:
         names = {path.partition(".")[0] for path, _ in index.fields}
         document = {name: fold(document[name], collation) for name in names if name in document}
     found = index_entries(document, [path for path, _ in index.fields])
-    if len(found) > ENTRIES_MAX:
-        what = f"the document has {len(found)} entries in the index {index.name}; the maximum is {ENTRIES_MAX}"
-        raise DocumentError(what, Code.CannotCreateIndex)
+    if len(found) > limits.INDEX_ENTRIES_MAX:
+        what = f"the document has {len(found)} entries in the index {index.name}"
+        raise DocumentError(f"{what}; the maximum is {limits.INDEX_ENTRIES_MAX}", Code.CannotCreateIndex)
     encoded = [
         [encode_key(value, descending=descending) for value, (_, descending) in zip(values, index.fields, strict=True)]
         for values in found

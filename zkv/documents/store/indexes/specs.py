@@ -7,32 +7,42 @@ from bson import Regex
 
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each, tick
 from zkv.documents.query import compile_filter
 from zkv.documents.query.conditions import is_operators
+from zkv.documents.store import limits
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
-from zkv.documents.store.keys import INDEX_NUMBER_MAX
 
 _IGNORED: Final = frozenset(("background", "v", "ns", "comment"))
 _KEPT: Final = frozenset(("unique", "sparse", "partialFilterExpression", "expireAfterSeconds", "hidden"))
 _PARTIAL_OPERATORS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in", "$all", "$exists", "$type"))
 _UNKNOWN_OPTION: Final = 197
-_SECONDS_MAX: Final = 2**31 - 1
+_TOO_MANY_FIELDS: Final = 13103
 
 
 def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> list[Index]:
     """The indexes that are not among the ready ones, with their numbers, as one build. Raises DocumentError."""
     added: list[Index] = []
     for spec in specs:
+        tick()
         index = _index(collection.next_index + len(added), spec)._replace(build=collection.next_index)
         if collection.is_sharded and index.is_unique:
             what = "cannot create a unique index on a sharded collection: only _id is unique there"
             raise DocumentError(what, Code.CannotCreateIndex)
         if index.fields != (("_id", False),) and not _exists(index, [*collection.ready_indexes, *added]):
             added.append(index)
-    if added and added[-1].number > INDEX_NUMBER_MAX:
-        what = f"{collection.namespace} has had {INDEX_NUMBER_MAX} indexes, with those that were dropped or not built"
+            _check_size(index, len(collection.ready_indexes) + len(added))
+    if added and added[-1].number > limits.COLLECTION_INDEXES_MAX:
+        what = f"{collection.namespace} has had {limits.COLLECTION_INDEXES_MAX} indexes, with dropped and failed ones"
         raise DocumentError(f"{what}; copy its documents to a new collection", Code.CannotCreateIndex)
     return added
+
+
+def _check_size(index: Index, indexes: int) -> None:
+    if len(index.fields) > limits.INDEX_FIELDS_MAX:
+        raise DocumentError(f"an index can have at most {limits.INDEX_FIELDS_MAX} fields", _TOO_MANY_FIELDS)
+    if indexes > limits.INDEXES_MAX:
+        raise DocumentError(f"a collection can have at most {limits.INDEXES_MAX} indexes", Code.CannotCreateIndex)
 
 
 def is_related(index: Index, others: Sequence[Index]) -> bool:
@@ -49,7 +59,7 @@ def _index(number: int, spec: Mapping[str, Any]) -> Index:
     key = spec.get("key")
     if not isinstance(key, Mapping) or not key:
         raise DocumentError("Index keys cannot be empty.", Code.CannotCreateIndex)
-    fields = tuple((path, _is_descending(path, direction)) for path, direction in key.items())
+    fields = tuple((path, _is_descending(path, direction)) for path, direction in each(key.items()))
     options: dict[str, Any] = {"key": dict(key)}
     for name, value in spec.items():
         if name in _KEPT:
@@ -70,8 +80,9 @@ def check_options(options: Mapping[str, Any], fields: Sequence[tuple[str, bool]]
     """Raise DocumentError unless an index on these fields can have the options."""
     seconds = options.get("expireAfterSeconds")
     if seconds is not None:
-        if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds <= _SECONDS_MAX:
-            raise DocumentError("TTL index 'expireAfterSeconds' must be 0 to 2147483647", Code.CannotCreateIndex)
+        most = limits.INDEX_TTL_S_MAX
+        if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds <= most:
+            raise DocumentError(f"TTL index 'expireAfterSeconds' must be 0 to {most}", Code.CannotCreateIndex)
         if len(fields) > 1 or fields[0][0] == "_id":
             what = "TTL indexes are single-field indexes, and not on _id"
             raise DocumentError(what, Code.CannotCreateIndex)

@@ -12,7 +12,7 @@ from bson import Int64
 
 import zkv
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.bson_codec import DOCUMENT_BYTES_MAX
+from zkv.documents.store import limits as store_limits
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.logins import MECHANISM
@@ -44,7 +44,7 @@ async def build_info(call: Call) -> Reply:
         "sysInfo": "deprecated",
         "bits": 64,
         "debug": False,
-        "maxBsonObjectSize": DOCUMENT_BYTES_MAX,
+        "maxBsonObjectSize": store_limits.DOCUMENT_BYTES_MAX,
         "storageEngines": ["zkv"],
         "ok": 1.0,
     }

@@ -6,7 +6,7 @@ from typing import Any, Final
 from bson import Int64, Timestamp
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.bson_codec import DOCUMENT_BYTES_MAX
+from zkv.documents.store import limits as store_limits
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.logins import speculative
@@ -90,7 +90,7 @@ def _state(call: Call, primary_field: str) -> dict[str, Any]:
 
 def _abilities(call: Call, *, is_legacy: bool) -> dict[str, Any]:
     abilities = {
-        "maxBsonObjectSize": DOCUMENT_BYTES_MAX,
+        "maxBsonObjectSize": store_limits.DOCUMENT_BYTES_MAX,
         "maxMessageSizeBytes": limits.MESSAGE_BYTES_MAX,
         "maxWriteBatchSize": limits.WRITE_BATCH_MAX,
         "localTime": datetime.now(UTC),

@@ -18,6 +18,7 @@ from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.commands.flags import BLOCKS, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import COMMANDS
 from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.data.view import View
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import RedisError, encode
 from zkv.net import machine
@@ -282,9 +283,23 @@ def test_a_command_with_too_many_keys_is_refused(redis, monkeypatch):
     assert ABOVE_LIMIT in redis("GET", "d")
 
 
-@pytest.mark.parametrize("words", ["KEYS *", "CONFIG GET " + " ".join(NUMBERS[:100]), "EXEC"], ids=lambda one: one[:4])
+@pytest.mark.parametrize(
+    "words",
+    [
+        "KEYS *",
+        "CONFIG GET " + " ".join(NUMBERS[:100]),
+        "EXEC",
+        "MGET " + " ".join(NUMBERS[:100]),
+        "SMISMEMBER set " + " ".join(NUMBERS[:100]),
+        "SORT set" + " GET #" * 30,
+        "SRANDMEMBER set -10000",
+        "LCS long short",
+    ],
+    ids=lambda one: one[:4],
+)
 def test_long_work_gives_other_clients_their_turns(redis, loop, monkeypatch, words):
-    redis("MSET", *NUMBERS[:200])
+    redis("MSET", *NUMBERS[:200], "long", "ab" * 5_000, "short", "ba")
+    redis("SADD", "set", *NUMBERS[:200])
     for one in ["MULTI", *["DBSIZE"] * 100] if words == "EXEC" else ():
         redis(one)
     seconds = count()
@@ -299,7 +314,51 @@ def test_long_work_gives_other_clients_their_turns(redis, loop, monkeypatch, wor
 
     loop.run_until_complete(take_turns())
     assert turns >= 50
-    assert isinstance(redis.finish(task), list)
+    assert isinstance(redis.finish(task), list | bytes)
+
+
+@pytest.fixture
+def slow_machine(monkeypatch):
+    """Each execution is long, and pauses at each step."""
+    seconds = count()
+    monkeypatch.setattr(machine, "monotonic_s", lambda: next(seconds) / 100)
+    monkeypatch.setattr(limits, "BRIEF_STEPS", 0)
+    monkeypatch.setattr(limits, "BRIEF_S", 0)
+
+
+@pytest.mark.usefixtures("slow_machine")
+def test_a_paused_command_sees_its_keys_at_one_moment(redis, other, loop):
+    async def interleave(turns):
+        await other.ask("MSET", "a", 0, "b", 0)
+        running = asyncio.ensure_future(redis.ask("SORT", "list", "BY", "none", "GET", "*", "STORE", "copy"))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        await other.ask("MSET", "a", 1, "b", 1)
+        assert await running == 6
+        return b"".join(await redis.ask("LRANGE", "copy", 0, -1))
+
+    redis("RPUSH", "list", *"aaaaab")
+    assert {loop.run_until_complete(interleave(turns)) for turns in range(0, 200, 7)} == {b"000000", b"111111"}
+
+
+@pytest.mark.usefixtures("slow_machine")
+def test_a_cancelled_long_command_leaves_its_place_to_the_next(redis, other, loop, monkeypatch):
+    for _ in range(limits.LONG_EXECUTIONS + 1):
+        task = redis.start("SADD", "set", *NUMBERS)
+        other("SADD", "other", *NUMBERS[:3])
+        task.cancel()
+        loop.run_until_complete(asyncio.wait([task]))
+    assert (redis("SCARD", "set"), other("SCARD", "other")) == (0, 3)
+
+
+@pytest.mark.parametrize(
+    "words", [["MSET", *map(str, range(6_000))], ["EVAL", "for i = 1, 1e9 do redis.call('MSET', i, i) end", 0]], ids=len
+)
+def test_a_write_of_too_many_keys_is_refused_at_the_first_one_above_the_limit(redis, rows, monkeypatch, words):
+    written, set_ = count(), View.set
+    monkeypatch.setattr(View, "set", lambda *arguments: (next(written), set_(*arguments)))
+    assert "the maximum is 1000" in redis(*words)
+    assert (next(written), rows.commits) == (1_001, 0)
 
 
 # Odd arguments -------------------------------------------------------------------------------------------------------

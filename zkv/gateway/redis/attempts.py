@@ -3,8 +3,8 @@
 Every result takes the same way out: replies, writes, and exceptions. A result that rests on a cached or guessed row is
 used only after a commit that required the version of that row, or a load that found it.
 
-An execution with a script waits for a worker, and the cache can change meanwhile. The rule still holds: a view keeps
-each row as it first saw it, and the commit requires the versions of all rows from the cache.
+A script waits for a worker, a long execution pauses, and the cache can change meanwhile. The rule still holds: a view
+keeps each row as it first saw it, and the commit requires the versions of all rows from the cache.
 """
 
 import asyncio
@@ -14,6 +14,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put
+from zkv.documents.meter import NotBrief
 from zkv.errors import NotPossible, TooLarge, ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.redis import limits
@@ -23,6 +24,7 @@ from zkv.gateway.redis.data.store import Placed, RowAddress, Rows, StoredRow, ve
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage, View
 from zkv.gateway.redis.replies import RedisError
+from zkv.gateway.redis.turns import briefly, in_slices
 from zkv.net import machine
 
 T = TypeVar("T")
@@ -36,7 +38,7 @@ class Abandoned(Exception):
 class Attempts(Generic[T]):
     """`run` executes the commands on a view. `is_divisible`: they need not take effect together.
 
-    `written`: the rows of the commit, after `result` has returned.
+    `long_executions` limits those that pause. `written`: the rows of the commit, after `result` has returned.
     """
 
     def __init__(
@@ -45,6 +47,7 @@ class Attempts(Generic[T]):
         recent: RecentRows,
         used: UsedRows,
         run: Callable[[View], T | Coroutine[Any, Any, T]],
+        long_executions: asyncio.Semaphore,
         *,
         is_divisible: bool,
     ) -> None:
@@ -52,6 +55,8 @@ class Attempts(Generic[T]):
         self._recent = recent
         self._used = used
         self._run = run
+        self._long_executions = long_executions
+        self._is_long = False
         self._is_divisible = is_divisible
         self._began_s = machine.monotonic_s()
         self._conflicts = 0
@@ -68,12 +73,18 @@ class Attempts(Generic[T]):
         while True:
             while used.wanted:
                 await self._load()
-            view = View(used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
             try:
-                result = self._run(view)
+                if self._is_long:
+                    async with self._long_executions:
+                        result = await in_slices(self._run, view := self._new_view())
+                else:
+                    result = briefly(self._run, view := self._new_view())
                 if type(result) is CoroutineType:
                     result = await result
                 writes = view.writes()
+            except NotBrief:
+                self._is_long = True
+                continue
             except (Missing, MissingNames) as missing:
                 await self._want(view, missing)
                 continue
@@ -98,6 +109,9 @@ class Attempts(Generic[T]):
             if address in rows:
                 return version_of(rows[address])
         return 0
+
+    def _new_view(self) -> View:
+        return View(self._used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
 
     async def _load(self) -> None:
         used, self._snapshot_ms = self._used, 0

@@ -4,12 +4,14 @@ Commands that write wait for their keys in queues. Scripts first wait in queues 
 commands has at most one script of a user for each key.
 """
 
-from collections.abc import Callable, Coroutine, Hashable, Sequence
+import asyncio
+from collections.abc import Callable, Collection, Coroutine, Hashable, Sequence
 from functools import partial
 from itertools import chain
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 from zlib import crc32
 
+from zkv.documents.meter import tick
 from zkv.errors import Overloaded, StorageError, Timeout, Unavailable, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.attempts import Attempts
@@ -29,7 +31,8 @@ from zkv.gateway.redis.replies import NULL_ARRAY, RedisError, Reply, reply_bytes
 from zkv.gateway.redis.scripts.memory import ViewMemory
 from zkv.gateway.redis.scripts.runner import Lua, Runner, ScriptContext, ScriptEnded
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
-from zkv.gateway.redis.turns import Turn
+from zkv.gateway.redis.turns import Turn, in_slices
+from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
 C = TypeVar("C", bound=Context)
@@ -58,6 +61,7 @@ class Executor:
         self._new_keys = NewKeys()
         self._scripts = KnownScripts(rows, SYSTEM_DATABASE)
         self._lua = lua
+        self._long_executions = asyncio.Semaphore(limits.LONG_EXECUTIONS)
         self._queues = KeyQueues(self._commit)
         self._script_queues = KeyQueues(self._commit_scripts)
 
@@ -81,7 +85,11 @@ class Executor:
 
         The commands of a pipeline after PIPELINE_REPLY_BYTES of replies are not executed, and have no reply.
         """
-        keys: Sequence[Hashable] = sorted({key for call in group.calls for key in call.keys})
+        if sum([len(call.arguments) for call in group.calls]) > BATCH_OPERATIONS_MAX:
+            await in_slices(Group.list_keys, group)
+        else:
+            group.list_keys()
+        keys = _lock_order(group.keys)
         if not any(call.command.flags & RUNS_SCRIPT for call in group.calls):
             return await self._wait_for_keys(self._queues, keys, group)
         named = [one for call in group.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
@@ -116,9 +124,8 @@ class Executor:
 
     async def _commit_scripts(self, groups: Sequence[Group]) -> list[list[Reply]]:
         """Commit groups with scripts when no other command changes their keys."""
-        calls = [call for group in groups for call in group.calls]
-        keys = {key for call in calls for key in call.keys} if any(call.command.writes for call in calls) else ()
-        locks = ScriptLocks(self._queues, sorted(keys))
+        writes = any(call.command.writes for group in groups for call in group.calls)
+        locks = ScriptLocks(self._queues, _lock_order({key for one in groups for key in one.keys} if writes else ()))
         try:
             await locks.lock()
             return await self._commit(groups, locks)
@@ -132,17 +139,14 @@ class Executor:
 
         `locks`: the groups have scripts.
         """
-        run: Callable[[View], list[_Outcome] | Coroutine[Any, Any, list[_Outcome]]]
-        if locks is not None:
-            run = partial(self._script_outcomes, groups, locks)
-        elif len(groups) == 1 and len(groups[0].calls) == 1 and not groups[0].watched:
-            run = partial(self._only_outcome, groups[0])
-        else:
-            run = partial(self._outcomes, groups)
+        run = partial(self._outcomes, groups) if locks is None else partial(self._script_outcomes, groups, locks)
         is_divisible = len(groups) == 1 and groups[0].is_divisible
-        attempts = Attempts(self.rows, self.recent, self._used_rows(groups), run, is_divisible=is_divisible)
+        used = self._used_rows(groups)
+        attempts = Attempts[list[_Outcome]](
+            self.rows, self.recent, used, run, self._long_executions, is_divisible=is_divisible
+        )
         try:
-            outcomes: list[_Outcome] = await attempts.result()
+            outcomes = await attempts.result()
         except RedisError as error:
             if isinstance(ended := error.__cause__, ScriptEnded) and ended.runner is not None:
                 ended.runner.ending = ended  # it does not run again with each half
@@ -197,28 +201,22 @@ class Executor:
             script = calls[0].arguments[0] if name.startswith("eval") else b""
             used = UsedRows(self.recent, self._new_keys, (name, crc32(script)))
         if not _is_blind(calls) or groups[0].watched:
-            named = [key for call in calls for key in call.keys]
-            used.want(dict.fromkeys((*named, *(address for group in groups for address in group.watched))))
+            wanted: dict[RowAddress, object] = {}
+            for group in groups:
+                wanted |= group.keys
+                wanted |= group.watched
+            used.want(wanted)
         return used
 
-    def _only_outcome(self, group: Group, view: View) -> list[_Outcome]:
-        """As `_outcomes` for one command, without the cost of a coroutine."""
-        outcome, call = _Outcome([], {}, {**group.memory}), group.calls[0]
-        self._run(call, self._context(Context, view, group, call, outcome), outcome)
-        view.count_reply(outcome.replies[0])
-        return [outcome]
+    def _outcomes(self, groups: Sequence[Group], view: View) -> list[_Outcome]:
+        return [self._outcome(view, group) for group in groups]
 
-    async def _outcomes(self, groups: Sequence[Group], view: View) -> list[_Outcome]:
-        turn = Turn()
-        return [await self._outcome(view, group, turn) for group in groups]
-
-    async def _outcome(self, view: View, group: Group, turn: Turn) -> _Outcome:
+    def _outcome(self, view: View, group: Group) -> _Outcome:
         if group.watched and _has_changed(view, group.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
         outcome = _Outcome([], {}, {**group.memory})  # a copy, because the view can be outdated
         for call in group.calls:
-            if turn.is_over():
-                await turn.pause()
+            tick()
             self._run(call, self._context(Context, view, group, call, outcome), outcome)
             view.count_reply(outcome.replies[-1])
             if view.reply_bytes > limits.PIPELINE_REPLY_BYTES and not group.is_transaction:
@@ -269,6 +267,11 @@ class Executor:
             outcome.replies.append(error)
         if context.messages:
             outcome.messages[len(outcome.replies) - 1] = context.messages
+
+
+def _lock_order(keys: Collection[RowAddress]) -> list[RowAddress]:
+    """The keys to wait for. A commit cannot use more than BATCH_OPERATIONS_MAX."""
+    return sorted(keys) if len(keys) <= BATCH_OPERATIONS_MAX else []
 
 
 def _has_changed(view: View, watched: Versions) -> bool:

@@ -1,8 +1,9 @@
 """Commands that a client has sent, as the executor gets them."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
+from zkv.documents.meter import each
 from zkv.errors import ZkvError
 from zkv.gateway.redis.commands.registry import Command, Rights
 from zkv.gateway.redis.data.rows import head_key
@@ -17,11 +18,6 @@ class Call(NamedTuple):
     command: Command
     arguments: Sequence[bytes]
     database: int
-
-    @property
-    def keys(self) -> Iterable[RowAddress]:
-        """The head rows of the keys that the command names. Raises RedisError if a key is too long."""
-        return [RowAddress(self.database, head_key(key)) for key in self.command.keys(self.arguments)]
 
 
 class Group:
@@ -41,6 +37,7 @@ class Group:
         is_transaction: bool = False,
     ) -> None:
         self.calls = calls
+        self.keys: dict[RowAddress, None] = {}  # see `list_keys`
         self.version = version
         self.rights = rights
         self.watched = watched or {}
@@ -52,6 +49,13 @@ class Group:
         self.runner: Runner | None = None  # if a command has the flag RUNS_SCRIPT
         self.awaited: Versions = {}  # a blocked command waits until one of these rows has another version
 
+    def list_keys(self) -> None:
+        """Set `keys` to the head rows of the keys that the commands name. Raises RedisError if a key is too long."""
+        for command, arguments, database in self.calls:
+            names = command.keys(arguments)
+            for name in names if len(names) == 1 else each(names):
+                self.keys[RowAddress(database, head_key(name))] = None
+
     @property
     def is_divisible(self) -> bool:
         """Whether `halves` can be executed instead."""
@@ -61,7 +65,10 @@ class Group:
         """Two groups with the same commands."""
         middle = len(self.calls) // 2
         parts = (self.calls[:middle], self.calls[middle:])
-        return [Group(calls, version=self.version, rights=self.rights) for calls in parts]
+        halves = [Group(calls, version=self.version, rights=self.rights) for calls in parts]
+        for half in halves:
+            half.list_keys()
+        return halves
 
     def refuse(self, error: RedisError) -> list[Reply]:
         """Return the replies for an error of all commands."""

@@ -93,7 +93,7 @@ CLIENT_NAME_BYTES_MAX = 4_096
 # The keys that one command or transaction names. With more, it is refused.
 KEYS_MAX = 100_000
 # The keys for which one blocking command waits. With more, it is refused in place of the wait.
-AWAITED_KEYS_MAX = 1_000
+AWAITED_KEYS_MAX = 10_000
 # A string, an element, or the consumer groups of a stream. A command that would make a larger one is refused.
 VALUE_BYTES_MAX = 1_000_000
 # The name of a consumer group. A longer one is refused.
@@ -104,7 +104,7 @@ REPLY_BYTES_MAX = 64 * 1024 * 1024
 # it is refused and writes nothing.
 EXECUTION_BYTES_MAX = 128 * 1024 * 1024
 # The repeating members of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER with a negative count. More are refused.
-RANDOM_MEMBERS_MAX = 100_000
+RANDOM_MEMBERS_MAX = 1_000_000
 # The product of the lengths of the two strings of LCS. Above it, the command is refused.
 LCS_CELLS_MAX = 25_000_000
 # How often a command goes through the same elements: ZUNION, ZINTER or XREAD with a repeated key, or the GET options of
@@ -120,12 +120,15 @@ PATTERN_WILDCARDS_MAX = 256
 # What a glob pattern matches between two stars, if that part has a `?` or `[...]`. With more, it is refused.
 PATTERN_PART_BYTES_MAX = 128
 # The name of a channel. PUBLISH and SUBSCRIBE refuse a longer one.
-CHANNEL_BYTES_MAX = 1_024
+CHANNEL_BYTES_MAX = 4_096
 # The subscribed patterns of one connection. Above it, PSUBSCRIBE is refused. A pattern that is slower to test counts
 # several times: `*news*` 8 times, and `*n?ws*` 24 times.
-CONNECTION_PATTERNS_MAX = 5_000
+CONNECTION_PATTERNS_MAX = 20_000
 # The different subscribed patterns of a gateway, counted in the same way. Above it, PSUBSCRIBE is refused.
-GATEWAY_PATTERNS_MAX = 20_000
+GATEWAY_PATTERNS_MAX = 40_000
 
 PIPELINE_REPLY_BYTES = 16 * 1024 * 1024  # after so many, the next commands of a pipeline wait until they are sent
+BRIEF_S = 0.01  # an execution that takes longer begins again, and pauses for other clients
+BRIEF_STEPS = 32  # between two checks of that time
+LONG_EXECUTIONS = 4  # that are paused at the same time, with their memory; further ones wait
 SCAN_KEYS = 10_000  # in place of a larger COUNT

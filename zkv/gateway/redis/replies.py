@@ -4,10 +4,11 @@ A command returns plain Python values. int, bytes, None, list, dict and float ha
 simple string such as OK. The classes below are the other types.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final
 
+from zkv.documents.meter import each
 from zkv.gateway.redis import limits
 
 Reply = object
@@ -51,6 +52,7 @@ WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of
 SYNTAX_ERROR: Final = "ERR syntax error"
 ELEMENT_BYTES: Final = 16  # of an element of a reply, besides its text
 _KNOWN_BYTES: Final = 1_024
+_FEW_ELEMENTS: Final = 1_000
 
 
 def above_limit(what: str, limit: int, unit: str = "bytes") -> RedisError:
@@ -71,13 +73,17 @@ def reply_bytes(reply: Reply, room: int, known: dict[int, int] | None = None) ->
     if id(reply) in known:
         return known[id(reply)]
     size = ELEMENT_BYTES
-    for one in chain(reply, reply.values()) if isinstance(reply, dict) else reply:
+    for one in chain(reply, reply.values()) if isinstance(reply, dict) else _each(reply):
         size += len(one) + ELEMENT_BYTES if type(one) is bytes else reply_bytes(one, room - size, known)
         if size > room:
             break
     if size > _KNOWN_BYTES:
         known[id(reply)] = size
     return size
+
+
+def _each(replies: Sequence[Reply]) -> Iterable[Reply]:
+    return each(replies) if len(replies) > _FEW_ELEMENTS else replies
 
 
 def limited(reply: Reply) -> Reply:
@@ -156,4 +162,7 @@ def _add_all(kind: bytes, count: int, replies: Iterable[Reply], version: int, pa
         kind, count = b"*", 2 * count if kind == b"%" else count
     parts.append(b"%b%d\r\n" % (kind, count))
     for reply in replies:
-        _add(reply, version, parts)
+        if type(reply) is bytes:  # the usual element, without a call
+            parts.append(b"$%d\r\n%b\r\n" % (len(reply), reply))
+        else:
+            _add(reply, version, parts)

@@ -1,10 +1,18 @@
-"""Lets long work give the event loop to the other clients."""
+"""Lets long work give the event loop to the other clients.
+
+A coroutine uses `Turn`. Commands are plain functions, which report their steps to the meter: they run `briefly`, and if
+that does not suffice, again `in_slices`.
+"""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
-from typing import TypeVar
+from collections.abc import AsyncIterator, Callable, Iterable
+from typing import Any, TypeVar
 
+from zkv.client.async_metering import run_metered
+from zkv.core.client.steps import Steps
+from zkv.documents.meter import CURRENT, Meter, NotBrief
 from zkv.gateway import limits
+from zkv.gateway.redis import limits as redis_limits
 from zkv.net import machine
 
 T = TypeVar("T")
@@ -33,3 +41,44 @@ async def in_turns(items: Iterable[T]) -> AsyncIterator[T]:
         if turn.is_over():
             await turn.pause()
         yield item
+
+
+class _BriefMeter(Meter):
+    """Reads the clock after some steps, so a short command does not read it at all."""
+
+    _began_s: float | None = None
+
+    def pause(self) -> None:
+        now_s, self.steps = machine.monotonic_s(), redis_limits.BRIEF_STEPS
+        if self._began_s is None:
+            self._began_s = now_s
+        if now_s - self._began_s >= redis_limits.BRIEF_S:
+            raise NotBrief
+
+
+def briefly(compute: Callable[[Any], T], argument: object) -> T:
+    """Compute without a pause. Raises NotBrief from within the computation after BRIEF_S."""
+    meter = _BriefMeter()
+    meter.steps = redis_limits.BRIEF_STEPS
+    token = CURRENT.set(meter)
+    try:
+        return compute(argument)
+    finally:
+        CURRENT.reset(token)
+
+
+async def in_slices(compute: Callable[[Any], T], argument: object) -> T:
+    """Compute in turns with other long computations. Other tasks can run at each step."""
+    errors: list[Exception] = []  # `run_metered` would turn some into those of MongoDB
+
+    def steps() -> Steps[Any]:
+        yield from ()
+        try:
+            return compute(argument)
+        except Exception as error:
+            errors.append(error)
+
+    result: T = await run_metered(steps(), asyncio.sleep)  # type: ignore[arg-type]  # there is no request
+    if errors:
+        raise errors.pop()
+    return result

@@ -31,6 +31,8 @@ _ALWAYS: Final[dict[str, tuple[int, ...]]] = {
     "zkv.gateway.mongo.limits.HOUSEKEEPING_S": (1, 4),
 }
 _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
+    _REDIS + "BRIEF_S": (0,),
+    _REDIS + "BRIEF_STEPS": (1,),
     _REDIS + "PAGES_AHEAD": (1, 2),
     _REDIS + "DELETED_PAGES_MAX": (1, 3),
     _REDIS + "CACHE_BYTES": (1_000, 5_000),

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from zkv.documents.meter import each
 from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.options import Options
@@ -21,9 +22,9 @@ def sample(items: Sequence[T], count: int, random: Callable[[], float]) -> list[
             raise RedisError("ERR value is out of range")
         if -count > limits.RANDOM_MEMBERS_MAX:
             raise above_limit("the count", limits.RANDOM_MEMBERS_MAX, "repeating members")
-        return [items[int(random() * len(items))] for _ in range(-count)]
+        return [items[int(random() * len(items))] for _ in each(range(-count))]
     rest = list(items)
-    for place in range(min(count, len(rest))):
+    for place in each(range(min(count, len(rest)))):
         other = place + int(random() * (len(rest) - place))
         rest[place], rest[other] = rest[other], rest[place]
     return rest[:count]
@@ -45,4 +46,4 @@ def scan_page(
             pattern = compile_glob(options.value())
         elif word != "COUNT" or n.integer(options.value()) < 1:
             raise RedisError(SYNTAX_ERROR)
-    return [b"0", [one for item in items if pattern.fullmatch(name(item)) for one in shown(item)]]
+    return [b"0", [one for item in each(items) if pattern.fullmatch(name(item)) for one in shown(item)]]

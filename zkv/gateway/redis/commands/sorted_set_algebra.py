@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from math import isnan
 
+from zkv.documents.meter import each, ordered
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
@@ -58,7 +59,7 @@ def _combine(c: Context, name: str, words: Sequence[bytes]) -> tuple[list[tuple[
         result = {member: score for member, score in sets[0].items() if member not in removed}
     else:
         result = _aggregated(sets, weights, aggregate, is_union=how == "union")
-    return sorted(result.items(), key=lambda item: (item[1], item[0])), with_scores
+    return ordered(result.items(), key=lambda item: (item[1], item[0])), with_scores
 
 
 def _aggregated(
@@ -66,14 +67,15 @@ def _aggregated(
 ) -> dict[bytes, float]:
     """The union or the intersection. Redis begins with the smallest set, and rounding and infinities show the order."""
     (first, first_weight), *others = sorted(zip(sets, weights, strict=True), key=lambda pair: len(pair[0]))
-    result = {member: _or_zero(score * first_weight) for member, score in first.items()}
+    result = {member: _or_zero(score * first_weight) for member, score in each(first.items())}
     for other, weight in others:
         if is_union:
-            for member, score in other.items():
+            for member, score in each(other.items()):
                 weighted = _or_zero(score * weight)
                 result[member] = _aggregate(how, result[member], weighted) if member in result else weighted
         else:
-            result = {one: _aggregate(how, score, other[one] * weight) for one, score in result.items() if one in other}
+            common = [one for one in each(result) if one in other]
+            result = {one: _aggregate(how, result[one], other[one] * weight) for one in each(common)}
     return result
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from zkv.documents.meter import each, ordered
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
@@ -58,7 +59,7 @@ def _sort(c: Context, key: bytes, words: Sequence[bytes], *, may_store: bool) ->
         elements.reverse()
     elements = elements[offset : offset + count if count >= 0 else None]
     look_ups = [_look_up(c, pattern) for pattern in gets or (b"#",)]
-    found = [look_up(element) for element in elements for look_up in look_ups]
+    found = [look_up(element) for element in each(elements) for look_up in each(look_ups)]
     if target is None:
         return list(found)
     if found:
@@ -84,12 +85,12 @@ def _elements(c: Context, key: bytes) -> list[bytes]:
 def _sorted(
     c: Context, elements: Sequence[bytes], by: bytes | None, *, is_alpha: bool, is_descending: bool
 ) -> list[bytes]:
-    weights = list(map(_look_up(c, by or b"#"), elements))
+    weights = list(map(_look_up(c, by or b"#"), each(elements)))
     order: list[tuple[Any, bytes]] = []
-    scores = {} if is_alpha else {one: n.number(one or b"0", _NOT_SCORE) for one in dict.fromkeys(weights)}
-    for weight, element in zip(weights, elements, strict=True):
+    scores = {} if is_alpha else {one: n.number(one or b"0", _NOT_SCORE) for one in each(dict.fromkeys(weights))}
+    for weight, element in zip(weights, each(elements), strict=True):
         order.append(((weight is not None, weight or b"") if is_alpha else scores[weight], element))
-    return [element for _, element in sorted(order, reverse=is_descending)]
+    return [element for _, element in ordered(order, reverse=is_descending)]
 
 
 def _look_up(c: Context, pattern: bytes) -> Callable[[bytes], bytes | None]:

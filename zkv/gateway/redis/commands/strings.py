@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from zkv.documents.meter import each
 from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import BLIND
@@ -274,7 +275,9 @@ def _longest_common(one: bytes, other: bytes) -> tuple[bytes, list[tuple[int, in
     i, j = len(one), len(other)
     common = bytearray()
     matches: list[tuple[int, int, int]] = []
-    while i and j:
+    for _ in each(range(i + j)):
+        if not (i and j):
+            break
         if one[i - 1] == other[j - 1]:
             i, j = i - 1, j - 1
             common.append(one[i])
@@ -296,9 +299,9 @@ def _common_lengths(one: bytes, other: bytes) -> list[bytes]:
     common subsequence problem" (2001).
     """
     backwards, full = other[::-1], (1 << len(other)) - 1
-    places = {byte: int(backwards.translate(b"0" * byte + b"1" + b"0" * (255 - byte)), 2) for byte in {*one}}
+    places = {byte: int(backwards.translate(b"0" * byte + b"1" + b"0" * (255 - byte)), 2) for byte in each({*one})}
     row, rows = full, []
-    for byte in one:
+    for byte in each(one):
         matching = row & places[byte]
         row = ((row + matching) | (row - matching)) & full
         rows.append(row.to_bytes(len(other) // 8 + 1, "little"))

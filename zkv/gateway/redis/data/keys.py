@@ -2,6 +2,7 @@
 
 from typing import TypeVar, cast
 
+from zkv.documents.meter import tick
 from zkv.gateway.redis.data.collections import Collection, Value, new
 from zkv.gateway.redis.data.view import DatabaseRights, Entry, View
 from zkv.gateway.redis.replies import WRONG_TYPE, RedisError
@@ -21,6 +22,7 @@ class Keys:
         self.database = database
 
     def _opened(self) -> View:
+        tick()
         if self._unchecked is not None:
             self._view.open(self.database, self._unchecked)
             self._unchecked = None

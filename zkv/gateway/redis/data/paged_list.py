@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import Any, Final, Generic, TypeVar
 
+from zkv.documents.meter import tick
 from zkv.gateway.redis import limits
 
 T = TypeVar("T")
@@ -65,7 +66,8 @@ class PagedList(Generic[T]):
         return self.items(self.pages[at])[offset]
 
     def items(self, page: Page[T]) -> list[T]:
-        """The items of a page, loaded if necessary."""
+        """The items of a page, loaded if necessary. Each use of items comes here, so a long command can pause."""
+        tick()
         if page.items is None:
             page.items = self.fetch(page.number)
         return page.items

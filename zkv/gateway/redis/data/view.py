@@ -89,6 +89,7 @@ class View:
         self.assigned: list[Entry] = []  # the keys of all calls of `set`; scripts count their memory by it
         self.reply_bytes = ELEMENT_BYTES  # of the replies so far, as one array
         self._bytes = 0  # of the values that were read and made
+        self._written_keys = 0
         self._refusal: RedisError | None = None
         self._used = used
         self._generation = generation
@@ -151,14 +152,25 @@ class View:
             size = len(value) if isinstance(value, bytes) else value.size
             self._count(size - entry.made_bytes)
             entry.made_bytes = size
-        entry.value, entry.expires_ms, entry.is_written = value, expires_ms, True
+        self._will_write(entry)
+        entry.value, entry.expires_ms = value, expires_ms
         self.assigned.append(entry)
         if expires_ms and expires_ms <= self.now_ms:
             self.delete(entry)
 
     def delete(self, entry: Entry) -> None:
         """Delete the key."""
-        entry.value, entry.expires_ms, entry.is_written = None, 0, True
+        self._will_write(entry)
+        entry.value, entry.expires_ms = None, 0
+
+    def _will_write(self, entry: Entry) -> None:
+        """Raises RedisError, as `_count` does, when it is certain that the commit would be too large."""
+        self._written_keys += not entry.is_written
+        entry.is_written = True
+        if self._written_keys > BATCH_OPERATIONS_MAX:
+            what = f"the transaction changes too many keys; the maximum is {BATCH_OPERATIONS_MAX}"
+            self._refusal = RedisError(f"ERR zkv: {what}")
+            raise self._refusal
 
     def flush(self, database: int) -> None:
         """Delete all keys of a database."""

@@ -10,6 +10,7 @@ from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, wrong_arity
+from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.store import RowAddress, Versions
 from zkv.gateway.redis.execution import Executor
 from zkv.gateway.redis.groups import Call, Group
@@ -218,9 +219,9 @@ class Session:
                     break
                 if calls and calls[-1].command.flags & PUBLISHES and not command.flags & PUBLISHES:
                     break  # messages are sent after the commit
-                call = Call(command, arguments, self.database)
-                list(call.keys)  # refuses a key that is too long
-                calls.append(call)
+                for key in command.keys(arguments):
+                    head_key(key)  # refuses one that is too long
+                calls.append(Call(command, arguments, self.database))
             except RedisError:  # its reply follows when the command is executed by itself
                 break
         return calls

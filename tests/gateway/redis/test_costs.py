@@ -342,6 +342,15 @@ def test_a_paused_command_sees_its_keys_at_one_moment(redis, other, loop):
 
 
 @pytest.mark.usefixtures("slow_machine")
+def test_a_long_reply_is_encoded_in_turns(redis, other, loop, monkeypatch):
+    reply = [[*range(50_000)]]
+    monkeypatch.setattr(redis.session, "_dispatch", lambda words: asyncio.sleep(0, reply))
+    task = redis.start("PING")
+    assert (other("SET", "k", 1), task.done()) == (b"OK", False)
+    assert redis.finish(task) == reply
+
+
+@pytest.mark.usefixtures("slow_machine")
 def test_a_cancelled_long_command_leaves_its_place_to_the_next(redis, other, loop, monkeypatch):
     for _ in range(limits.LONG_EXECUTIONS + 1):
         task = redis.start("SADD", "set", *NUMBERS)

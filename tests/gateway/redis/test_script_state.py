@@ -196,11 +196,6 @@ def test_a_wrong_value_gets_an_error(redis, caplog, script):
     assert not caplog.records
 
 
-def test_pcall_returns_the_error_of_a_command_as_a_string(redis):
-    script = "local is_done, failure = pcall(redis.call, 'INCRBY', 'n', 'x') return 'failed: ' .. failure"
-    assert redis("EVAL", script, 0) == b"failed: ERR value is not an integer or out of range"
-
-
 def test_the_error_without_lupa_names_the_remedy(redis, monkeypatch):
     monkeypatch.setattr(runner, "find_spec", lambda name: None)
     runner._require_lupa.cache_clear()

@@ -73,12 +73,9 @@ class Attempts(Generic[T]):
         while True:
             while used.wanted:
                 await self._load()
+            view = View(used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
             try:
-                if self._is_long:
-                    async with self._long_executions:
-                        result = await in_slices(self._run, view := self._new_view())
-                else:
-                    result = briefly(self._run, view := self._new_view())
+                result = await self._run_long(view) if self._is_long else briefly(self._run, view)
                 if type(result) is CoroutineType:
                     result = await result
                 writes = view.writes()
@@ -110,8 +107,10 @@ class Attempts(Generic[T]):
                 return version_of(rows[address])
         return 0
 
-    def _new_view(self) -> View:
-        return View(self._used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
+    async def _run_long(self, view: View) -> T | Coroutine[Any, Any, T]:
+        async with self._long_executions:
+            view.now_ms = self._snapshot_ms or now_ms()
+            return await in_slices(self._run, view)
 
     async def _load(self) -> None:
         used, self._snapshot_ms = self._used, 0

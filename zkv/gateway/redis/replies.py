@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final
 
-from zkv.documents.meter import each
+from zkv.documents.meter import each, tick
 from zkv.gateway.redis import limits
 
 Reply = object
@@ -157,10 +157,21 @@ def _flat(pairs: Iterable[tuple[Reply, Reply]]) -> list[Reply]:
     return [one for pair in pairs for one in pair]
 
 
-def _add_all(kind: bytes, count: int, replies: Iterable[Reply], version: int, parts: list[bytes]) -> None:
+def _add_all(kind: bytes, count: int, replies: Sequence[Reply], version: int, parts: list[bytes]) -> None:
     if version == 2:
         kind, count = b"*", 2 * count if kind == b"%" else count
     parts.append(b"%b%d\r\n" % (kind, count))
+    if len(replies) <= _FEW_ELEMENTS:
+        _add_each(replies, version, parts)
+        return
+    for start in range(0, len(replies), _FEW_ELEMENTS):
+        tick()
+        some: list[bytes] = []
+        _add_each(replies[start : start + _FEW_ELEMENTS], version, some)
+        parts.append(b"".join(some))
+
+
+def _add_each(replies: Sequence[Reply], version: int, parts: list[bytes]) -> None:
     for reply in replies:
         if type(reply) is bytes:  # the usual element, without a call
             parts.append(b"$%d\r\n%b\r\n" % (len(reply), reply))

@@ -6,6 +6,7 @@ that does not suffice, again `in_slices`.
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from zkv.client.async_metering import run_metered
@@ -69,16 +70,16 @@ def briefly(compute: Callable[[Any], T], argument: object) -> T:
 
 async def in_slices(compute: Callable[[Any], T], argument: object) -> T:
     """Compute in turns with other long computations. Other tasks can run at each step."""
-    errors: list[Exception] = []  # `run_metered` would turn some into those of MongoDB
 
-    def steps() -> Steps[Any]:
+    def steps() -> Steps[T]:
         yield from ()
-        try:
-            return compute(argument)
-        except Exception as error:
-            errors.append(error)
+        return compute(argument)
 
-    result: T = await run_metered(steps(), asyncio.sleep)  # type: ignore[arg-type]  # there is no request
-    if errors:
-        raise errors.pop()
-    return result
+    return await run_metered(steps(), lambda request: asyncio.sleep(0))  # there is no request
+
+
+async def computed(compute: Callable[[Any], T], argument: object) -> T:
+    """Compute briefly, or else again in slices."""
+    with suppress(NotBrief):
+        return briefly(compute, argument)
+    return await in_slices(compute, argument)

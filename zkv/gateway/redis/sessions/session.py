@@ -20,6 +20,7 @@ from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions.databases import Databases
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Words
+from zkv.gateway.redis.turns import computed
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
@@ -201,6 +202,8 @@ class Session:
             reply = await self._dispatch(words)
         except RedisError as error:
             reply = error
+        if isinstance(reply, (list, dict)):
+            return (await computed(self._encoded, [reply]))[0]
         return b"" if reply is NO_REPLY else encode(reply, self.version)
 
     def calls_together(self, pipeline: Iterable[Words | RedisError]) -> list[Call]:
@@ -230,6 +233,9 @@ class Session:
         """Execute commands with one commit and return the bytes of their replies. After large ones, it stops early."""
         self.command = calls[-1].command.name
         replies = await self.executor.execute(Group(calls, version=self.version, rights=self.rights))
+        return await computed(self._encoded, replies)
+
+    def _encoded(self, replies: Sequence[Reply]) -> list[bytes]:
         return [encode(reply, self.version) for reply in replies]
 
     async def _dispatch(self, words: Words) -> Reply:

@@ -4,6 +4,7 @@ import json
 import socket
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from itertools import repeat
 
@@ -135,6 +136,32 @@ def redis_huge_replies(m: Misuser) -> None:
     m.ask(m.gateway.redis_port, command("SETRANGE", "large", 2**29 - 2, "x"))
 
 
+def _large_keys(m: Misuser, count: int) -> list[str]:
+    keys = [f"large{number}" for number in range(count)]
+    for key in keys:
+        m.redis.set(key, b"x" * MB)
+    return keys
+
+
+@misuse
+def redis_large_reads_of_many_connections(m: Misuser) -> None:
+    gets = b"".join(command("GET", key) for key in _large_keys(m, 50))
+    m.ask(m.gateway.redis_port, gets * 4, connections=200)
+
+
+@misuse
+def redis_large_executions_of_many_connections(m: Misuser) -> None:
+    m.ask(m.gateway.redis_port, command("MGET", *_large_keys(m, 50)), connections=30)
+
+
+@misuse
+def redis_large_transactions_of_many_connections(m: Misuser) -> None:
+    for one in range(12):
+        growing = b"".join(command("SETRANGE", f"grown{one}-{other}", MB - 1, "x") for other in range(120))
+        m.send(m.gateway.redis_port, [command("MULTI") + growing + command("EXEC")])
+    m.drain(m.gateway.redis_port, [command("MULTI") + growing + command("EXEC") + command("ECHO", "last")], b"last\r\n")
+
+
 @misuse
 def redis_costly_commands(m: Misuser) -> None:
     m.redis.mset({"a" * 200: 1, "ab": "ab" * 20_000, "ba": "ba" * 20_000})
@@ -263,3 +290,22 @@ def http_unfinished_bodies_of_many_connections(m: Misuser) -> None:
 @misuse
 def http_long_pipeline(m: Misuser) -> None:
     m.drain(m.gateway.http_port, [request("GET", "/nothing") * 30_000, b"last\r\n\r\n"], b"never")
+
+
+# All protocols -------------------------------------------------------------------------------------------------------
+
+
+@misuse
+def all_protocols_at_once(m: Misuser) -> None:
+    """Open cursors keep their memory while the others begin."""
+    mongodb_open_cursors(m)
+    others = (
+        mongodb_unfinished_commands_of_many_connections,
+        mongodb_values_that_fill_memory,
+        redis_large_executions_of_many_connections,
+        http_huge_batches,
+    )
+    with ThreadPoolExecutor(len(others)) as pool:
+        for running in [pool.submit(one, m) for one in others]:
+            with suppress(redis.ConnectionError, pymongo.errors.AutoReconnect):  # its large write was evicted
+                running.result()

@@ -58,6 +58,9 @@ CATCH_UP_LOG_BYTES_MAX = 96 * 1024 * 1024  # log that a node retains while a lea
 # Replies and memory of a node.
 PENDING_WRITE_BYTES_PER_NODE_MAX = 64 * 1024 * 1024  # accepted requests without a reply; above this: Overloaded
 REPLY_BYTES_PER_TURN_MAX = 1024 * 1024  # rows for one client; a single reply may be larger
+SMALL_REPLY_BYTES = 4 * 1024  # such a reply is also sent after large ones, so that it does not wait for them
+READ_BYTES_PER_TURN = 12 * 1024 * 1024  # rows for one client, with those that did not fit; then no more are read
+LARGE_READS_IN_FLIGHT = 8  # of a client for one shard, among those that a node has refused before
 DRAIN_BYTES_MAX = 256 * 1024  # read from one socket in one turn, so that snapshot chunks do not delay requests
 PEER_QUEUE_MESSAGES = 10_000
 CONNECTIONS_MAX = 10_000  # to a coordinator or node; half of them from one address
@@ -70,6 +73,16 @@ SEND_BUFFER_BYTES_PER_PEER_MAX = (
     64 * 1024 * 1024
 )  # of unsent messages to one node; further ones are dropped and retried
 SEND_BUFFER_TRACKED_BYTES = 256 * 1024  # precision with which unread bytes are tracked
+UNREAD_REPLY_FRAMES = 16  # that a client takes from one node before it has processed them; the node keeps the others
+RECEIVE_BYTES = 4 * 1024 * 1024  # that a client processes of one node in one turn
+
+# Memory of a gateway, or of a program with queries of documents. See zkv.budget.
+
+# The memory of all queries, cursors, transactions, Redis commands and HTTP replies of a process, and of its connections
+# above their own share. Above it, large requests get error 146, LOADING or 429.
+WORK_BYTES_MAX = 512 * 1024 * 1024
+WORK_RESERVE_BYTES = 64 * 1024 * 1024  # the last part of WORK_BYTES_MAX, which only small work can use
+SMALL_WORK_BYTES = 64 * 1024
 
 # Time, in milliseconds.
 HEARTBEAT_MS = 100

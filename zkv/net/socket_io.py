@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import zmq
 
-from zkv.limits import DRAIN_BYTES_MAX
+from zkv.limits import DRAIN_BYTES_MAX, RECEIVE_BYTES
 from zkv.net.poller import Poller, has_message
 from zkv.net.sockets import DRAIN_MAX, MORE_NOW, NOW
 
@@ -54,8 +54,9 @@ def receive_all_from_router(
 
 
 def receive_all(socket: Socket) -> list[bytes]:
-    """The body of each waiting message, at most DRAIN_MAX. Messages with several frames are dropped."""
+    """The body of each waiting message, at most DRAIN_MAX and about RECEIVE_BYTES. Several frames are dropped."""
     taken: list[bytes] = []
+    size = 0
     recv = socket.recv
     try:
         for number in range(DRAIN_MAX):
@@ -65,7 +66,11 @@ def receive_all(socket: Socket) -> list[bytes]:
             if frame.more:
                 _skip_rest(socket)
                 continue
-            taken.append(frame.bytes)
+            body = frame.bytes
+            taken.append(body)
+            size += len(body)
+            if size > RECEIVE_BYTES:
+                break
     except zmq.Again:
         pass
     return taken

@@ -123,6 +123,7 @@ def monitored_dealer(
     """A dealer, and a socket that reports the given events from its first connection on. Raises StartError."""
     socket = _socket(where, zmq.DEALER, limits.PEER_QUEUE_MESSAGES)
     socket.setsockopt(zmq.IMMEDIATE, 1)
+    socket.setsockopt(zmq.RCVHWM, limits.UNREAD_REPLY_FRAMES)  # it counts messages of any size
     try:
         # The monitor must exist before the socket connects, or the first event is missed.
         monitor: zmq.Socket[bytes] = socket.get_monitor_socket(events)

@@ -1,5 +1,7 @@
 """Rejections and lost replies: each write takes effect once, and each error states its exact effect."""
 
+from collections import Counter
+
 import pytest
 
 from tests.core.client.fake_cluster import FakeCluster
@@ -11,7 +13,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.request import WRITE, AtomicRequest
 from zkv.core.client.retry_policy import RULES
 from zkv.core.shard.atomic_batch import ReleaseLocks
-from zkv.core.shard.commands import MAJORITY, Delete, Put, ReadGroup, Reason, Rejected, WriteGroup
+from zkv.core.shard.commands import MAJORITY, REPLY_LIMIT, Delete, Put, ReadGroup, Reason, Rejected, WriteGroup
 from zkv.core.shard.groups import Group, GroupReply
 
 
@@ -272,6 +274,24 @@ def test_too_large_read_group_is_divided(cluster: FakeCluster) -> None:
     cluster.run(*calls, batch)
     assert {call.outcome for call in calls} == {b"v"}
     assert batch.outcome == dict.fromkeys(keys, b"v")
+
+
+def test_large_reads_are_repeated_a_few_at_a_time(cluster: FakeCluster) -> None:
+    """A node that returns one of them in a turn would refuse all others again and again."""
+    keys = [cluster.key_in(1, number) for number in range(200)]
+    cluster.result(ops.mput(dict.fromkeys(keys, b"v")))
+    turns: Counter[int] = Counter()
+
+    def fault(address: str, group: Group) -> GroupReply | None:
+        assert isinstance(group, ReadGroup)
+        turns[cluster.now_ms] += 1
+        if len(group.keys) > 1:
+            return Rejected(group.id, Reason.TOO_LARGE, 0, "ask for fewer keys")
+        return Rejected(group.id, Reason.OVERLOADED, 0, REPLY_LIMIT) if turns[cluster.now_ms] > 1 else None
+
+    cluster.fault = fault
+    assert cluster.result(ops.mget(keys)) == dict.fromkeys(keys, b"v")
+    assert max(turns.values()) <= limits.LARGE_READS_IN_FLIGHT
 
 
 def test_stuck_write_does_not_block_others(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,5 +1,7 @@
 """Three nodes and one shard: requests, forwarding, levels, leases, restarts and lost disks, without a socket."""
 
+from typing import Any
+
 import pytest
 from msgspec import structs
 
@@ -457,6 +459,27 @@ def test_read_of_too_many_bytes_is_rejected(trio: Trio) -> None:
     refused = trio.answer(leader, read(*[b"%02d" % number for number in range(20)]))[0]
     assert isinstance(refused, Rejected)
     assert refused.reason is Reason.TOO_LARGE
+
+
+def test_refused_reads_of_large_rows_cost_little_and_delay_no_small_one(
+    trio: Trio, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader = trio.leader()
+    keys = [b"%02d" % number for number in range(20)]
+    for number, key in enumerate([*keys, b"small"]):
+        trio.answer(leader, write(number + 1, Put(key, bytes(1_000_000 if key in keys else 1))))
+    engine, got = trio.machines[leader].rows, list[bytes]()
+    get = type(engine).get
+
+    def counted(self: Any, key: bytes) -> bytes | None:
+        got.append(key)
+        return get(self, key)
+
+    monkeypatch.setattr(type(engine), "get", counted)
+    trio.answer(leader, *[read(key) for key in keys] * 10)
+    assert len(got) < 20
+    replies = trio.answer(leader, read(*keys[:3]), *[read(key) for key in keys[:10]] * 10, read(b"small"))
+    assert [type(reply) for reply in replies] == [Values, *[Rejected] * 100, Values]
 
 
 def test_half_of_even_voters_is_not_below_majority() -> None:

@@ -19,6 +19,7 @@ class SubRequest:
     - `detail`, `last_error`: message and type of the error that the caller gets if no attempt follows.
     - `info`: the shard to which the part was sent last.
     - `alone`: it must not share a group, because the last group was rejected as a whole.
+    - `is_large`: a read that a node has refused alone, for its size or that of other replies. Few are sent at a time.
     """
 
     __slots__ = (
@@ -28,6 +29,7 @@ class SubRequest:
         "first",
         "in_flight",
         "info",
+        "is_large",
         "items",
         "last_error",
         "lost",
@@ -53,6 +55,7 @@ class SubRequest:
         self.maybe_applied = False
         self.done = False
         self.alone = False
+        self.is_large = False
         self.detail = ""
         self.last_error: type[ZkvError] = Timeout
 
@@ -66,6 +69,7 @@ class SubRequest:
         count = len(self.items) - position
         rest = SubRequest(self.request, self.items[position:], self.size * count // len(self.items))
         rest.copy_history(self)
+        rest.is_large = self.is_large
         if self.first:
             rest.first = self.first + position
         self.items = self.items[:position]

@@ -26,6 +26,7 @@ from zkv.core.shard.commands import (
     EFFECT_DONE,
     EFFECT_NONE,
     EFFECT_UNKNOWN,
+    REPLY_LIMIT,
     Delete,
     Page,
     Reason,
@@ -39,6 +40,7 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import NoSuchTable
 
 _LAST_WAIT_MS: Final = 300  # less time is not worth another request
+_DIVIDED_PARTS_MAX: Final = 16  # a refused group with more reads probably has many small rows, and stays together
 
 
 class ReplyHandler:
@@ -141,6 +143,12 @@ class ReplyHandler:
             self._map_cache.request_refresh(now_ms, attempt.address)
         live = attempt.live_parts()
         shared = len(live) > 1
+        is_for_size = rejection.reason is Reason.TOO_LARGE or rejection.detail == REPLY_LIMIT
+        if is_for_size and attempt.kind in (READ, SCAN):
+            if len(live) == 1:
+                live[0].is_large = live[0].alone = True
+            elif len(live) <= _DIVIDED_PARTS_MAX:
+                rule = rule._replace(action=RetryAction.HALVE)  # so that its small reads do not wait for the large ones
         for part in live:
             # A superseded attempt was sent again: its rejection says only what this attempt did. But if the write took
             # effect, it ends the call.

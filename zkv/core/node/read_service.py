@@ -9,6 +9,7 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
 from zkv.core.node.changefeeds.change_reads import ChangeReads
+from zkv.core.node.large_rows import LARGE_ROW_BYTES, LargeRows
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.shard_clocks import ShardClocks
@@ -16,7 +17,17 @@ from zkv.core.node.transactions.locked_reads import LockedReads
 from zkv.core.node.waiting.change_waiters import ChangeWaiters
 from zkv.core.raft.replica import ReadState
 from zkv.core.shard.changefeed.messages import ReadChanges
-from zkv.core.shard.commands import EFFECT_NONE, GetWithTtl, Page, ReadGroup, Reason, Rejected, ScanGroup, Values
+from zkv.core.shard.commands import (
+    EFFECT_NONE,
+    REPLY_LIMIT,
+    GetWithTtl,
+    Page,
+    ReadGroup,
+    Reason,
+    Rejected,
+    ScanGroup,
+    Values,
+)
 from zkv.core.shard.groups import ReadingGroup
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
 from zkv.core.shard.space_map import scan
@@ -39,10 +50,13 @@ class ReadService:
         self._pending = pending
         self._reply = pending.answer
         self._sent_bytes: dict[ReplyRoute, int] = {}  # of rows, in this turn
+        self._extra_bytes: dict[ReplyRoute, int] = {}  # of the rows that were read beyond the limit of the turn
+        self._large = LargeRows()
 
     def begin(self) -> None:
         """Begin a turn."""
         self._sent_bytes.clear()
+        self._extra_bytes.clear()
 
     def accept(self, hosted: LocalReplica[ShardStateMachine], group: ReadingGroup, route: ReplyRoute) -> None:
         """Serve a linearizable read at the leader: now, or after a read-index round."""
@@ -85,6 +99,9 @@ class ReadService:
         if rejection is not None:  # the shard has changed while the read waited
             self._reply(route, rejection)
             return
+        if isinstance(group, ReadGroup):
+            self._read_keys(hosted, machine, group, route, stale_ms)
+            return
         sent = self._sent_bytes.get(route, 0)
         if sent >= limits.REPLY_BYTES_PER_TURN_MAX:
             self._refuse_reply_limit(group, route)
@@ -97,25 +114,56 @@ class ReadService:
             if not self.waiters.add(machine, route, group, self._host.now_ms + group.budget_ms):
                 self._reply(route, Changed(group.id, True))
             return
-        if isinstance(group, ScanGroup):
-            page = read_page(machine, self._host.rows, group)
-            self._sent_bytes[route] = sent + sum([len(key) + len(value) for key, _, value in page.rows])
-            self._reply_rows(hosted, group, route, msgspec.structs.replace(page, stale_ms=stale_ms))
+        page = read_page(machine, self._host.rows, group)
+        self._sent_bytes[route] = sent + sum([len(key) + len(value) for key, _, value in page.rows])
+        self._reply_rows(hosted, group, route, msgspec.structs.replace(page, stale_ms=stale_ms))
+
+    def _read_keys(
+        self,
+        hosted: LocalReplica[ShardStateMachine],
+        machine: ShardStateMachine,
+        group: ReadGroup,
+        route: ReplyRoute,
+        stale_ms: int,
+    ) -> None:
+        sent = self._sent_bytes.get(route, 0)
+        if self._large.sizes:
+            known = self._large.size_of(hosted.shard, group.keys, self._host.now_ms)
+            if known and self._refuses_size(group, route, sent, known):
+                return
+        if self._extra_bytes and self._extra_bytes.get(route, 0) >= limits.READ_BYTES_PER_TURN:
+            detail = "the node has read enough for this client in this turn; retry"
+            self._refuse(group, route, Reason.OVERLOADED, detail, retry_ms=_NEXT_TURN_MS)
             return
         rows = machine.read(group.keys)
         if rows is None:
             self._refuse(group, route, Reason.BAD_REQUEST, "a key is outside the shard's range")
             return
+        size = sum([len(row) for row in rows if row])
+        if size > limits.SMALL_REPLY_BYTES or sent >= limits.REPLY_BYTES_PER_TURN_MAX:
+            if size >= LARGE_ROW_BYTES:
+                self._large.add(hosted.shard, group.keys, rows, self._host.now_ms)
+            is_refused = size > limits.SMALL_REPLY_BYTES and self._refuses_size(group, route, sent, size)
+            if is_refused or sent >= limits.REPLY_BYTES_PER_TURN_MAX:
+                cost = max(size, LARGE_ROW_BYTES)  # so that few small replies exceed the limit
+                self._extra_bytes[route] = self._extra_bytes.get(route, 0) + cost
+            if is_refused:
+                return
         if type(group) is GetWithTtl:
             self._clocks.add_ttls(hosted, machine, group.keys, rows)
-        size = sum([len(row) for row in rows if row])
+        self.served += group.count
+        self._sent_bytes[route] = sent + size
+        self._reply_rows(hosted, group, route, Values(group.id, tuple(rows), stale_ms))
+
+    def _refuses_size(self, group: ReadGroup, route: ReplyRoute, sent: int, size: int) -> bool:
+        """Refuse the read if rows of this size fit into no reply, or not into this turn."""
         if size > limits.BATCH_BYTES_MAX:
             self._refuse(group, route, Reason.TOO_LARGE, "the rows are too large for one reply")
         elif sent and sent + size > limits.REPLY_BYTES_PER_TURN_MAX:
             self._refuse_reply_limit(group, route)
         else:
-            self._sent_bytes[route] = sent + size
-            self._reply_rows(hosted, group, route, Values(group.id, tuple(rows), stale_ms))
+            return False
+        return True
 
     def _reply_rows(
         self,
@@ -133,8 +181,7 @@ class ReadService:
             self._reply(route, reply)
 
     def _refuse_reply_limit(self, group: ReadingGroup, route: ReplyRoute) -> None:
-        detail = "the reply limit for this client is reached; retry"
-        self._refuse(group, route, Reason.OVERLOADED, detail, retry_ms=_NEXT_TURN_MS)
+        self._refuse(group, route, Reason.OVERLOADED, REPLY_LIMIT, retry_ms=_NEXT_TURN_MS)
 
     def rows_changed(self, changes: WriteBatch) -> None:
         """The turn has applied these changes: reply to the requests that waited for one of them."""

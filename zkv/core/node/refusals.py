@@ -14,7 +14,7 @@ from zkv.core.shard.state_machine import FROZEN, FROZEN_RETRY_MS, ShardStateMach
 from zkv.ids import NodeId
 
 _SPLIT_RETRY_MS = 5
-_BACKLOGGED_RETRY_MS = 50  # for a client that does not read its replies
+_BACKLOGGED_RETRY_MS = 5  # a client that gets this refusal has read the replies before it
 
 
 def local_descriptor(hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine) -> ShardDescriptor:

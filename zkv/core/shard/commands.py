@@ -259,6 +259,10 @@ class Reason(IntEnum):
 EFFECT_NONE, EFFECT_DONE, EFFECT_UNKNOWN = 0, 1, 2
 
 
+# The detail of OVERLOADED for a read whose rows do not fit beside the other replies of a turn
+REPLY_LIMIT: Final = "the reply limit for this client is reached; retry"
+
+
 class Rejected(Message, tag=4, frozen=True, gc=False):
     """The group was rejected. `effect` covers only this attempt: an earlier attempt may have taken effect."""
 

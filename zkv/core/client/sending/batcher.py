@@ -36,7 +36,7 @@ class Batcher:
     def __init__(self, state: ClientState) -> None:
         self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
         self._in_flight, self._sessions, self._outbox = state.in_flight, state.sessions, state.outbox
-        self._probes = state.probes
+        self._probes, self._backoff = state.probes, state.backoff
         self.unreachable: list[SubRequest] = []
         self.outdated: list[SubRequest] = []  # what a node has not stated that it knows
         self._gate = FrameGate(state.in_flight.attempts)
@@ -75,6 +75,8 @@ class Batcher:
             reads, queue.reads = queue.reads, []
             count_max = limits.BATCH_OPERATIONS_MAX
             groups += queue.cut_reads(reads, min(self._half or count_max, count_max))
+        if queue.large:
+            groups += queue.cut_large(self._in_flight.attempts, self._backoff, now_ms)
         self._send(queue, groups, target, now_ms)
 
     def _target(self, queue: ShardQueue, now_ms: int, *, any_replica: bool) -> RequestTarget | None:
@@ -104,6 +106,8 @@ class Batcher:
                 lost, size = max([part.lost for part in parts]), sum([part.size for part in parts])
             patience_ms = group.budget_ms if attempt.kind in (WAIT, WATCH) else 0
             self._in_flight.start(attempt, now_ms, patience_ms + attempt_ms(round_trip_ms, lost))
+            if parts[0].is_large:
+                queue.large_sent.append(attempt)
             if attempt.kind < SCAN and size < LARGE_BYTES:
                 self._gate.sent(attempt, endpoint.queueing_ms)
             elif attempt.kind == WAIT:

@@ -11,9 +11,10 @@ from itertools import chain
 from typing import Final, cast
 
 from zkv import limits
-from zkv.core.client.attempts import SubRequest
+from zkv.core.client.attempts import Attempt, SubRequest
 from zkv.core.client.request import ANY_REPLICA, SCAN, WRITE, AtomicRequest
 from zkv.core.client.scan import ScanWindow
+from zkv.core.client.sending.in_flight import BackoffQueue
 from zkv.core.client.session import ClientSession
 from zkv.core.shard.descriptor import ShardDescriptor
 
@@ -23,7 +24,7 @@ LARGE_BYTES: Final = 4 * 1024  # a part or group of this size neither waits for 
 class ShardQueue:
     """The queue of one shard. `info`: the descriptor by which the parts were routed."""
 
-    __slots__ = ("any_replica", "info", "is_urgent", "new_writes", "reads", "retries")
+    __slots__ = ("any_replica", "info", "is_urgent", "large", "large_sent", "new_writes", "reads", "retries")
 
     def __init__(self, info: ShardDescriptor) -> None:
         self.info = info
@@ -32,9 +33,11 @@ class ShardQueue:
         self.reads: list[SubRequest] = []  # reads for the leader, and scans
         self.is_urgent = False  # some part must not wait for a reply to others: a retry, a scan or a large value
         self.any_replica: list[SubRequest] = []  # first attempts of reads that any replica can serve
+        self.large: deque[SubRequest] = deque()  # see SubRequest.is_large
+        self.large_sent: list[Attempt] = []
 
     def __bool__(self) -> bool:
-        return bool(self.new_writes or self.retries or self.reads or self.any_replica)
+        return bool(self.new_writes or self.retries or self.reads or self.any_replica or self.large)
 
     def add(self, part: SubRequest) -> None:
         """Queue the part until the end of the turn."""
@@ -45,6 +48,8 @@ class ShardQueue:
                 self.retries.append(part)
             else:
                 self.new_writes.append(part)
+        elif part.is_large:
+            self.large.append(part)
         elif part.request.level == ANY_REPLICA and not part.tries:
             self.any_replica.append(part)
         else:
@@ -52,13 +57,15 @@ class ShardQueue:
 
     def waiting(self) -> list[SubRequest]:
         """The unfinished parts in the queue."""
-        return [part for part in (*self.retries, *self.new_writes, *self.reads, *self.any_replica) if not part.done]
+        parts = (*self.retries, *self.new_writes, *self.reads, *self.any_replica, *self.large)
+        return [part for part in parts if not part.done]
 
     def take_all(self) -> list[SubRequest]:
         """Empty the queue and return its unfinished parts."""
         parts = self.waiting()
         self.retries, self.reads, self.any_replica = [], [], []
         self.new_writes.clear()
+        self.large.clear()
         return parts
 
     def cut_retries(self) -> list[list[SubRequest]]:
@@ -93,6 +100,18 @@ class ShardQueue:
                 part.first = number
                 number += len(part.items)
             groups.append(group)
+        return groups
+
+    def cut_large(self, in_flight: dict[int, Attempt], backoff: BackoffQueue, now_ms: int) -> list[list[SubRequest]]:
+        """Cut a group of each large read that may be sent now. A node would refuse more of them again."""
+        self.large_sent = [one for one in self.large_sent if one.id in in_flight and not one.superseded]
+        groups: list[list[SubRequest]] = []
+        while self.large and len(groups) + len(self.large_sent) < limits.LARGE_READS_IN_FLIGHT:
+            part = self.large.popleft()
+            if part.request.deadline_ms <= now_ms:
+                backoff.add(part, now_ms, wakeable=False)  # the next tick ends it
+            elif not part.done:
+                groups.append([part])
         return groups
 
     def rows_to_read(self) -> int:

@@ -14,7 +14,7 @@ from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.read_views.pinned_shard import PinnedShard
 from zkv.core.node.refusals import reject_reason
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
-from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
+from zkv.core.shard.commands import EFFECT_NONE, REPLY_LIMIT, Reason, Rejected
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
@@ -136,7 +136,7 @@ class ReadViews:
     def _read(self, pin: _Pin | None, group: SnapshotPage, route: ReplyRoute) -> None:
         sent = self._sent_bytes.get(route, 0)
         if sent >= limits.REPLY_BYTES_PER_TURN_MAX:
-            detail = "the reply limit for this client is reached; retry"
+            detail = REPLY_LIMIT
             self._reply(route, Rejected(group.id, Reason.OVERLOADED, EFFECT_NONE, detail, retry_ms=_NEXT_TURN_MS))
             return
         page = pin.shard.page(group.number) if pin is not None and pin.is_valid else None

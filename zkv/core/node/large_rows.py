@@ -1,0 +1,34 @@
+"""The sizes of the large rows that a node has read recently.
+
+A read that does not fit into a reply is refused and repeated. With these sizes, the node refuses it without reading its
+rows again. They are hints: a wrong one only makes a client repeat or divide its read.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+LARGE_ROW_BYTES: Final = 64 * 1024
+_KEPT_MS: Final = 2_000
+_ROWS_MAX: Final = 4_096
+
+
+class LargeRows:
+    """`sizes`: by shard and key."""
+
+    def __init__(self) -> None:
+        self.sizes: dict[tuple[int, bytes], int] = {}
+        self._until_ms = 0
+
+    def add(self, shard: int, keys: Sequence[bytes], rows: Sequence[bytes | None], now_ms: int) -> None:
+        """These rows were read for the first keys."""
+        if not self.sizes:
+            self._until_ms = now_ms + _KEPT_MS
+        for key, row in zip(keys, rows, strict=False):
+            if row is not None and len(row) >= LARGE_ROW_BYTES and len(self.sizes) < _ROWS_MAX:
+                self.sizes[shard, key] = len(row)
+
+    def size_of(self, shard: int, keys: Sequence[bytes], now_ms: int) -> int:
+        """The bytes of the known large rows among these."""
+        if now_ms >= self._until_ms:
+            self.sizes.clear()
+        return sum([self.sizes.get((shard, key), 0) for key in keys])

@@ -8,10 +8,7 @@ _MIB = 1024 * 1024
 # Memory
 EXPRESSION_BYTES_MAX = 192 * _MIB  # of memory for the expressions on one document; above it, error 146
 STAGE_BYTES_MAX = 100 * _MIB  # of BSON that one stage of a pipeline keeps; above it, error 292
-# Of memory for the expressions, stages and cursors of all pipelines of a process. Above it, error 146.
-PROCESS_BYTES_MAX = 512 * _MIB
-RESERVE_BYTES = 64 * _MIB  # the last part of PROCESS_BYTES_MAX, which only small operations can use
-SMALL_OPERATION_BYTES = 4 * _MIB
+SMALL_OPERATION_BYTES = 4 * _MIB  # an operation that has used no more can use the reserve of zkv.budget
 
 # Values
 RESULT_BYTES_MAX = 16 * _MIB + 16 * 1024  # of BSON in a computed document; above it, error 10334

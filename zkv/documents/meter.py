@@ -14,6 +14,7 @@ from itertools import chain, islice
 from math import inf
 from typing import Any, Final, TypeVar
 
+from zkv.budget import PROCESS
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 
@@ -65,15 +66,11 @@ class Meter:
 CURRENT: Final[ContextVar[Meter]] = ContextVar("meter", default=Meter())  # noqa: B039  # for code without a runner
 
 
-class _Process:
-    size = 0
-
-
 class Hold:
     """Bytes that count for the process as long as this object exists. Keep it beside the values that use them."""
 
     __slots__ = ("size",)
-    process: Final = _Process()  # not a global, which is gone when the last objects are deleted at exit
+    process: Final = PROCESS  # not a global, which is gone when the last objects are deleted at exit
 
     def __init__(self, size: int = 0) -> None:
         self.size = 0
@@ -85,9 +82,8 @@ class Hold:
         if size > 0:
             meter = CURRENT.get()
             meter.grown += size
-            reserve = limits.RESERVE_BYTES if meter.grown > limits.SMALL_OPERATION_BYTES else 0
-            if self.process.size + size > limits.PROCESS_BYTES_MAX - reserve:
-                what = f"the queries of this process would use more than {limits.PROCESS_BYTES_MAX} bytes of memory"
+            if size > self.process.left(is_small=meter.grown <= limits.SMALL_OPERATION_BYTES):
+                what = "the query and the other work of this process would use too much memory"
                 raise DocumentError(f"{what}; keep less in the query, or repeat it later", Code.ExceededMemoryLimit)
         self.size += size
         self.process.size += size

@@ -14,6 +14,7 @@ BEFORE_LOGIN_BYTES_MAX = 1024 * 1024
 COMMAND_BEFORE_LOGIN_BYTES_MAX = 64 * 1024
 # The memory of all connections of a gateway. Above it, those without a login are closed first, then the largest.
 GATEWAY_BYTES_MAX = 256 * 1024 * 1024
+CONNECTIONS_SHARE_BYTES = 64 * 1024 * 1024  # the connections always get this; more only while zkv.budget has room
 # The commands that a client sends before it reads its replies. Above it, the gateway reads no more until it does.
 READ_AHEAD_BYTES_MAX = 64 * 1024 * 1024
 

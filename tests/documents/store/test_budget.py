@@ -204,7 +204,9 @@ HUGE: dict[str, tuple[Operation, int]] = {
 
 @pytest.fixture
 def little_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    small = {"EXPRESSION_BYTES_MAX": 4 * MIB, "PROCESS_BYTES_MAX": held_bytes() + 8 * MIB, "RESERVE_BYTES": 2 * MIB}
+    monkeypatch.setattr("zkv.limits.WORK_BYTES_MAX", held_bytes() + 8 * MIB)
+    monkeypatch.setattr("zkv.limits.WORK_RESERVE_BYTES", 2 * MIB)
+    small = {"EXPRESSION_BYTES_MAX": 4 * MIB}
     for name, value in {**small, "SMALL_OPERATION_BYTES": MIB, "RESULT_BYTES_MAX": MIB // 2}.items():
         monkeypatch.setattr(limits, name, value)
 
@@ -241,7 +243,7 @@ def test_open_cursors_share_the_memory_of_the_process_and_leave_some_for_small_q
         return cursor
 
     cursors = []
-    with pytest.raises(DocumentError, match="queries of this process"):  # noqa: PT012
+    with pytest.raises(DocumentError, match="work of this process"):  # noqa: PT012
         for _ in range(10):
             cursors.append(asyncio.run(run(shop, open_cursor)))
     assert asyncio.run(run(shop, find(projection={"n": {"$size": LARGE}}))) == [{"_id": 1, "n": 9_999}]

@@ -189,7 +189,7 @@ def test_a_load_keeps_no_rows_above_the_limit(loop, monkeypatch):
     load = ClusterRows(SimpleNamespace(ask=ask)).load([RowAddress(0, b"%d" % number) for number in range(10)])
     with pytest.raises(RedisError, match=ABOVE_LIMIT):
         loop.run_until_complete(load)
-    assert kept.count(None) == 7
+    assert kept.count(None) == 8
 
 
 @pytest.mark.parametrize("words", ["MULTI,SET k v", "WATCH k", "SUBSCRIBE k", "PSUBSCRIBE k*"])

@@ -15,6 +15,7 @@ from zkv.documents.scalars.sizes import (
     VALUE_BYTES,
     size_of,
 )
+from zkv.limits import WORK_BYTES_MAX
 
 # The stages of MongoDB. Those without an implementation are refused as not supported, all other names as unknown.
 STAGE_NAMES: Final = frozenset(
@@ -192,7 +193,7 @@ class Batch(list[Document]):
     def __init__(self, documents: Iterator[Document], count: int, is_enough: Callable[[], bool] = bool) -> None:
         self._hold = Hold()
         for document in islice(documents, count):
-            self._hold.add(size_of(document, most_in_memory=limits.PROCESS_BYTES_MAX).in_memory)
+            self._hold.add(size_of(document, most_in_memory=WORK_BYTES_MAX).in_memory)
             self.append(document)
             if self._hold.size > limits.RESULT_BYTES_MAX or is_enough():
                 break

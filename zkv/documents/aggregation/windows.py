@@ -5,7 +5,6 @@ import datetime
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from zkv.documents import limits
 from zkv.documents.aggregation.stage import Context, Document
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate
@@ -17,6 +16,7 @@ from zkv.documents.scalars.sizes import (
     size_of,
 )
 from zkv.documents.scalars.types import shown, type_name
+from zkv.limits import WORK_BYTES_MAX
 
 Window = Callable[[int], tuple[int, int]]  # from the place of a document to the places in its window: start, end
 
@@ -36,7 +36,7 @@ class Partition(NamedTuple):
         found = []
         for document in self.documents:
             found.append(evaluate(document, context.variables))
-            self.hold.add(size_of(found[-1], most_in_memory=limits.PROCESS_BYTES_MAX).in_memory)
+            self.hold.add(size_of(found[-1], most_in_memory=WORK_BYTES_MAX).in_memory)
         return found
 
 

@@ -17,6 +17,7 @@ from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_
 from zkv.documents.meter import CURRENT, Hold, each
 from zkv.documents.values.order import Verbatim
 from zkv.errors import ZkvError
+from zkv.limits import WORK_BYTES_MAX
 
 T = TypeVar("T")
 VALUE_BYTES: Final = 40  # in memory: a number, and the reference to it
@@ -119,7 +120,7 @@ def hold(value: Any) -> Hold | None:
     """Count a value for the process while the result exists. Raises DocumentError."""
     if type(value) in _ENCODED_BYTES:
         return None
-    return Hold(size_of(value, most_in_memory=limits.PROCESS_BYTES_MAX).in_memory)
+    return Hold(size_of(value, most_in_memory=WORK_BYTES_MAX).in_memory)
 
 
 def check_string_size(characters: int) -> None:

@@ -379,12 +379,12 @@ class Connection(asyncio.Protocol, ABC):
             return
         growth = (held if self._is_member else 0) - self.held_bytes
         self.held_bytes += growth
-        self._connections.process.held_bytes += growth
+        self._connections.process.add(growth)
         if growth <= 0:
             return
         if self.held_bytes > SMALL_BYTES and self.held_bytes > self._bytes_max():
             self.evict(f"a connection can hold {self._bytes_max()} bytes")
-        elif self._connections.process.held_bytes > limits.GATEWAY_BYTES_MAX:
+        else:
             self._connections.process.make_room(self)
 
     # The end --------------------------------------------------------------------------------------------------------

@@ -3,6 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from zkv.budget import Charge
 from zkv.gateway import client_log, limits
 from zkv.gateway.request_metrics import request_metrics
 from zkv.net import machine
@@ -23,6 +24,7 @@ class Connections:
         self.held_bytes = 0
         self._sets: dict[str, ConnectionSet] = {}
         self._is_evicting = False
+        self._charge = Charge()  # for what exceeds their own share
 
     def of(self, protocol: str) -> "ConnectionSet":
         """The connections of one protocol."""
@@ -30,17 +32,27 @@ class Connections:
             self._sets[protocol] = ConnectionSet(protocol, self)
         return self._sets[protocol]
 
+    def add(self, size: int) -> None:
+        """Count further bytes of a connection, or fewer."""
+        self.held_bytes += size
+        if self._charge.size or self.held_bytes > limits.CONNECTIONS_SHARE_BYTES:
+            self._charge.set(max(self.held_bytes - limits.CONNECTIONS_SHARE_BYTES, 0))
+
     def make_room(self, grown: "Connection") -> None:
-        """The budget is exceeded. Close those without a login first, and then those that hold most."""
+        """If the budget is exceeded, close those without a login first, and then those that hold most."""
         if self._is_evicting or grown.held_bytes <= SMALL_BYTES:
+            return
+        left = max(self._charge.size + self._charge.process.left(), 0)
+        bytes_max = min(limits.CONNECTIONS_SHARE_BYTES + left, limits.GATEWAY_BYTES_MAX)
+        if self.held_bytes <= bytes_max:
             return
         large = [one for some in self._sets.values() for one in some.members if one.held_bytes > SMALL_BYTES]
         self._is_evicting = True
         try:
             for one in sorted(large, key=lambda one: (one.is_admitted, -one.held_bytes)):
-                if self.held_bytes <= limits.GATEWAY_BYTES_MAX * (1 - _EVICTED_SHARE):
+                if self.held_bytes <= bytes_max * (1 - _EVICTED_SHARE):
                     break
-                one.evict(f"all connections hold more than {limits.GATEWAY_BYTES_MAX} bytes")
+                one.evict(f"all connections hold more than {bytes_max} bytes")
         finally:
             self._is_evicting = False
 

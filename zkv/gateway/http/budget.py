@@ -2,10 +2,10 @@
 
 import asyncio
 
-from zkv.errors import Overloaded, TooLarge, ZkvError
+from zkv.budget import PROCESS, Charge, no_memory
+from zkv.errors import TooLarge, ZkvError
 from zkv.gateway.http import limits
 
-_RETRY_MS = 1_000
 _TURN_BYTES = 256 * 1024
 _PAUSE_S = 0.003  # before a large value: a request of another client needs several turns of the event loop
 
@@ -14,7 +14,7 @@ class SharedBudget:
     """The bytes of all requests in progress. `turns`: those with much to encode get it one after the other."""
 
     def __init__(self) -> None:
-        self.size = 0
+        self.charge = Charge()
         self.turns = asyncio.Lock()
 
 
@@ -29,7 +29,7 @@ class Budget:
     def add(self, size: int) -> None:
         """Count more bytes."""
         self._size += size
-        self._shared.size += size
+        self._shared.charge.set(self._shared.charge.size + size)
 
     async def before_work(self, size: int) -> None:
         """Call it before encoding so many bytes. If that makes much work in a row, other clients are served first."""
@@ -48,6 +48,7 @@ class Budget:
         if self._size > limits.REPLY_BYTES_MAX:
             what = f"the rows that the request reads have more than {limits.REPLY_BYTES_MAX} bytes"
             return TooLarge(what, advice="read fewer rows in one request")
-        if self._size > limits.SMALL_REPLY_BYTES and self._shared.size > limits.REPLIES_IN_PROGRESS_BYTES_MAX:
-            return Overloaded("the gateway builds too many large replies at the same time", retry_ms=_RETRY_MS)
-        return None
+        if self._size <= limits.SMALL_REPLY_BYTES:
+            return None
+        is_full = self._shared.charge.size > limits.REPLIES_IN_PROGRESS_BYTES_MAX or PROCESS.left() < 0
+        return no_memory() if is_full else None

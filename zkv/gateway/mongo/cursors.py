@@ -1,14 +1,15 @@
 """Open cursors: what is left of a result, until the client asks for it."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import inf
 from typing import Final, Generic, TypeVar
 
+from zkv.budget import Charge
 from zkv.documents.errors import Code, DocumentError
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.footprints import footprint
-from zkv.gateway.mongo.owners import Owner, Selection, Shares
+from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep
 from zkv.gateway.mongo.rights import Rights
 from zkv.net import machine
 
@@ -21,7 +22,7 @@ class OpenCursor(Generic[C]):
     """`cursor` gives the next documents. `rights`: those that it was opened with; None: there were no users.
 
     `used`: when the client last asked. `left_s`: the rest of `maxTimeMS`. `size`: the bytes that its owner is charged.
-    `growth`: the bytes that it has read or computed since it was measured.
+    `growth`: the bytes that it has read or computed since it was measured. `charge`: what its Holds do not count.
     """
 
     cursor: C
@@ -35,6 +36,7 @@ class OpenCursor(Generic[C]):
     size: int = 0
     growth: int = 0
     is_in_use: bool = False
+    charge: Charge = field(default_factory=Charge)
 
 
 class Cursors(Generic[C]):
@@ -88,7 +90,9 @@ class Cursors(Generic[C]):
             return
         size, account = cursor.size, cursor.owner.account
         if cursor.growth * _GROWTH_FACTOR >= size:
-            size, cursor.growth = await footprint(cursor.cursor, size + max(self._memory.left(account), 0)), 0
+            size, held = await footprint(cursor.cursor, size + max(self._memory.left(account), 0))
+            cursor.growth = 0
+            keep(cursor.charge, max(size - held, 0))
         if cursor_id in self._open:
             self._memory.add(account, size - cursor.size)
             cursor.size, cursor.used, cursor.is_in_use = size, self._clock(), False
@@ -100,6 +104,7 @@ class Cursors(Generic[C]):
         if cursor is not None:
             self._slots.add(cursor.owner.account, -1)
             self._memory.add(cursor.owner.account, -cursor.size)
+            cursor.charge.set(0)
 
     def delete_of(self, is_chosen: Selection) -> None:
         """Delete the cursors of some owners or sessions."""

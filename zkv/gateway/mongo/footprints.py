@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 
 from zkv.core.client.changefeeds.changefeed import ChangeBatch
 from zkv.core.client.scan import ScanPage
-from zkv.documents.meter import held_bytes
+from zkv.documents.meter import Hold, held_bytes
 from zkv.documents.store.authority import Authority
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.recent_documents import RecentEntries
@@ -32,19 +32,23 @@ _PACKAGES: Final = frozenset(
 _OWN_MODULES: Final = ("zkv.documents.", "zkv.core.shard.", "zkv.core.client.changefeeds.", "zkv.core.client.scan")
 
 
-async def footprint(root: object, bytes_max: int) -> int:
-    """The bytes of an object that does not change meanwhile. The count ends soon after `bytes_max`."""
+async def footprint(root: object, bytes_max: int) -> tuple[int, int]:
+    """The bytes of an object that does not change meanwhile, and those that its Holds count for the process.
+
+    The count ends soon after `bytes_max`.
+    """
     waiting, size, visited = [root], 0, 0
+    holds: list[Hold] = []
     seen: set[int] = set()
     while waiting and size <= bytes_max:
         some = waiting[-_SLICE_OBJECTS:]
         del waiting[-_SLICE_OBJECTS:]
-        size += _visit(some, seen, waiting)
+        size += _visit(some, seen, waiting, holds)
         visited += len(some)
         if visited >= _SLICE_OBJECTS:
             visited = 0
             await asyncio.sleep(0)
-    return size
+    return size, sum([hold.size for hold in holds])
 
 
 def with_growth(steps: Steps[T]) -> Steps[tuple[T, int]]:
@@ -73,7 +77,7 @@ def _answer_bytes(answer: object) -> int:
     return sum([len(row.value) for row in answer.values() if row is not None]) if isinstance(answer, dict) else 0
 
 
-def _visit(objects: list[Any], seen: set[int], waiting: list[object]) -> int:
+def _visit(objects: list[Any], seen: set[int], waiting: list[object], holds: list[Hold]) -> int:
     """The size of those objects that are new. What they refer to is added to `waiting`."""
     total, others = 0, []
     for one in objects:
@@ -87,6 +91,8 @@ def _visit(objects: list[Any], seen: set[int], waiting: list[object]) -> int:
                 waiting += one.__closure__, one.__defaults__, one.__kwdefaults__
             elif kind is dict:  # the collector leaves out keys that are texts
                 waiting += *one, *one.values()
+            elif kind is Hold:
+                holds.append(one)
             else:
                 others.append(one)
     waiting += get_referents(*others)

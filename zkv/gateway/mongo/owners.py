@@ -4,6 +4,7 @@ from collections.abc import Callable
 from hashlib import sha256
 from typing import Final, NamedTuple
 
+from zkv.budget import Charge, no_memory
 from zkv.documents.errors import Code, DocumentError
 from zkv.errors import ZkvError
 from zkv.gateway.access.logins import Login
@@ -73,6 +74,13 @@ class Shares:
         self._used[account] = own + amount
         if not own + amount:
             del self._used[account]
+
+
+def keep(charge: Charge, size: int) -> None:
+    """Count the memory of a cursor or transaction for the process. Raises DocumentError."""
+    if not charge.fits(size):
+        raise DocumentError(f"{no_memory().what}; close cursors, or end transactions", Code.ExceededMemoryLimit)
+    charge.set(size)
 
 
 def memory_shares() -> Shares:

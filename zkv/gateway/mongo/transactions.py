@@ -5,12 +5,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
+from zkv.budget import Charge
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.owners import Owner, Selection, Shares
+from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep
 from zkv.gateway.mongo.rights import Opened
 from zkv.net import machine
 
@@ -31,6 +32,7 @@ class OpenTransaction:
     opened: Opened = field(default_factory=dict)
     cursors: list[int] = field(default_factory=list)
     size: int = 0
+    charge: Charge = field(default_factory=Charge)
 
 
 class Transactions:
@@ -126,11 +128,13 @@ class Transactions:
         transaction = self._find(retry)
         self._memory.add(transaction.owner.account, size - transaction.size)
         transaction.size = size
+        keep(transaction.charge, size)
 
     def _remove(self, transaction: OpenTransaction) -> None:
         del self._open[transaction.retry.owned_session]
         self._slots.add(transaction.owner.account, -1)
         self._memory.add(transaction.owner.account, -transaction.size)
+        transaction.charge.set(0)
         self._close_cursors(transaction)
 
     def _close_cursors(self, transaction: OpenTransaction) -> None:

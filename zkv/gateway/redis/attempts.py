@@ -9,6 +9,7 @@ keeps each row as it first saw it, and the commit requires the versions of all r
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
+from traceback import clear_frames
 from types import CoroutineType
 from typing import Any, Final, Generic, TypeVar, cast
 
@@ -62,6 +63,7 @@ class Attempts(Generic[T]):
         self._conflicts = 0
         self._has_writes = False  # the last execution that has ended
         self._snapshot_ms = 0  # when the snapshot began that has the loaded rows; 0: they are not of a snapshot
+        self._view: View | None = None
         self.written: dict[RowAddress, StoredRow | None] = {}
 
     async def result(self) -> T:
@@ -71,9 +73,12 @@ class Attempts(Generic[T]):
         """
         used = self._used
         while True:
+            if used.charge.size:
+                self._close_view()
+            view = result = writes = None  # their memory is not counted any more
             while used.wanted:
                 await self._load()
-            view = View(used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
+            view = self._view = View(used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
             try:
                 result = await self._run_long(view) if self._is_long else briefly(self._run, view)
                 if type(result) is CoroutineType:
@@ -99,6 +104,22 @@ class Attempts(Generic[T]):
                     used.restart()
                 elif await self._finish(view, None):
                     raise RedisError(f"ERR zkv: {error.what}") from error
+
+    def release(self, error: BaseException | None = None) -> None:
+        """The execution has ended. An `error` becomes a reply, so its traceback must not keep the rows in memory."""
+        if self._used.charge.size:
+            self._close_view()
+            self._used.charge.set(0)
+        if error is not None:
+            self._used.restart()
+        while error is not None:
+            clear_frames(error.__traceback__)
+            error = error.__context__
+
+    def _close_view(self) -> None:
+        if self._view is not None:
+            self._view.close()
+        self._view = None
 
     def version(self, address: RowAddress, *, after_commit: bool) -> int:
         """The version of a row before or after the commit; 0: there is no row, or it is not known."""
@@ -129,7 +150,7 @@ class Attempts(Generic[T]):
         used = self._used
         used.wanted = [*view.guessed]
         if isinstance(missing, MissingNames):
-            used.names[missing.database] = dict((await self._rows.names(missing.database, 0, 0))[0])
+            used.add_names(missing.database, dict((await self._rows.names(missing.database, 0, 0))[0]))
         elif self._snapshot_ms:  # it has all pages that exist
             used.loaded |= dict.fromkeys(missing.addresses)
         else:

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
+from zkv.budget import Charge, no_memory
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, ReplyInfo
@@ -29,9 +30,11 @@ from zkv.gateway.redis.data.store import (
     Versions,
     version_of,
 )
+from zkv.gateway.redis.data.used_rows import NAME_BYTES, ROW_BYTES
 from zkv.gateway.redis.data.view import too_much_data
 from zkv.gateway.redis.table_drops import TableDrops
 from zkv.gateway.redis.tables import create_table, has_table, scan_pages, table_name
+from zkv.limits import SMALL_WORK_BYTES
 from zkv.net import machine
 
 T = TypeVar("T")
@@ -56,14 +59,40 @@ class RowReader:
 
 
 class _LimitedReader(RowReader):
-    """Drops the rows that arrive when `size` is above what one execution may read."""
+    """Ends its requests when their rows exceed the limit of an execution, or the budget. Then `is_full` is set."""
 
-    size = 0
+    def __init__(self) -> None:
+        super().__init__()
+        self.size = 0
+        self.is_full = False
+        self._charge = Charge()
+        self._requests: list[KeyRequest[dict[bytes, bytes | None]]] = []
+
+    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
+        """The request for these rows."""
+        self._requests.append(super().request(database, keys))
+        return self._requests[-1]
+
+    def close(self) -> None:
+        """The load has ended, or was cancelled."""
+        self._charge.set(0)
+        self._end_requests()
+
+    def _end_requests(self) -> None:
+        self.is_full = True
+        while self._requests:
+            request = self._requests.pop()
+            request.deadline_ms = request.submitted_ms  # its other parts are not sent again
 
     def _count(self, rows: Any, reply: ReplyInfo) -> Any:
         self.replies += 1
-        self.size += sum([len(row) for row in rows if isinstance(row, bytes)])
-        return rows if self.size <= limits.EXECUTION_BYTES_MAX else [None] * len(rows)
+        self.size += sum([len(row) for row in rows if isinstance(row, bytes)]) + ROW_BYTES * len(rows)
+        if self.size > SMALL_WORK_BYTES or self.is_full:
+            if self.is_full or self.size > limits.EXECUTION_BYTES_MAX or not self._charge.fits(self.size):
+                self._end_requests()
+                return [None] * len(rows)
+            self._charge.set(self.size)
+        return rows
 
 
 class ClusterRows:
@@ -82,21 +111,31 @@ class ClusterRows:
     async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
         """See Rows.load."""
         reader, parts = _LimitedReader(), _parts(addresses, limits.LOAD_ROWS_MAX)
-        if len(parts) == 1:
-            return Loaded(await self._load(reader, *parts[0]), reader.replies <= 1)
         rows: dict[RowAddress, StoredRow | None] = {}
-        for some in _chunks(parts, _REQUESTS_MAX):
-            for loaded in await asyncio.gather(*[self._load(reader, *part) for part in some]):
-                rows.update(loaded)
-        return Loaded(rows, not parts)
+        try:
+            if len(parts) == 1:
+                return Loaded(await self._load(reader, *parts[0]), reader.replies <= 1, reader.size)
+            for some in _chunks(parts, _REQUESTS_MAX):
+                for loaded in await asyncio.gather(*[self._load(reader, *part) for part in some]):
+                    rows.update(loaded)
+            return Loaded(rows, not parts, reader.size)
+        finally:
+            reader.close()
 
     async def _load(self, reader: _LimitedReader, database: int, keys: Sequence[bytes]) -> RowsByAddress:
+        request = reader.request(database, tuple(keys))
         try:
-            found = await self._client.ask(reader.request(database, tuple(keys)), timeout_s=limits.REQUEST_S)
+            found = await self._client.ask(request, timeout_s=limits.REQUEST_S)
         except NoSuchTable:
             found = dict.fromkeys(keys)
-        if reader.size > limits.EXECUTION_BYTES_MAX:
-            raise too_much_data()
+        except ZkvError as error:
+            error.results, request.results, found = {}, {}, {}  # its traceback keeps them until a garbage collection
+            if not reader.is_full:
+                raise
+        request.results = {}  # attempts without a reply still refer to the request
+        if reader.is_full:
+            found.clear()
+            raise too_much_data() if reader.size > limits.EXECUTION_BYTES_MAX else no_memory()
         return {RowAddress(database, key): None if raw is None else _stored_row(raw) for key, raw in found.items()}
 
     async def hold(self, versions: Versions) -> bool:
@@ -143,6 +182,7 @@ class ClusterRows:
     async def _keys_of_snapshot(self, snapshot: OpenSnapshot, database: int, keys: Sequence[bytes]) -> RowsByAddress:
         rows: dict[RowAddress, StoredRow | None] = {}
         table, wanted, generations = table_name(database), set(keys), set[bytes]()
+        charge = Charge()
         for place, pin in enumerate(snapshot.tables[table][1]):
             last = max([key[: r.SLOT_BYTES] for key in keys if pin.info.owns(key)], default=b"")
             if not last:
@@ -151,6 +191,7 @@ class ClusterRows:
                 if entry.key in wanted:  # head rows come first in a slot
                     generations.add(r.generation_of(entry.value))
                 if entry.key in wanted or r.generation_of_page(entry.key) in generations:
+                    charge.require(charge.size + ROW_BYTES + len(entry.value))
                     rows[RowAddress(database, entry.key)] = StoredRow(entry.value, entry.version)
         return rows
 
@@ -175,7 +216,7 @@ class ClusterRows:
     async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
         """See Rows.names."""
         found: list[tuple[bytes, str]] = []
-        slot, now_ms = b"", r.now_ms()
+        slot, now_ms, charge = b"", r.now_ms(), Charge()
         async for page in scan_pages(self._client, table_name(database), start=b"%04x/" % start if start else b""):
             if not limit and page.position is not None:
                 return await self._all_names(database), 0
@@ -184,17 +225,20 @@ class ClusterRows:
                     return found, int(row_key[:4], 16)
                 slot = row_key[:4]
                 if (name := r.name_of(row_key, row, now_ms)) is not None:
-                    found.append(name)
+                    found.append(_counted(name, charge))
         return found, 0
 
     async def _all_names(self, database: int) -> list[tuple[bytes, str]]:
-        table, now_ms = table_name(database), r.now_ms()
+        table, now_ms, charge = table_name(database), r.now_ms(), Charge()
         try:
             async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
                 entries = self._entries(TableReader(snapshot.contents, table))
-                return [name async for one in entries if (name := r.name_of(one.key, one.value, now_ms)) is not None]
+                names = (r.name_of(one.key, one.value, now_ms) async for one in entries)
+                return [_counted(name, charge) async for name in names if name is not None]
         except NoSuchTable:
             return []
+        finally:
+            charge.set(0)
 
     # Writes ----------------------------------------------------------------------------------------------------------
 
@@ -285,6 +329,11 @@ class ClusterRows:
             operations.append((database, CheckRange(start, page.position or b"", len(kept), max([0, *kept.values()]))))
             start = page.position or b""
         return operations
+
+
+def _counted(name: tuple[bytes, str], charge: Charge) -> tuple[bytes, str]:
+    charge.require(charge.size + NAME_BYTES + len(name[0]))
+    return name
 
 
 def _require_few_rows(rows: int) -> None:

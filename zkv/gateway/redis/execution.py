@@ -148,6 +148,7 @@ class Executor:
         try:
             outcomes = await attempts.result()
         except RedisError as error:
+            attempts.release(error)
             if isinstance(ended := error.__cause__, ScriptEnded) and ended.runner is not None:
                 ended.runner.ending = ended  # it does not run again with each half
             if len(groups) > 1:
@@ -157,7 +158,9 @@ class Executor:
                 return [groups[0].refuse(error)]
             return [await self._commit_halves(*groups[0].halves())]
         except ZkvError as error:
+            attempts.release(error)
             return _refuse_all(groups, error)
+        attempts.release()
         is_last = True  # otherwise the commit can have an element that the blocked command has not seen
         for group, outcome in zip(reversed(groups), reversed(outcomes), strict=True):
             group.memory, group.is_refused = outcome.memory, outcome.is_refused
@@ -264,7 +267,7 @@ class Executor:
         try:
             outcome.replies.append(call.command.run(context, *call.arguments))
         except RedisError as error:
-            outcome.replies.append(error)
+            outcome.replies.append(error.with_traceback(None))  # it would keep the view until a garbage collection
         if context.messages:
             outcome.messages[len(outcome.replies) - 1] = context.messages
 

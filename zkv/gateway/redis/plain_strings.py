@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
+from zkv.budget import Charge
 from zkv.client.aio import AsyncClient
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, ReplyInfo
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put
@@ -24,7 +25,7 @@ from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.replies import OK, WRONG_TYPE, RedisError, bulk, encode
 from zkv.gateway.redis.tables import table_name
 from zkv.gateway.redis.write_groups import WriteGroups
-from zkv.limits import BATCH_BYTES_MAX
+from zkv.limits import BATCH_BYTES_MAX, SMALL_WORK_BYTES
 
 _GET: Final = frozenset((b"GET", b"get"))  # in other letters, it is executed like all commands
 _SET: Final = frozenset((b"SET", b"set"))
@@ -92,16 +93,13 @@ class PlainBatch:
         return {one: count for one, count in counts.items() if count}
 
 
-class _Total:
-    """The size of the rows that the GETs of all connections have got, while they wait for further ones."""
-
-    size = 0
-
-
 class _BoundedReader(RowReader):
-    """Ends its request when the rows exceed their limit. Then `is_full` is set, and the result is incomplete."""
+    """Ends its request when the rows exceed their limit. Then `is_full` is set, and the result is incomplete.
 
-    def __init__(self, total: _Total) -> None:
+    `total`: the rows that the GETs of all connections have got, while they wait for further ones.
+    """
+
+    def __init__(self, total: Charge) -> None:
         super().__init__()
         self.size = 0
         self.is_full = False
@@ -109,8 +107,8 @@ class _BoundedReader(RowReader):
         self._request: KeyRequest[dict[bytes, bytes | None]] | None = None
 
     def close(self) -> None:
-        """The request has ended. Release its rows: attempts without a reply still refer to it."""
-        self._total.size -= self.size
+        """The GETs have ended. Release their rows: attempts without a reply still refer to the request."""
+        self._total.set(self._total.size - self.size)
         if self._request is not None:
             self._request.results = {}
         self._request = None
@@ -125,12 +123,13 @@ class _BoundedReader(RowReader):
         if request is None:
             return rows
         is_large = self.size + size > limits.PLAIN_REPLY_BYTES or self._total.size > limits.PLAIN_REPLIES_BYTES
+        is_large = is_large or (self.size + size > SMALL_WORK_BYTES and size > self._total.process.left())
         if self.is_full or (is_large and len(rows) < request.remaining):
             self.is_full = True
             request.deadline_ms = request.submitted_ms  # its other parts are not sent again
             return [None] * len(rows)
         self.size += size
-        self._total.size += size
+        self._total.set(self._total.size + size)
         return super()._count(rows, reply)
 
 
@@ -141,7 +140,7 @@ class PlainStrings:
         self._client = client
         self._rows = rows or ClusterRows(client)
         self._groups: dict[str, WriteGroups] = {}  # by table
-        self._total = _Total()
+        self._total = Charge()
 
     def start(self, database: int, version: int, pipeline: Iterable[Words | RedisError]) -> PlainBatch | None:
         """Start GETs, or SETs. None: the first command needs an execution. `version`: of the protocol.
@@ -204,6 +203,8 @@ class PlainStrings:
         try:
             request = reader.request(database, tuple(dict.fromkeys(keys)))
             rows = await self._client.ask(request, timeout_s=limits.REQUEST_S)
+            if reader.replies > 1 and not reader.is_full and not await self._are_unchanged(database, rows):
+                return None
         except ZkvError as error:
             error.results = {}  # its traceback keeps it until a garbage collection
             if not reader.is_full:
@@ -212,11 +213,11 @@ class PlainStrings:
             reader.close()
         if reader.is_full:
             return []
-        if reader.replies > 1:
-            versions = {RowAddress(database, key): unpack_row(row).version if row else 0 for key, row in rows.items()}
-            if not await self._rows.hold(versions):
-                return None
         return _replies(_first_rows([rows[key] for key in keys]), null)
+
+    async def _are_unchanged(self, database: int, rows: Mapping[bytes, bytes | None]) -> bool:
+        versions = {RowAddress(database, key): unpack_row(row).version if row else 0 for key, row in rows.items()}
+        return await self._rows.hold(versions)
 
 
 def _first_rows(rows: list[bytes | None]) -> list[bytes | None]:

@@ -27,10 +27,11 @@ Versions = Mapping[RowAddress, int]  # 0: there is no such row
 
 
 class Loaded(NamedTuple):
-    """The result of a load. `is_one_moment`: all rows were like this at the same time."""
+    """The result of a load. `is_one_moment`: all rows were like this at the same time. `size`: bytes."""
 
     rows: RowsByAddress
     is_one_moment: bool
+    size: int = 0
 
 
 class PagesOfKey(NamedTuple):

@@ -5,11 +5,17 @@ moment, or if the head row had that version before and after the page was read.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Final
 
+from zkv.budget import Charge
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.recent_rows import CommandKind, NewKeys, RecentRows
 from zkv.gateway.redis.data.rows import is_head
 from zkv.gateway.redis.data.store import Loaded, RowAddress, RowsByAddress, StoredRow, version_of
+from zkv.limits import SMALL_WORK_BYTES
+
+ROW_BYTES: Final = 320  # the memory of a loaded row, besides its value
+NAME_BYTES: Final = 128  # and that of the name of a key
 
 
 class UsedRows:
@@ -29,6 +35,24 @@ class UsedRows:
         self.assumed: dict[RowAddress, StoredRow | None] = {}
         self.names: dict[int, Mapping[bytes, str]] = {}
         self.is_one_moment = True
+        self.charge = Charge()
+        self._row_bytes = 0
+        self._unmeasured = 0  # bytes that were loaded since `_row_bytes` was measured
+
+    def count(self, view_bytes: int) -> None:
+        """Count the rows and the memory of their view for the process. Raises Overloaded."""
+        self.charge.require(self._row_bytes + view_bytes)
+
+    def _measure(self) -> None:
+        self._row_bytes = sum([ROW_BYTES + (len(row.value) if row else 0) for row in self.loaded.values()])
+        self._row_bytes += sum([NAME_BYTES * len(names) + sum(map(len, names)) for names in self.names.values()])
+        self._unmeasured = 0
+        self.count(0)
+
+    def add_names(self, database: int, names: Mapping[bytes, str]) -> None:
+        """The names of all keys of a database were loaded. Raises Overloaded."""
+        self.names[database] = names
+        self._measure()
 
     def want(self, addresses: Iterable[RowAddress]) -> None:
         """The execution needs these rows. Sets `wanted` to those that must be loaded."""
@@ -72,6 +96,9 @@ class UsedRows:
         if not load.is_one_moment and not self.loaded and not self.assumed:  # a page can be older than its head row
             rows = {one: rows[one] for one in _heads(rows)}
         self.loaded.update(rows)
+        self._unmeasured += load.size
+        if self._unmeasured > SMALL_WORK_BYTES:
+            self._measure()
         self.is_one_moment = load.is_one_moment and all(one in rows for one in known)
         self.wanted = ()
         if self.recent is not None:
@@ -88,6 +115,7 @@ class UsedRows:
         """Use the rows of a snapshot, and no others."""
         self.loaded, self.assumed, self.wanted = dict(snapshot), {}, ()
         self.is_one_moment, self.recent = True, None
+        self._measure()
 
     def conflict(self) -> None:
         """The commit has failed, perhaps because a row was not as assumed."""
@@ -100,6 +128,7 @@ class UsedRows:
         used = [*dict.fromkeys((*self.loaded, *self.assumed, *self.wanted))]
         self.wanted = used if len(used) <= limits.LOAD_ROWS_MAX else _heads(used)
         self.loaded, self.assumed, self.names, self.recent = {}, {}, {}, None
+        self._row_bytes = 0
 
 
 def _heads(addresses: Iterable[RowAddress]) -> list[RowAddress]:

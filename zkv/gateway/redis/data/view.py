@@ -11,17 +11,19 @@ from typing import Any, Final, Protocol, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
+from zkv.errors import Overloaded
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.collections import Collection, Value
 from zkv.gateway.redis.data.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.replies import ELEMENT_BYTES, RedisError, Reply, above_limit, reply_bytes
-from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, TTL_MS_MAX
+from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, SMALL_WORK_BYTES, TTL_MS_MAX
 
 _ENTRY_BYTES: Final = 512  # the memory of a key in a view, besides its value
 _BATCHES: Final = 9  # the size of a page is an estimate, and up to so many times its bytes
 _ITEM_BYTES: Final = 48  # and that of an item of a page
+_COPIED_BYTES_MAX: Final = 2 * BATCH_BYTES_MAX  # of strings into the writes; no commit would take more
 
 
 class Missing(Exception):
@@ -90,7 +92,8 @@ class View:
         self.reply_bytes = ELEMENT_BYTES  # of the replies so far, as one array
         self._bytes = 0  # of the values that were read and made
         self._written_keys = 0
-        self._refusal: RedisError | None = None
+        self._counted = 0  # of these and the replies, for the process
+        self._refusal = ""  # not the error, whose traceback would keep this view until a garbage collection
         self._used = used
         self._generation = generation
         self._entries: dict[tuple[int, bytes], Entry] = {}
@@ -117,15 +120,29 @@ class View:
         self.reply_bytes += reply_bytes(reply, limits.REPLY_BYTES_MAX - self.reply_bytes)
         if self.reply_bytes > limits.REPLY_BYTES_MAX:
             raise above_limit("the reply", limits.REPLY_BYTES_MAX)
-        if self._refusal is not None:
-            raise self._refusal
+        if self.reply_bytes > SMALL_WORK_BYTES:
+            self._count(0)
+        if self._refusal:
+            raise RedisError(self._refusal)
+
+    def close(self) -> None:
+        """Free the values at once. Collections refer to their view, so they would wait for a garbage collection."""
+        for entry in self._entries.values():
+            entry.value = entry.stored = None
 
     def _count(self, size: int) -> None:
         """Raises RedisError above the limit. That leaves a command half done, so `writes` raises it again."""
         self._bytes += size
         if self._bytes > limits.EXECUTION_BYTES_MAX:
-            self._refusal = too_much_data()
-            raise self._refusal
+            self._refusal = str(too_much_data())
+        elif self._bytes + self.reply_bytes > self._counted + SMALL_WORK_BYTES and not self._refusal:
+            self._counted = self._bytes + self.reply_bytes
+            try:
+                self._used.count(self._counted + min(self._bytes, _COPIED_BYTES_MAX))
+            except Overloaded as error:
+                self._refusal = f"LOADING zkv: {error.what}"
+        if self._refusal:
+            raise RedisError(self._refusal)
 
     def entry(self, database: int, key: bytes) -> Entry:
         """The key with its stored value."""
@@ -169,8 +186,8 @@ class View:
         entry.is_written = True
         if self._written_keys > BATCH_OPERATIONS_MAX:
             what = f"the transaction changes too many keys; the maximum is {BATCH_OPERATIONS_MAX}"
-            self._refusal = RedisError(f"ERR zkv: {what}")
-            raise self._refusal
+            self._refusal = f"ERR zkv: {what}"
+            raise RedisError(self._refusal)
 
     def flush(self, database: int) -> None:
         """Delete all keys of a database."""
@@ -204,18 +221,21 @@ class View:
         Raises RedisError if a client that has opened a changed database may not write it. The commands of different
         clients are then executed apart.
         """
-        if self._refusal is not None:
-            raise self._refusal
+        if self._refusal:
+            raise RedisError(self._refusal)
         for database in self.flushed:
             self._require_write(database, b"")
         writes: list[Placed] = []
         old_pages: list[tuple[PagesOfKey, bytes]] = []
+        copied = 0
         for (database, key), entry in self._entries.items():
             value, stored = entry.value, entry.stored
             if not entry.is_written and not (isinstance(value, Collection) and value.is_changed):
                 continue
             if self._users:
                 self._require_write(database, key)
+            if type(value) is bytes and (copied := copied + len(value)) > _COPIED_BYTES_MAX:
+                raise above_limit("the change", BATCH_BYTES_MAX)
             self.expired.pop(entry.address, None)
             writes += [(database, operation) for operation in self._write(key, entry)]
             if stored is not None and (value is not stored or stored.is_empty):

@@ -1,0 +1,58 @@
+"""The memory budget of the process. Work whose size a client decides counts here before it keeps memory.
+
+Queries, cursors, transactions, Redis executions, HTTP replies and connections also have limits of their own. Those
+bound one kind of work; this budget bounds their sum. Large work leaves a reserve, so that small requests are served.
+"""
+
+from typing import Final
+
+from zkv import limits
+from zkv.errors import Overloaded
+
+_RETRY_MS: Final = 1_000
+
+
+class Budget:
+    """`size`: the bytes that are counted now."""
+
+    size = 0
+
+    def left(self, *, is_small: bool = False) -> int:
+        """How many further bytes fit. It can be negative."""
+        return limits.WORK_BYTES_MAX - (0 if is_small else limits.WORK_RESERVE_BYTES) - self.size
+
+
+PROCESS: Final = Budget()
+
+
+class Charge:
+    """Bytes that count for the process until they are set to 0, or the object is deleted."""
+
+    __slots__ = ("size",)
+    process: Final = PROCESS  # not a global, which is gone when the last objects are deleted at exit
+
+    def __init__(self) -> None:
+        self.size = 0
+
+    def set(self, size: int) -> None:
+        """Count this size, whether it fits or not."""
+        self.process.size += size - self.size
+        self.size = size
+
+    def fits(self, size: int) -> bool:
+        """Whether the charge can have this size."""
+        return size <= self.size or size - self.size <= self.process.left(is_small=size <= limits.SMALL_WORK_BYTES)
+
+    def require(self, size: int) -> None:
+        """Count the size of a request in progress. Raises Overloaded, but never for a small one."""
+        if size > limits.SMALL_WORK_BYTES and not self.fits(size):
+            raise no_memory()
+        self.set(size)
+
+    def __del__(self) -> None:
+        self.process.size -= self.size
+
+
+def no_memory() -> Overloaded:
+    """The error for work that does not fit."""
+    return Overloaded("the gateway has no memory for a further large request now", retry_ms=_RETRY_MS)

@@ -28,6 +28,7 @@ _HOT: Final = (
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
     r"node/merge/|/(changefeeds|users|leases|snapshots)/|^zkv/client/(async_|transaction|locks|runners)"
+    r"|client/(\w*queues|\w*tables|codecs)\b"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|replica_lifecycle|restart|settings|snapshot_requests)\.py"
 )
 # mypyc adds slots itself and rejects `slots=True`.

@@ -61,6 +61,12 @@ class ConditionFailed(ZkvError):
         self.version = version
 
 
+class LeaseLost(ConditionFailed):
+    """The worker does not hold the job of a queue any more: its lease has expired, or the job is finished."""
+
+    advice = "leave the job; if it is not finished, it is claimed again. A longer lease_s avoids this"
+
+
 class Conflict(ZkvError):
     """Another write has changed what the transaction read. `client.transact` repeats it."""
 
@@ -135,6 +141,15 @@ class InvalidRequest(ZkvError):
     """The call is invalid: a wrong type, name or combination of options."""
 
     advice = "correct the call"
+
+
+class CodecError(InvalidRequest):
+    """A codec cannot encode a value, or cannot decode a stored one. `table` and `key` name the row."""
+
+    def __init__(self, what: str, *, table: str = "", key: bytes | str = b"", advice: str | None = None) -> None:
+        super().__init__(what, advice=advice)
+        self.table = table
+        self.key = key
 
 
 class StorageError(ZkvError):

@@ -24,6 +24,12 @@ KEEP_CHANGES_MS_MAX = 30 * 86_400_000  # how long a shard keeps changes for chan
 KEPT_CHANGES_BYTES = 64 * 1024 * 1024  # of one shard; above this, the oldest ones are dropped
 KEPT_CHANGES_STEPS = 16  # a sixteenth of them is dropped at a time
 
+# Work queues of the Python client.
+QUEUE_NAME_CHARACTERS_MAX = 200  # of the name of a queue; a longer one is refused
+QUEUE_DELAY_MS_MAX = 10 * 365 * 86_400_000  # of the delay or the lease of a job; a longer one is refused
+QUEUE_BACKOFF_MS_MAX = 3_600_000  # the delay between the attempts of a job doubles up to this
+QUEUE_ERROR_CHARACTERS_MAX = 1_000  # of the error in a dead letter; a longer one is cut
+
 # Frames. libzmq refuses larger ones and closes the connection (MAXMSGSIZE, per frame).
 FRAME_BYTES_MAX = 8 * 1024 * 1024  # of one message between processes
 MAP_BYTES_MAX = 4 * 1024 * 1024  # of all shards; the whole map is sent in one frame

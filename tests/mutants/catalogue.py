@@ -7,6 +7,7 @@ from tests.mutants import (
     expiry_faults,
     gateway_faults,
     guard_faults,
+    queue_faults,
     raft_faults,
     request_faults,
     transaction_faults,
@@ -23,4 +24,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *changefeed_faults.FAULTS,
     *gateway_faults.FAULTS,
     *guard_faults.FAULTS,
+    *queue_faults.FAULTS,
 )

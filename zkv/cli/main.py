@@ -19,10 +19,12 @@ from zkv.server.exit_codes import Exit
 EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.AccessDeniedError: FAILED,
     errors.ClusterReplaced: FAILED,
+    errors.CodecError: FAILED,
     errors.ConditionFailed: FAILED,
     errors.Conflict: FAILED,
     errors.HistoryGone: FAILED,
     errors.InvalidRequest: USAGE,
+    errors.LeaseLost: FAILED,
     errors.NoSuchTable: FAILED,
     errors.NotPossible: FAILED,
     errors.Overloaded: FAILED,

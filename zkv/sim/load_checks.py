@@ -8,6 +8,7 @@ from zkv.sim.environment.world import World
 from zkv.sim.expiry import check_expiry
 from zkv.sim.mixed_transactions import check_transactions
 from zkv.sim.processes.client import SimClient
+from zkv.sim.queues import check_queues
 from zkv.sim.transfers import check_transfers
 from zkv.sim.workload import ClientWorkload
 
@@ -15,7 +16,7 @@ from zkv.sim.workload import ClientWorkload
 def check_loads(
     world: World, loads: Sequence[ClientWorkload], clients: Sequence[SimClient], calls: Sequence[Call], wait_us: int
 ) -> list[str]:
-    """The failures of transfers, transactions, locks and changefeeds. `clients` read the final state."""
+    """The failures of transfers, transactions, locks, queues and changefeeds. `clients` read the final state."""
     failures: list[str] = []
     if transfers := [load.transfers for load in loads if load.transfers is not None]:
         failures += check_transfers(world, clients[0], transfers, wait_us)
@@ -23,5 +24,7 @@ def check_loads(
         failures += check_transactions(world, mixed, wait_us)
     if expiring := [load.expiry for load in loads if load.expiry is not None]:
         failures += check_expiry(world, clients[0], expiring, wait_us)
+    if queues := [load.queue for load in loads if load.queue is not None]:
+        failures += check_queues(world, clients[0], queues, wait_us)
     consumers = [load.consumer for load in loads if load.consumer is not None]
     return failures + check_changefeeds(world, clients, consumers, calls)

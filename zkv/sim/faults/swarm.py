@@ -55,6 +55,7 @@ CONDITIONS = (
     "transactions",
     "changefeeds",
     "expiry",
+    "queue",
 )
 FAULT_KINDS = TIMED_FAULTS + CONDITIONS
 _TIMINGS = ((limits.HEARTBEAT_MS, limits.ELECTION_MS_MIN, limits.LEASE_MS), (300, 1_800, 1_500))
@@ -66,7 +67,8 @@ _FACTOR = {
     "bad disk": 3,
     "failed flush": 3,
 }  # factor on the time between faults
-_RARE = {"lost map": 0.2}  # factor on the probability of a kind that impairs most other cluster-wide faults
+# Factor on the probability of a kind that impairs most other cluster-wide faults, or that tests only clients.
+_RARE = {"lost map": 0.2, "queue": 0.4}
 _SMALL_LIMITS = {
     "APPEND_BYTES_MAX": (150, 1_000),
     "INFLIGHT_BYTES_PER_PEER_MAX": (400, 4_000),

@@ -7,7 +7,7 @@ Until then, reads of different moments can contradict each other. So a transacti
 its reads before the caller gets a result or an exception that rests on them.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple, cast
 
 from zkv import limits
@@ -52,6 +52,7 @@ class TransactionBuffer:
         self._consistent = 1  # so many of the first checks are known to show one moment
         self._writes: list[tuple[str, AtomicOperation]] = []
         self._by_key: dict[RowKey, list[Operation | PutWithTtl]] = {}
+        self._failures: dict[int, Callable[[], ZkvError]] = {}  # by the place in `_writes`
         self._indexed = 0  # the writes that `_by_key` has
         self.is_finished = False
         self.may_have_effect = False  # the commit was sent, and was not refused
@@ -119,6 +120,11 @@ class TransactionBuffer:
         self._require_open()
         self._writes.append((table, operation))
 
+    def write_or_raise(self, table: str, operation: Operation, failure: Callable[[], ZkvError]) -> None:
+        """Add a write with a condition. If that does not hold, the commit raises the result of `failure`."""
+        self.write(table, operation)
+        self._failures[len(self._writes) - 1] = failure
+
     def check(self, table: str, key: bytes, version: int | None) -> None:
         """Add a condition of the caller. `version` None: there must be a row."""
         self._require_open()
@@ -130,7 +136,7 @@ class TransactionBuffer:
         """Finish the transaction. Returns the request that commits it."""
         self._require_open()
         self.is_finished = True
-        request = commit_request(self._checks, self._writes)
+        request = commit_request(self._checks, self._writes, self._failures)
         self.may_have_effect = True
         return request
 
@@ -181,9 +187,14 @@ class TransactionBuffer:
 
 
 def commit_request(
-    reads: Sequence[tuple[str, AtomicOperation]], writes: Sequence[tuple[str, AtomicOperation]]
+    reads: Sequence[tuple[str, AtomicOperation]],
+    writes: Sequence[tuple[str, AtomicOperation]],
+    failures: Mapping[int, Callable[[], ZkvError]] | None = None,
 ) -> CommitRequest[None]:
-    """The request for a transaction. A failed check of `reads` is a Conflict, one of `writes` a ConditionFailed."""
+    """The request for a transaction. A failed check of `reads` is a Conflict, one of `writes` a ConditionFailed.
+
+    `failures`: other errors for some of `writes`, by their place.
+    """
     items = (*reads, *writes)
     if len(items) > limits.BATCH_OPERATIONS_MAX:
         what = f"the transaction has {len(items)} operations; the maximum is {limits.BATCH_OPERATIONS_MAX}"
@@ -202,6 +213,8 @@ def commit_request(
         place, cause = causes[0]
         if any(one.reason in (ConditionError.LOCKED, ConditionError.ABORTED) for _, one in causes):
             return Conflict("another transaction uses the same rows")
+        if failures and place - len(reads) in failures:
+            return failures[place - len(reads)]()
         return Conflict("a row that the transaction has read was changed") if place < len(reads) else ops.failed(cause)
 
     return CommitRequest(items, convert, size)

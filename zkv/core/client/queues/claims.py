@@ -1,0 +1,205 @@
+"""How a worker finds a job, and waits for one. Only the conditions of its batches matter for safety (rule 52).
+
+Workers avoid each other in two ways, so that a job costs about as many requests with many workers as with one:
+
+- A worker claims a random one of the first ready jobs. Their number is 1 at first. It doubles after each lost race,
+  and shrinks after each claim.
+- Idle workers that have met others form a line. Only the first one watches the queue, and each other one waits until
+  the place before it is gone. Places expire, and then their workers watch the queue again.
+"""
+
+from collections.abc import Sequence
+from math import inf
+from typing import Final, NamedTuple, cast
+
+from zkv.core.client import operations as ops
+from zkv.core.client.queues.held_job import HeldJob, dead_letter
+from zkv.core.client.queues.rows import LEASE, QueueRows, Record, Span
+from zkv.core.client.queues.settings import Policy, Surroundings
+from zkv.core.client.scan import ScanRow
+from zkv.core.client.steps import Pause, Steps, TimeLimited, Together, result_of
+from zkv.core.shard.atomic_batch import ANY_VERSION, Append, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
+from zkv.core.shard.commands import Delete, Put
+from zkv.core.shard.waiting.messages import CONDITIONS_MAX
+from zkv.errors import Timeout, Unavailable, ZkvError
+
+_CHOICES_MAX: Final = 512
+_CHOICES_KEPT: Final = 7 / 8  # after a claim; then about one of six claims is lost, with any number of workers
+_SPARE_ROWS: Final = 8  # that a survey requests, beyond those that it expects
+_WAIT_MS_MIN: Final = 100  # a leader answers a shorter wait almost at once, so the worker pauses
+_WAIT_MS_MAX: Final = 60_000  # also how long the client's clock counts a delay
+
+
+class Survey(NamedTuple):
+    """What a worker has read. `expired`: held jobs without a lease. `conditions` hold until one of the rows changes."""
+
+    ready: Sequence[ScanRow]
+    expired: Sequence[ScanRow] = ()
+    timed: Sequence[ScanRow] = ()
+    conditions: Sequence[CheckRange] = ()
+
+
+class Place(NamedTuple):
+    """A place in the line of idle workers, and when it expires by the client's clock."""
+
+    key: bytes
+    end_ms: int
+
+
+class Claims:
+    """The claims of one handle. Its state is only a hint, so threads share it without a lock."""
+
+    def __init__(self, rows: QueueRows, policy: Policy, around: Surroundings) -> None:
+        self._rows = rows
+        self._policy = policy
+        self._around = around
+        self._now_ms = around.now_ms
+        self._choices = 1.0
+        self._held_rows = 0  # at the last survey
+        self._survey_ms = -inf  # until then, the worker reads only the ready jobs, if there are any
+        self._contended_ms = -inf  # until then, the worker waits in the line
+        self._first_due = (b"", inf)  # the key of the first delayed job, and when to read the clock for it
+
+    def claim(self, timeout_s: float | None) -> Steps[HeldJob | None]:
+        """Claim a job. Returns None if there is none within `timeout_s`; None: wait without a limit."""
+        end_ms = inf if timeout_s is None else self._now_ms() + timeout_s * 1_000
+        place: Place | None = None
+        was_woken = False
+        while True:
+            choice = int(self._around.random() * self._choices)
+            survey = yield from self._look(choice + 1)
+            due_ms = yield from self._move_due_jobs(survey.timed)
+            if found := survey.expired or survey.ready:
+                job = yield from self._take(found[choice % len(found)], place)
+                if job is not None:
+                    return job
+                continue
+            now_ms = self._now_ms()
+            if due_ms <= now_ms:
+                continue
+            if now_ms >= end_ms:
+                yield from self._leave(place)
+                return None
+            if was_woken:
+                self._met_others()
+            if place is not None and now_ms >= place.end_ms:
+                place = None
+            if place is None and now_ms < self._contended_ms:
+                place, was_woken = (yield from self._line_up(end_ms)), False
+            else:
+                was_woken = yield from self._wait(survey.conditions, min(end_ms, due_ms))
+
+    def _look(self, wanted: int) -> Steps[Survey]:
+        """Read `wanted` ready jobs, or all if there are fewer."""
+        if self._now_ms() < self._survey_ms:
+            page = yield from result_of(self._rows.page(self._rows.ready, wanted))
+            if page.rows:
+                return Survey(page.rows)
+        survey = yield from self._survey(wanted)
+        has_backlog = len(survey.ready) > 1 and not survey.expired
+        self._survey_ms = self._now_ms() + self._around.survey_ms if has_backlog else -inf
+        return survey
+
+    def _survey(self, wanted: int) -> Steps[Survey]:
+        """Read all held jobs and the first ready and delayed ones. Their keys are adjacent, in this order."""
+        rows, found, conditions = self._rows, list[ScanRow](), list[CheckRange]()
+        start: bytes | None = rows.held.start
+        rows_max = min(self._held_rows + wanted + _SPARE_ROWS, self._around.page_rows)
+        while start is not None and (not found or found[-1][0] < rows.held.end):
+            page = yield from result_of(rows.page(Span(start, rows.timed.end), rows_max))
+            newest = max([version for _, version, _ in page.rows], default=0)
+            conditions.append(CheckRange(start, page.position or rows.timed.end, len(page.rows), newest))
+            found += page.rows
+            start, rows_max = page.position, self._around.page_rows
+        held = {row[0]: row for row in found if row[0] < rows.held.end}
+        self._held_rows = len(held)
+        expired = [row for key, row in held.items() if not key.endswith(LEASE) and key + LEASE not in held]
+        ready = [row for row in found if row[0].startswith(rows.ready.start)]
+        timed = [row for row in found if row[0].startswith(rows.timed.start)]
+        if start is not None and not timed:
+            timed += (yield from result_of(rows.page(rows.timed, 1))).rows
+        return Survey(ready, expired, timed, conditions[-CONDITIONS_MAX:])
+
+    def _move_due_jobs(self, timed: Sequence[ScanRow]) -> Steps[float]:
+        """Make delayed jobs ready if they are due. Returns when to look again, by the client's clock."""
+        if not timed:
+            return inf
+        rows, first = self._rows, timed[0][0]
+        known, look_ms = self._first_due
+        if first == known and self._now_ms() < look_ms:
+            return look_ms
+        queue_ms = yield from rows.now_ms()
+        if rows.due_ms(first) > queue_ms:
+            look_ms = self._now_ms() + min(rows.due_ms(first) - queue_ms, _WAIT_MS_MAX)
+            self._first_due = (first, look_ms)
+            return look_ms
+        due = Span(rows.timed.start, rows.timed_key(queue_ms + 1))
+        page = yield from result_of(rows.page(due, self._around.moved_jobs))
+        moves: list[AtomicOperation] = []
+        for key, version, record in page.rows:
+            moves += [Delete(key, version), Append(rows.ready.start, record)]
+        if moves and (yield rows.batch(*moves)) is None:
+            self._met_others()
+        elif page.position is not None:
+            self._survey_ms = -inf
+        return -inf
+
+    def _take(self, row: ScanRow, place: Place | None) -> Steps[HeldJob | None]:
+        """Claim the job of a ready or expired record. Returns None if it has changed, or is a dead letter now."""
+        rows, record = self._rows, self._rows.record(row)
+        held_key = rows.held_key(record.id)
+        unclaimed = (Delete(row[0], row[1]), CheckVersion(held_key + LEASE, 0))
+        if row[0] == held_key and record.attempts >= self._policy.max_attempts:
+            yield rows.batch(*unclaimed, dead_letter(rows, record, "the lease of the last attempt expired"))
+            return None
+        job = HeldJob(rows, self._policy, self._around, Record(record.id, record.attempts + 1))
+        hold = (Put(held_key, job.record.encode()), PutWithTtl(job.lease_key, b"", job.ttl_ms))
+        claim = rows.batch(*([] if place is None else [Delete(place.key)]), *unclaimed, *hold)
+        results, data = yield Together([claim, ops.get(rows.body_key(record.id), table=rows.table)])
+        if results is None:
+            self._choices = min(2 * self._choices, _CHOICES_MAX)
+            self._met_others()
+            return None
+        for error in (results, data):
+            if isinstance(error, ZkvError):
+                raise _perhaps_claimed(error, is_claimed=error is not results)
+        self._choices = max(self._choices * _CHOICES_KEPT, 1)
+        job.token, job.data = cast(int, results[-1]), data
+        return None if data is None else job  # None: the lease has expired, and another worker has finished the job
+
+    def _met_others(self) -> None:
+        self._contended_ms = self._now_ms() + self._around.place_ms
+
+    def _line_up(self, end_ms: float) -> Steps[Place]:
+        """Take the last place in the line. Returns when the place before it is gone, at `end_ms`, or at its own end."""
+        rows, place_ms = self._rows, self._around.place_ms
+        number = yield from result_of(ops.increment(rows.waiters, table=rows.table))
+        place = Place(rows.waiter_key(number), self._now_ms() + place_ms)
+        yield rows.batch(PutWithTtl(place.key, b"", place_ms))
+        yield from self._wait([CheckVersion(rows.waiter_key(number - 1), ANY_VERSION)], min(end_ms, place.end_ms))
+        return place
+
+    def _leave(self, place: Place | None) -> Steps[None]:
+        if place is not None and self._now_ms() < place.end_ms:
+            yield self._rows.batch(Delete(place.key))
+
+    def _wait(self, conditions: Sequence[CheckVersion | CheckRange], end_ms: float) -> Steps[bool]:
+        """Wait until a condition does not hold, at most until `end_ms`. Returns whether there was such a change."""
+        end_ms = min(end_ms, self._now_ms() + _WAIT_MS_MAX)
+        while (left_ms := end_ms - self._now_ms()) >= _WAIT_MS_MIN:
+            try:
+                if (yield TimeLimited(self._rows.change(conditions), left_ms / 1_000)):
+                    return True
+            except (Timeout, Unavailable):
+                return False  # the next read shows whether the shard answers within the client's timeout
+        if left_ms > 0:
+            yield Pause(left_ms / 1_000)
+        return False
+
+
+def _perhaps_claimed(error: ZkvError, *, is_claimed: bool) -> ZkvError:
+    if is_claimed:
+        error.effect = "done"
+    if error.effect != "none":
+        error.advice = "claim again; a job that this call has claimed is free when its lease expires"
+    return error

@@ -1,0 +1,154 @@
+"""A job that a worker has claimed. Each way to finish it deletes the version of its lease (rule 52)."""
+
+from typing import Final
+
+from zkv import limits
+from zkv.core.client.durations import Duration
+from zkv.core.client.lock_rules import Renewable
+from zkv.core.client.queues.rows import LEASE, QueueRows, Record
+from zkv.core.client.queues.settings import Policy, Surroundings, delay_ms, lease_ms
+from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.steps import Pause, Steps
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl
+from zkv.core.shard.commands import Delete, Put
+from zkv.errors import LeaseLost, ZkvError
+
+_REPEAT_S: Final = 0.1  # between two attempts to finish a job
+
+
+class HeldJob(Renewable):
+    """One attempt of a job, as its worker knows it. It is created before the claim is sent.
+
+    `token`: the version of the lease. `data`: the stored value.
+    """
+
+    def __init__(self, rows: QueueRows, policy: Policy, around: Surroundings, record: Record) -> None:
+        super().__init__(policy.lease_ms / 1_000, around.now_ms)
+        self.record = record
+        self.token = 0
+        self.data = b""
+        self.lease_key = rows.held_key(record.id) + LEASE
+        self._rows = rows
+        self._policy = policy
+        self._expires_ms = self._renewed_ms + self.ttl_ms
+        self._is_finished = False  # by this worker
+        self._may_be_finished = False  # a request to finish it has had no reply
+        self._transaction: TransactionBuffer | None = None  # the last one that acknowledges it
+
+    @property
+    def left_ms(self) -> int:
+        """The time until the lease can expire. 0: it has ended, or can have expired."""
+        return max(self._expires_ms - self._clock(), 0)
+
+    def renew(self) -> Steps[None]:
+        """Begin the lease again. Raises LeaseLost."""
+        began_ms, ttl_ms = self._clock(), self.ttl_ms
+        self._expires_ms = min(self._expires_ms, began_ms + ttl_ms)  # it can take effect without a reply
+        if (yield self._rows.batch(ExtendTtl(self.lease_key, ttl_ms, self.token))) is None:
+            self._expires_ms = 0
+            raise self._lost()
+        if not self._is_finished:
+            self._renewed_ms, self._expires_ms = began_ms, began_ms + ttl_ms
+
+    def extend(self, lease_s: Duration | None) -> Steps[None]:
+        """Renew, now and later with this length; None: with the same. Raises LeaseLost."""
+        if lease_s is not None:
+            self.ttl_ms = lease_ms(lease_s)
+        return self.renew()
+
+    def ack(self) -> Steps[None]:
+        """Delete the job. Raises LeaseLost."""
+        return self._finish(*self._deletions())
+
+    def ack_in(self, transaction: TransactionBuffer) -> None:
+        """Delete the job at the commit, which raises LeaseLost if the lease has ended."""
+        if transaction is self._transaction:
+            return
+        if self._transaction is not None and self._transaction.may_have_effect:
+            self._may_be_finished = True
+        transaction.write_or_raise(self._rows.table, self._end_lease(), self._lost)
+        for deletion in self._deletions():
+            transaction.write(self._rows.table, deletion)
+        self._transaction = transaction
+
+    def retry(self, delay_s: Duration | None, error: str) -> Steps[None]:
+        """Put the job back with a delay; None: the backoff. After its last attempt, it becomes a dead letter."""
+        wait_ms = self._policy.retry_ms(self.record.attempts) if delay_s is None else delay_ms(delay_s)
+        if self.record.attempts >= self._policy.max_attempts:
+            yield from self.fail(error)
+        else:
+            again = yield from self._rows.enqueue(self.record, wait_ms)
+            yield from self._finish(Delete(self._rows.held_key(self.record.id)), again)
+
+    def fail(self, error: str) -> Steps[None]:
+        """Make the job a dead letter."""
+        return self._finish(Delete(self._rows.held_key(self.record.id)), dead_letter(self._rows, self.record, error))
+
+    def release(self) -> Steps[None]:
+        """End the lease without counting the attempt. The job is claimed before those that are ready."""
+        record = Record(self.record.id, self.record.attempts - 1)
+        return self._finish(Put(self._rows.held_key(record.id), record.encode()))
+
+    def end_block(self, error: BaseException | None) -> Steps[ZkvError | None]:
+        """Finish the job after a `with` block, with its exception. Returns the error that has prevented it, if any.
+
+        Then the lease expires, or has expired, and the job is claimed again.
+        """
+        while (steps := self._ending(error)) is not None:
+            try:
+                yield from steps
+            except ZkvError as failure:
+                if not isinstance(failure, LeaseLost) and not is_temporary(failure):
+                    raise
+                if not self.left_ms or not isinstance(error, Exception | None):  # an interrupt does not wait
+                    return failure
+                yield Pause(_REPEAT_S)
+        return None
+
+    def _ending(self, error: BaseException | None) -> Steps[None] | None:
+        transaction = self._transaction
+        if self._is_finished:
+            return None
+        if isinstance(error, Exception):
+            return self.retry(None, f"{type(error).__name__}: {error}")
+        if error is not None:
+            return self.release()
+        if transaction is None:
+            return self.ack()
+        if transaction.may_have_effect or not transaction.is_finished:
+            return None
+        return self.retry(None, "the transaction that acknowledges the job was not committed")
+
+    def _finish(self, *operations: AtomicOperation) -> Steps[None]:
+        was_uncertain, self._may_be_finished = self._may_be_finished, True  # also if the call is interrupted
+        try:
+            results = yield self._rows.batch(self._end_lease(), *operations)
+        except ZkvError as error:
+            self._may_be_finished = was_uncertain or error.effect != "none"
+            raise
+        self._may_be_finished, self._expires_ms = was_uncertain, 0
+        if results is None:
+            raise self._lost()
+        self._is_finished = True
+
+    def _end_lease(self) -> Delete:
+        return Delete(self.lease_key, self.token)
+
+    def _deletions(self) -> tuple[Delete, Delete]:
+        return Delete(self._rows.held_key(self.record.id)), Delete(self._rows.body_key(self.record.id))
+
+    def _lost(self) -> LeaseLost:
+        if self._is_finished:
+            cause = "this worker has finished the job"
+        elif self._may_be_finished:
+            cause = "it expired, or an earlier call without a reply has finished the job"
+        else:
+            cause = "it expired, or the job was finished"
+        return LeaseLost(f"the lease of job {self.record.id} in queue {self._rows.name} has ended: {cause}")
+
+
+def dead_letter(rows: QueueRows, record: Record, error: str) -> Put:
+    """The operation that stores the record as a dead letter."""
+    text = str(error)[: limits.QUEUE_ERROR_CHARACTERS_MAX].encode(errors="backslashreplace").decode()
+    return Put(rows.dead_key(record.id), Record(record.id, record.attempts, text).encode())

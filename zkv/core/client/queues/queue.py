@@ -1,0 +1,172 @@
+"""The operations of a work queue. `rows` describes what is stored."""
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from zkv import limits
+from zkv.core.client import admin
+from zkv.core.client import operations as ops
+from zkv.core.client.codecs import AnyCodec, ValueCodec
+from zkv.core.client.durations import Duration, optional_seconds
+from zkv.core.client.queues.claims import Claims
+from zkv.core.client.queues.held_job import HeldJob
+from zkv.core.client.queues.rows import DELIMITER, LEASE, QueueRows, Record, Span
+from zkv.core.client.queues.settings import Policy, Surroundings, delay_ms
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.shard.atomic_batch import ANY_VERSION, Append, AtomicOperation, CheckVersion
+from zkv.core.shard.commands import Delete, Put
+from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, TableExists, ZkvError
+
+T = TypeVar("T")
+_ID_BYTES: Final = 12
+
+
+class QueueCounts(NamedTuple):
+    """The jobs of a queue: `ready` to be claimed, `delayed` until later, `claimed` with a lease, and `dead` letters."""
+
+    ready: int
+    delayed: int
+    claimed: int
+    dead: int
+
+
+@dataclass(frozen=True)
+class DeadLetter(Generic[T]):
+    """A job that has failed for good: its `id`, the number of its `attempts`, and the `error` of the last one."""
+
+    id: str
+    attempts: int
+    error: str
+    _key: bytes = field(repr=False)
+    _data: bytes = field(repr=False)
+    _codec: ValueCodec[T] = field(repr=False, compare=False)
+
+    @property
+    def value(self) -> T:
+        """The value that was put. Raises CodecError."""
+        return self._codec.decode(self._key, self._data)
+
+
+class WorkQueue(Generic[T]):
+    """One handle of a queue. Its first operation creates the table, or checks it."""
+
+    def __init__(self, name: str, table: str, codec: AnyCodec, policy: Policy, around: Surroundings) -> None:
+        self._codec = ValueCodec[T](table, codec)
+        self._rows = QueueRows(table, name)
+        self._around = around
+        self._claims = Claims(self._rows, policy, around)
+        self._has_table = False
+
+    def put(self, value: T, delay_s: Duration, transaction: TransactionBuffer | None) -> Steps[str]:
+        """Add a job, now or at the commit of a transaction. Returns its id."""
+        rows, record, wait_ms = self._rows, Record(self._around.token_bytes(_ID_BYTES).hex()), delay_ms(delay_s)
+        key = rows.body_key(record.id)
+        body = Put(key, ops.value_bytes(self._codec.encode(key, value)))
+        try:
+            yield from self._require_table()
+            if transaction is not None:
+                transaction.write(rows.table, (yield from rows.enqueue_by_key(record, wait_ms)))
+                transaction.write(rows.table, body)
+                return record.id
+            entry = yield from rows.enqueue(record, wait_ms)
+        except ZkvError as error:
+            error.effect = "none"  # no job was put
+            raise
+        yield rows.batch(body, entry)
+        return record.id
+
+    def claim(self, timeout_s: Duration | None) -> Steps[HeldJob | None]:
+        """Claim a job. Returns None if there is none within `timeout_s`; None: wait without a limit."""
+        limit_s = optional_seconds(timeout_s, "timeout_s")
+        if limit_s is not None and limit_s < 0:
+            raise InvalidRequest(f"timeout_s must be at least 0, not {timeout_s!r}")
+        yield from self._require_table()
+        return (yield from self._claims.claim(limit_s))
+
+    def value_of(self, job: HeldJob) -> T:
+        """The value of a job. Raises CodecError."""
+        return self._codec.decode(self._rows.body_key(job.record.id), job.data)
+
+    def counts(self) -> Steps[QueueCounts]:
+        """Count the records. Counters would make all transactions of a queue conflict with each other."""
+        yield from self._require_table()
+        rows = self._rows
+        timed, _ = yield from self._count(rows.timed)
+        due = 0
+        if timed:
+            due, _ = yield from self._count(Span(rows.timed.start, rows.timed_key((yield from rows.now_ms()) + 1)))
+        ready, _ = yield from self._count(rows.ready)
+        held, leases = yield from self._count(rows.held)
+        dead, _ = yield from self._count(rows.dead)
+        return QueueCounts(ready + due + max(held - leases, 0), max(timed - due, 0), leases, dead)
+
+    def dead_letters(self, limit: int, after: str | None) -> Steps[list[DeadLetter[T]]]:
+        """The first dead letters in the order of their ids, or the first ones after an id."""
+        if type(limit) is not int or limit < 1:
+            raise InvalidRequest(f"limit must be an integer of at least 1, not {limit!r}")
+        rows, letters = self._rows, list[DeadLetter[T]]()
+        start: bytes | None = rows.dead.start if after is None else rows.dead_key(after) + b"\0"
+        yield from self._require_table()
+        while start is not None and len(letters) < limit:
+            rows_max = min(limit - len(letters), self._around.page_rows, limits.BATCH_OPERATIONS_MAX)
+            page = yield from result_of(rows.page(Span(start, rows.dead.end), rows_max))
+            records = {rows.body_key(record.id): record for record in map(rows.record, page.rows)}
+            bodies = (yield from result_of(ops.mget(records, table=rows.table))) if records else {}
+            for key, record in records.items():
+                if (data := bodies[key]) is not None:
+                    letters.append(DeadLetter(record.id, record.attempts, record.error, key, data, self._codec))
+            start = page.position
+        return letters
+
+    def requeue(self, job_id: str) -> Steps[bool]:
+        """Put a dead letter at the end of the queue, with no attempts. Returns whether there was one."""
+        key = self._rows.dead_key(job_id)
+        return self._end_dead_letter(key, Append(self._rows.ready.start, Record(job_id).encode()))
+
+    def discard(self, job_id: str) -> Steps[bool]:
+        """Delete a dead letter. Returns whether there was one."""
+        key = self._rows.dead_key(job_id)
+        return self._end_dead_letter(key, Delete(self._rows.body_key(job_id)))
+
+    def _end_dead_letter(self, key: bytes, then: AtomicOperation) -> Steps[bool]:
+        yield from self._require_table()
+        return (yield self._rows.batch(CheckVersion(key, ANY_VERSION), Delete(key), then)) is not None
+
+    def _count(self, span: Span) -> Steps[tuple[int, int]]:
+        """The records and the leases of a span."""
+        start: bytes | None = span.start
+        found = leases = 0
+        while start is not None:
+            page = yield from result_of(self._rows.page(Span(start, span.end), self._around.page_rows))
+            found += len(page.rows)
+            leases += sum([key.endswith(LEASE) for key, _, _ in page.rows]) if span == self._rows.held else 0
+            start = page.position
+        return found - leases, leases
+
+    def _require_table(self) -> Steps[None]:
+        name = self._rows.table
+        while not self._has_table:
+            shard_map = yield from result_of(admin.shard_map())
+            table = next((one for one in shard_map.tables if one.name == name), None)
+            if table is None:
+                yield from self._create_table()
+            elif table.delimiter == DELIMITER:
+                self._has_table = True
+            else:
+                what = f'a queue needs a range table with the delimiter "/", and table {name} is none'
+                raise InvalidRequest(what, advice="name a table that does not exist, and the queue creates it")
+
+    def _create_table(self) -> Steps[None]:
+        name = self._rows.table
+        with suppress(NoSuchTable):
+            yield ops.get(self._rows.waiters, table=name)  # it needs no right to create, if the map was only outdated
+            return
+        nonce = int.from_bytes(self._around.token_bytes(8)) >> 2
+        try:
+            with suppress(TableExists):
+                yield admin.create_table(name, nonce, partitioner="range", delimiter=DELIMITER)
+        except AccessDeniedError as error:
+            error.advice = f"ask an administrator to run `zkv table create {name} --partitioner range --delimiter /`"
+            raise

@@ -1,0 +1,170 @@
+"""The rows of a work queue, and the requests on them (rule 52).
+
+All keys begin with the name of the queue and "/", so they are in one shard. Each job has a body, and exactly one record
+below `ready/`, `timed/`, `held/` or `dead/`. One atomic batch moves a record, and requires the version that it read.
+
+    body/ID          the value of the job
+    clock            a row with the longest TTL; the part that has passed is the time of the queue
+    dead/ID          a dead letter
+    held/ID          a claimed job; without a lease, it can be claimed again
+    held/ID/lease    a row with a TTL; only its version finishes the job
+    ready/VERSION    a job that can be claimed, in the order of the shard's versions
+    timed/TIME ID    a delayed job, in the order of the times at which they are due
+    version          is written to get a version for the key of a job in a transaction
+    waiter/NUMBER    the place of an idle worker in the line; `waiters` counts them
+
+Only leases, places and the clock have a TTL, so the limit on such rows does not limit the length of a queue.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import msgspec
+
+from zkv import limits
+from zkv.core.client import operations as ops
+from zkv.core.client.request import LINEARIZABLE, WAIT, WRITE, AtomicRequest, KeyRequest, ReplyInfo
+from zkv.core.client.scan import Scan, ScanPage, ScanRow
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion
+from zkv.core.shard.commands import MAJORITY, Failed, Put
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.errors import CodecError, ConditionFailed, InvalidRequest
+
+DELIMITER: Final = b"/"
+LEASE: Final = b"/lease"
+_CLOCK_MS: Final = limits.TTL_MS_MAX
+_TIME_BYTES: Final = 8
+
+
+class Record(msgspec.Struct, frozen=True, array_like=True):
+    """The state of a job. `attempts`: the claims so far. `error`: why it is a dead letter."""
+
+    id: str
+    attempts: int = 0
+    error: str = ""
+
+    def encode(self) -> bytes:
+        """The value of the row."""
+        return msgspec.msgpack.encode(self)
+
+
+class Span(NamedTuple):
+    """Keys from `start` up to, but without, `end`."""
+
+    start: bytes
+    end: bytes
+
+
+class QueueRows:
+    """The keys of one queue, and the requests on them."""
+
+    def __init__(self, table: str, name: str) -> None:
+        most = limits.QUEUE_NAME_CHARACTERS_MAX
+        if not isinstance(name, str) or not 0 < len(name) <= most or "/" in name:
+            raise InvalidRequest(f'the name of a queue is a str of 1 to {most} characters without "/", not {name!r}')
+        self.table = table
+        self.name = name
+        self._prefix = ops.key_bytes(name) + DELIMITER
+        self.dead, self.held, self.ready, self.timed = map(self._span, (b"dead/", b"held/", b"ready/", b"timed/"))
+        self.waiters = self._prefix + b"waiters"
+        self._clock = self._prefix + b"clock"
+
+    def body_key(self, job_id: str) -> bytes:
+        """The key of a job's value."""
+        return self._prefix + b"body/" + job_id.encode()
+
+    def held_key(self, job_id: str) -> bytes:
+        """The key of the record of a claimed job."""
+        return self.held.start + job_id.encode()
+
+    def dead_key(self, job_id: str) -> bytes:
+        """The key of the record of a dead letter. Raises InvalidRequest."""
+        if not isinstance(job_id, str):
+            raise InvalidRequest(f"the id of a job is a str, not {type(job_id).__name__}")
+        return ops.key_bytes(self.dead.start + ops.plain_bytes(job_id, "id"))
+
+    def timed_key(self, due_ms: int, job_id: str = "") -> bytes:
+        """The key of the record of a job that is due at this time of the queue."""
+        return self.timed.start + due_ms.to_bytes(_TIME_BYTES) + job_id.encode()
+
+    def due_ms(self, key: bytes) -> int:
+        """The time in a key of `timed_key`."""
+        return int.from_bytes(key[len(self.timed.start) :][:_TIME_BYTES])
+
+    def waiter_key(self, number: int) -> bytes:
+        """The key of a place in the line of idle workers."""
+        return self._prefix + b"waiter/%d" % number
+
+    def record(self, row: ScanRow) -> Record:
+        """The record in a row. Raises CodecError if another program has written the row."""
+        key, _, value = row
+        try:
+            return msgspec.msgpack.decode(value, type=Record)
+        except ValueError as error:
+            what = f"the row {key!r} in table {self.table} is no record of queue {self.name}"
+            raise CodecError(what, table=self.table, key=key, advice="delete it, or use another table") from error
+
+    def enqueue(self, record: Record, delay_ms: int) -> Steps[AtomicOperation]:
+        """The operation that puts a record at the end of the queue, or among the delayed jobs."""
+        if not delay_ms:
+            return Append(self.ready.start, record.encode())
+        return (yield from self.enqueue_by_key(record, delay_ms))
+
+    def enqueue_by_key(self, record: Record, delay_ms: int) -> Steps[Put]:
+        """As `enqueue`, for a transaction over several shards, which cannot append."""
+        if delay_ms:
+            return Put(self.timed_key((yield from self._start_ms()) + delay_ms + 1, record.id), record.encode())
+        version = yield from result_of(ops.put(self._prefix + b"version", b"", table=self.table))
+        return Put(self.ready.start + version.to_bytes(_TIME_BYTES) + record.id.encode(), record.encode())
+
+    def now_ms(self) -> Steps[int]:
+        """The time of the queue. It passes by the shard clock (rule 34), and can go back at a change of leader."""
+        while True:
+            clock = yield from result_of(ops.get_entry(self._clock, table=self.table))
+            if clock is not None and clock.ttl_s is not None:
+                return _CLOCK_MS - round(clock.ttl_s * 1_000)
+            yield from self._create_clock(0 if clock is None else clock.version)  # it was deleted, or imported
+
+    def page(self, span: Span, rows_max: int) -> KeyRequest[ScanPage]:
+        """The request for the first rows of a span."""
+        limit = min(rows_max, limits.SCAN_PAGE_ROWS_MAX)
+        request = Scan(self.table, start=span.start, end=span.end, limit=limit).next_request()
+        assert request is not None
+        return request
+
+    def batch(self, *operations: AtomicOperation) -> AtomicRequest[Sequence[object] | None]:
+        """The request for an atomic batch. Its result is that of each operation, or None if a condition fails."""
+        size = sum(map(operation_bytes, operations))
+        return AtomicRequest(WRITE, self.table, MAJORITY, operations, _results, size, single=False)
+
+    def change(self, conditions: Sequence[CheckVersion | CheckRange]) -> AtomicRequest[bool]:
+        """The request that waits until one of the conditions does not hold."""
+        size = sum(map(operation_bytes, conditions))
+        return AtomicRequest(WAIT, self.table, LINEARIZABLE, tuple(conditions), _has_changed, size, single=False)
+
+    def _start_ms(self) -> Steps[int]:
+        """A time from which a delay can count.
+
+        A new leader shows an earlier time until it logs its clock, and the next leader can show the later one again.
+        A write with a TTL logs the clock, even if its condition fails.
+        """
+        yield from self._create_clock(0)
+        return (yield from self.now_ms())
+
+    def _create_clock(self, version: int) -> Steps[None]:
+        with suppress(ConditionFailed):
+            yield ops.put(self._clock, b"", table=self.table, if_version=version, ttl_s=_CLOCK_MS // 1_000)
+
+    def _span(self, kind: bytes) -> Span:
+        return Span(self._prefix + kind, after_prefix(self._prefix + kind))
+
+
+def _results(results: Sequence[object], reply: ReplyInfo) -> Sequence[object] | None:
+    return None if Failed in map(type, results) else results
+
+
+def _has_changed(results: Sequence[bool], reply: ReplyInfo) -> bool:
+    return any(results)

@@ -8,7 +8,7 @@ import pytest
 from tests.mutants.catalogue import MUTANTS
 
 ROOT = Path(__file__).parents[1]
-DOCS = ROOT / "docs"
+DOCS = ROOT / "docs/internals"
 RULES = range(1, 52)
 NOT_BUILT: set[int] = set()
 

@@ -1,4 +1,4 @@
-"""docs/limits.md has all limits, as the code has them."""
+"""docs/reference/limits.md has all limits, as the code has them."""
 
 from tools import limits_page
 from tools.limits_page import PAGE, ROOT, SECTIONS, Limit, limits_of, shown

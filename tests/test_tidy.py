@@ -272,7 +272,7 @@ def tagged_messages() -> set[str]:
 
 
 def test_protocol_page_lists_every_message() -> None:
-    page = (ROOT / "docs" / "protocol.md").read_text()
+    page = (ROOT / "docs/internals/protocol.md").read_text()
     assert sorted(name for name in tagged_messages() if not re.search(rf"\b{name}\b", page)) == []
 
 

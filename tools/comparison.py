@@ -1,4 +1,4 @@
-"""Writes the results of `bin/bench-peers` into the table of docs/performance.md.
+"""Writes the results of `bin/bench-peers` into the table of docs/operate/performance.md.
 
 bin/bench-peers --turns 5 --json > build/peers.json
 .venv/bin/python -m tools.comparison build/peers.json
@@ -13,7 +13,7 @@ import msgspec
 from zkv.bench.peers.result import PeerResult
 from zkv.cli.bench_peers import comparison
 
-_PAGE = Path(__file__).parents[1] / "docs/performance.md"
+_PAGE = Path(__file__).parents[1] / "docs/operate/performance.md"
 _TABLE = re.compile(r"(?<=<!-- written by tools/comparison.py -->\n)(\|.*\n)*")
 
 

@@ -1,4 +1,4 @@
-"""Writes docs/limits.md from the modules `limits.py`: each name with _MAX, its value and its comment.
+"""Writes docs/reference/limits.md from the modules `limits.py`: each name with _MAX, its value and its comment.
 
 python -m tools.limits_page
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).parents[1]
-PAGE = ROOT / "docs" / "limits.md"
+PAGE = ROOT / "docs/reference/limits.md"
 SECTIONS = {
     "zkv/limits.py": "Cluster",
     "zkv/gateway/limits.py": "All gateways",

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/security.md that secure three hosts. 127.0.0.1 to 127.0.0.3 stand for the hosts."""
+"""Runs the commands of docs/operate/security.md that secure three hosts. 127.0.0.1 to 127.0.0.3 stand for the hosts."""
 
 import os
 import re
@@ -19,7 +19,7 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="other systems have no address 127.0.0.2"),
 ]
 
-PAGE = (Path(__file__).parents[2] / "docs/security.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/operate/security.md").read_text()
 HOSTS = (1, 2, 3)
 COMMANDS = {"zkv": f'exec "{sys.executable}" -m zkv "$@"', "scp": 'exec cp "$1" .'}  # no host is contacted
 

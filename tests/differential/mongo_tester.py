@@ -147,7 +147,7 @@ def answers(server: Server, given: Program) -> list[Answer]:
 
 
 def named_failure(operation: Document, got: Answer, *, has_real_failed: bool) -> str:
-    """The name in docs/compatibility.md, if the operation may fail on one of the servers only; otherwise empty."""
+    """The name in docs/reference/compatibility.md, if the operation may fail on one server only; otherwise empty."""
     if got.error is not None and got.error["code"] == _NOT_IMPLEMENTED:
         return "missing-features"
     if (

@@ -18,7 +18,9 @@ from zkv.documents.updates import compile_update
 
 GOLDEN = SHARED / "mongo" / "golden"
 ENVIRONMENT = Environment(1_600_000_000_000, ObjectId, lambda: 0.5)
-DIFFERENCES: dict[str, str] = {}  # the tests that fail, with the name of their difference in docs/compatibility.md
+DIFFERENCES: dict[
+    str, str
+] = {}  # the tests that fail, with the name of their difference in docs/reference/compatibility.md
 ONE = {"$numberInt": "1"}
 COUNT_DOCUMENTS = {"$group": {"_id": ONE, "n": {"$sum": ONE}}}
 

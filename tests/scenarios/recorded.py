@@ -7,8 +7,8 @@
     3> reply in another variant of the protocol, if it differs
     zkv> reply of zkv, only after the mark `differs NAME`
 
-`--rewrite` writes the replies of the real server. The lines of zkv are written by hand, and docs/compatibility.md
-explains each NAME. The modules of the protocols describe their commands and their other marks.
+`--rewrite` writes the replies of the real server. The lines of zkv are written by hand, and
+docs/reference/compatibility.md explains each NAME. The modules of the protocols describe their commands and marks.
 """
 
 import re

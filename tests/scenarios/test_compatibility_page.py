@@ -1,4 +1,4 @@
-"""docs/compatibility.md names each difference that a scenario shows, and no other."""
+"""docs/reference/compatibility.md names each difference that a scenario shows, and no other."""
 
 import re
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.scenarios import recorded
 
-PAGE = recorded.FOLDER.parents[1] / "docs" / "compatibility.md"
+PAGE = recorded.FOLDER.parents[1] / "docs/reference/compatibility.md"
 
 
 @pytest.mark.parametrize(("protocol", "server"), [("redis", "Redis"), ("documents", "MongoDB")])

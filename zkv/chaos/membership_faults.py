@@ -1,6 +1,6 @@
 """Planned membership changes under load: nodes join and leave, and the verdict expects no failures.
 
-Each begins and ends with the original nodes. One spare node exists only in between (docs/cluster-management.md).
+Each begins and ends with the original nodes. One spare node exists only in between (docs/operate/cluster.md).
 """
 
 import time

@@ -18,8 +18,8 @@ def tour(
     """Demonstrate a cluster of real processes under load.
 
     The tour adds, kills and removes a node, and spreads a hot spot. It starts a new cluster on this machine and stops
-    it after one or two minutes. docs/tour.md explains the steps. The exit code is 0 only if no request failed, no row
-    was lost and the hot spot was spread.
+    it after one or two minutes. docs/start/tour.md explains the steps. The exit code is 0 only if no request failed,
+    no row was lost and the hot spot was spread.
 
     Example: zkv tour --out /tmp/tour
     """

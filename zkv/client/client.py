@@ -343,7 +343,7 @@ class Client(ClusterMethods):
     def documents(self, database: str) -> "Database":
         """Return a database of documents, with pymongo's methods: `documents("shop").users.find_one({"name": "ada"})`.
 
-        See docs/documents.md.
+        See docs/guides/documents.md.
         """
         from zkv.client.documents import Database, new_store
 

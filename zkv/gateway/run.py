@@ -106,7 +106,9 @@ def _warn_if_exposed(listeners: Mapping[str, Sequence[Listener]], access: Access
         return
     if not access.has_users or access.options.serves_anonymous:
         cause = "--anonymous" if access.options.serves_anonymous else "no users"
-        what = "every host that reaches %s can read, change and delete all data; to end that, see docs/security.md"
+        what = (
+            "every host that reaches %s can read, change and delete all data; to end that, see docs/operate/security.md"
+        )
         log.warning(f"%s: {what}", cause, ", ".join(exposed))
     if access.options.certificate is None:
         what = "no TLS: the network between %s and its clients sees all data"

@@ -1,4 +1,4 @@
-"""Creates all sockets of zkv, and sets their options. Each option has a tested reason (docs/architecture.md).
+"""Creates all sockets of zkv, and sets their options. Each option has a tested reason (docs/internals/architecture.md).
 
 Frames have one body. Messages on a ROUTER are [routing id | body]; on DEALER, PUB and SUB they are [body].
 ZMQ_HEARTBEAT stays off, because libzmq aborts the process if the receive queue is full. zkv's own messages detect dead

@@ -28,7 +28,7 @@ def open_access(listening: Iterable[str]) -> str:
         return ""
     return (
         f"no keys: every host that reaches {', '.join(addresses)} can read, change and delete all data; "
-        "`zkv keys init DIR` makes keys for all processes (docs/security.md)"
+        "`zkv keys init DIR` makes keys for all processes (docs/operate/security.md)"
     )
 
 

@@ -48,7 +48,7 @@ from zkv.sim.processes.process import Process
 from zkv.sim.report import Report
 from zkv.sim.workload import TABLES, TABLES_MAX, ClientWorkload, elements_of, final_reads, set_of
 
-SETTLE_US = 30 * SECOND  # recovery time after the last fault (stated in docs/testing.md)
+SETTLE_US = 30 * SECOND  # recovery time after the last fault (stated in docs/internals/testing.md)
 CHANGES_COMPLETE_US = 180 * SECOND  # the same, where nodes are added and removed
 _START_US = 20 * SECOND
 _NODES = 3

@@ -1,4 +1,4 @@
-"""Each message and request group has a rule, and the rules decide as docs/security.md says."""
+"""Each message and request group has a rule, and the rules decide as docs/operate/security.md says."""
 
 import random
 from collections.abc import Iterator

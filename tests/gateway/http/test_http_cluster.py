@@ -1,4 +1,4 @@
-"""The HTTP API and the metrics against a real cluster, with the examples of docs/http.md."""
+"""The HTTP API and the metrics against a real cluster, with the examples of docs/guides/http.md."""
 
 import json
 import os
@@ -20,7 +20,7 @@ from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster
 
-PAGE = (Path(__file__).parents[3] / "docs" / "http.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/guides/http.md").read_text()
 ADDRESS = "127.0.0.1:7480"
 KEYS = "/v1/tables/default/keys"
 

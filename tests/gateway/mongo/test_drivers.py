@@ -15,7 +15,7 @@ from tests.shared_data import SHARED
 from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster
-BOOKSHOP = Path(__file__).parents[3] / "docs" / "bookshop.py"
+BOOKSHOP = Path(__file__).parents[3] / "docs/guides/bookshop.py"
 COURSE = SHARED / "seed.md"
 
 

@@ -150,7 +150,7 @@ def test_a_key_past_the_limit_is_refused_with_the_limit(redis):
 @pytest.mark.skipif(not PUBLIC_CASES.exists(), reason="the public cases are not on this machine")
 @pytest.mark.parametrize("name", PUBLIC_DIFFERENCES)
 def test_public_cases(port, name):
-    """The replies are those that a Redis server gave, except for differences that docs/compatibility.md names."""
+    """The replies are those that a Redis server gave, except for those in docs/reference/compatibility.md."""
     command = [sys.executable, PUBLIC_CASES / "run.py", "--port", str(port), "--upto", "7.2.0", "--verbose", name]
     *failures, total = subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines()
     assert int(total.split()[1]) > 0

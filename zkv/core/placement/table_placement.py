@@ -11,7 +11,7 @@ from zkv.core.shardmap.partitioner import HASH_SLOTS, SLOT_BYTES, KeyRange
 from zkv.ids import NodeId, TableId
 
 DEFAULT_SHARDS: Final = (
-    6  # of a hash table: even over 1, 2, 3 and 6 nodes; each further one costs CPU (docs/performance.md)
+    6  # of a hash table: even over 1, 2, 3 and 6 nodes; each further one costs CPU (docs/operate/performance.md)
 )
 _SLOT_TOKENS: Final = TOKENS // HASH_SLOTS
 

@@ -1,4 +1,4 @@
-"""Regular expressions in the syntax of PCRE, with a bound on the time that they take. See docs/decisions.md."""
+"""Regular expressions in the syntax of PCRE, with a bound on their time. See docs/internals/decisions.md."""
 
 from zkv.documents.regex.pattern import Pattern, compile_pattern
 

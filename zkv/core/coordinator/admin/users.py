@@ -20,7 +20,7 @@ PUBLISH_MS: Final = 1_000
 _SECRET_BYTES: Final = 32
 NO_KEYS: Final = (
     "this cluster accepts clients without keys, so it cannot tell clients from nodes: first move it to keys "
-    "(docs/security.md#secure-a-running-cluster)"
+    "(docs/operate/security.md#secure-a-running-cluster)"
 )
 
 

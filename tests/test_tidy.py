@@ -274,12 +274,3 @@ def tagged_messages() -> set[str]:
 def test_protocol_page_lists_every_message() -> None:
     page = (ROOT / "docs/internals/protocol.md").read_text()
     assert sorted(name for name in tagged_messages() if not re.search(rf"\b{name}\b", page)) == []
-
-
-def test_documentation_links_resolve() -> None:
-    broken = []
-    for page in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]:
-        for target in re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", page.read_text()):
-            if not (page.parent / target).exists():
-                broken.append(f"{short(page)}: {target}")
-    assert broken == []

@@ -20,8 +20,6 @@ from zkv.gateway.http.connection import Answer
 from zkv.gateway.http.messages import Response
 
 _TABLE: Final = "default"
-_COUNTED_ROWS_MAX: Final = 1_000
-_COUNTED_BYTES_MAX: Final = 1024 * 1024
 
 
 class PutBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -92,11 +90,11 @@ class CourseNode:
         if table is None:
             return 0
         rows = 0
-        async for key, value in client.scan(table=_TABLE, limit=_COUNTED_ROWS_MAX + 1):
+        async for key, value in client.scan(table=_TABLE, limit=limits.COURSE_COUNTED_ROWS_MAX + 1):
             shard = shard_map.locate(table.table, partition_key(table.partitioner, key))
             count += shard is not None and shard.shard in own
             rows, size = rows + 1, size + len(value)
-            if rows > _COUNTED_ROWS_MAX or size > _COUNTED_BYTES_MAX:
+            if rows > limits.COURSE_COUNTED_ROWS_MAX or size > limits.COURSE_COUNTED_BYTES_MAX:
                 replicas = await Members(client, self._first).replicas(self._port)
                 return sum(max(replica["rows"], 0) for replica in replicas.values())
         return count

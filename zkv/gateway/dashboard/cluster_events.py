@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from zkv.core.shardmap.messages import TableInfo
+from zkv.gateway.http import limits
 from zkv.monitoring.cluster_view import ClusterView, Row, ring_share, short_range
 from zkv.monitoring.problems import problems
 
@@ -39,8 +40,6 @@ _NODE: Final = (
     "memory_bytes",
 )
 _SHARD: Final = ("shard", "table", "leader", "replicas", "live", "wanted", "keys")
-_WARNINGS_MAX: Final = 20
-_OPERATORS_MAX: Final = 100
 _BOUND_CHARACTERS_MAX: Final = 40  # of a range: a key can have thousands
 _encode = msgspec.json.Encoder().encode
 ShardRows = Mapping[object, Row]  # by number
@@ -55,14 +54,14 @@ class Picture(NamedTuple):
 
 def picture_of(view: ClusterView) -> Picture:
     """Select what the page shows."""
-    warnings = list(islice(problems(view), _WARNINGS_MAX + 1))
-    if len(warnings) > _WARNINGS_MAX:
-        warnings[_WARNINGS_MAX:] = ["there are more problems; `zkv status` lists all"]
+    warnings = list(islice(problems(view), limits.DASHBOARD_WARNINGS_MAX + 1))
+    if len(warnings) > limits.DASHBOARD_WARNINGS_MAX:
+        warnings[limits.DASHBOARD_WARNINGS_MAX :] = ["there are more problems; `zkv status` lists all"]
     summary: Row = {
         "totals": _selected(view.totals(), _TOTALS),
         "warnings": warnings,
         "nodes": [_selected(row, _NODE) | {"conditions": _conditions(row)} for row in view.node_rows()],
-        "operators": view.operator_rows()[:_OPERATORS_MAX],
+        "operators": view.operator_rows()[: limits.DASHBOARD_OPERATORS_MAX],
     }
     tables = sorted(view.map.tables.values(), key=lambda table: table.name)
     shards = {row["shard"]: row for table in tables for row in _shard_rows(view, table)}

@@ -27,7 +27,6 @@ _SMALL_BYTES: Final = 64 * 1024  # of such a response
 _JOINED_BYTES: Final = 256 * 1024  # of responses in one write
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 _SAFE: Final = ("GET", "HEAD", "OPTIONS")  # methods that change nothing, so that such requests can run side by side
-_GONE_S: Final = 5.0  # after the end of the requests: as long as a request without waits takes at most
 _NO_REQUEST: Final = Request("", b"/", {})
 
 
@@ -140,7 +139,8 @@ class HttpConnection(Connection):
         if self.is_busy or not self.can_write:
             self._head_s = None if self._head_s is None else now_s
             waits = bool(self._replies) and self._replies[0].data is None
-            if (self._is_gone and waits and quiet_s > _GONE_S) or (is_stalled and not self.can_write):
+            is_abandoned = self._is_gone and waits and quiet_s > limits.HALF_CLOSED_S_MAX
+            if is_abandoned or (is_stalled and not self.can_write):
                 self.abort()
         elif reader.is_between_requests:
             if quiet_s > limits.IDLE_S_MAX:

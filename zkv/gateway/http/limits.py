@@ -15,6 +15,8 @@ BODY_BYTES_MAX = 2 * BATCH_BYTES_MAX
 UNANSWERED_MAX = 64
 # The time between two requests. Then the connection is closed.
 IDLE_S_MAX = 75.0
+# The time that a request still runs after its client has closed its side. Then the connection is closed.
+HALF_CLOSED_S_MAX = 5.0
 
 # Replies
 # The rows in the reply of a batch, a transaction or a page of a list. Above it, further reads of a batch get 413, a
@@ -28,6 +30,18 @@ READS_IN_FLIGHT = 128  # of one batch or transaction; further reads wait for the
 # Headers
 PREFERRED_WAIT_S_MAX = 300.0  # of `Prefer: wait`; a longer wait ends after this time
 IDEMPOTENCY_KEY_BYTES_MAX = 255  # of an Idempotency-Key; a longer one gets 400
+IDEMPOTENCY_KEY_S_MAX = 86_400.0  # how long the response for an Idempotency-Key is kept; a later repetition runs again
+
+# Transactions
+TRANSACTION_S_MAX = 5.0  # of a transaction with its repetitions after conflicts; then it fails
+
+# The dashboard
+DASHBOARD_WARNINGS_MAX = 20  # problems that the dashboard shows; `zkv status` lists the further ones
+DASHBOARD_OPERATORS_MAX = 100  # changes in progress that the dashboard shows; further ones are left out
 
 # The course's routes
+# The rows of a table whose keys `/status` counts exactly. Above it, the answer has the last count of the node.
+COURSE_COUNTED_ROWS_MAX = 1_000
+# The values of a table whose keys `/status` counts exactly. Above it, the answer has the last count of the node.
+COURSE_COUNTED_BYTES_MAX = 1024 * 1024
 COURSE_JSON_BYTES_MAX = 2 * 1024 * 1024  # of an array or object for `/put`, with its spaces; a larger one gets 413

@@ -24,9 +24,7 @@ from zkv.gateway.http.problems import KeyReused
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key
-KEPT_S: Final = 86_400.0
 _OPERATION_BYTES: Final = 16 * 1024  # take as long to encode as an operation can: it applies earlier writes again
-_TIMEOUT_S: Final = 5.0
 
 
 class TransactionBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -96,12 +94,14 @@ async def run(call: Call, body: TransactionBody, once: Once | None) -> Result:
         call.open_own(REQUESTS_TABLE)
     attempts = _Attempts(call, client, body, once)
     try:
-        return await transact(client, lambda txn: attempts.run(txn, KEPT_S), _TIMEOUT_S)
+        return await transact(
+            client, lambda txn: attempts.run(txn, limits.IDEMPOTENCY_KEY_S_MAX), limits.TRANSACTION_S_MAX
+        )
     except InvalidRequest as error:
         if once is None or isinstance(error, KeyReused) or error.effect != "none":
             raise
     # The shard of the response may have its maximum of rows with a TTL. Any other cause gives the same error again.
-    return await transact(client, lambda txn: attempts.run(txn, None), _TIMEOUT_S)
+    return await transact(client, lambda txn: attempts.run(txn, None), limits.TRANSACTION_S_MAX)
 
 
 class _Attempts:

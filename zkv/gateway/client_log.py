@@ -24,15 +24,18 @@ def warn(kind: str, text: str) -> None:
     log.warning("%s", _one_line(text), extra={"kind": kind})
 
 
-def unexpected(protocol: str, error: BaseException) -> str:
-    """Log an exception that is a bug of the gateway. Returns the text for the client's error reply."""
+def unexpected(where: str, error: BaseException) -> str:
+    """Log an exception that is a bug of the gateway. Returns the text for the client's error reply.
+
+    `where`: the protocol, or the work that has failed.
+    """
     place, trace = "an unknown place", error.__traceback__
     while trace is not None:
         place = f"{'/'.join(Path(trace.tb_frame.f_code.co_filename).parts[-2:])}:{trace.tb_lineno}"
         trace = trace.tb_next
     name = type(error).__name__
-    text = f"{protocol}: unexpected error at {place}: {name}: {error}"
-    log.error("%s", _one_line(text), extra={"kind": f"{protocol} {name} {place}"})
+    text = f"{where}: unexpected error at {place}: {name}: {error}"
+    log.error("%s", _one_line(text), extra={"kind": f"{where} {name} {place}"})
     return f"the gateway had an unexpected error ({name}), see its log"
 
 

@@ -148,7 +148,8 @@ async def test_a_stop_waits_until_a_long_reply_is_read(sockets):
         await asyncio.to_thread(client.sendall, upload("redis", 5_000_000) + b"\n")
         reply = await asyncio.to_thread(read, client, 1)
         stopping = asyncio.create_task(gateway.connections.of("redis").stop())
-        await asyncio.sleep(0.1)
+        for _ in range(8):
+            await turns()
         reply += await asyncio.to_thread(read, client, 6_000_000)
         client.close()
         await stopping

@@ -212,3 +212,22 @@ def test_watch_writes_no_marker_beside_a_gateway_that_cannot_read_it(gateway, ta
     table.gateways[b"gateways/released"] = b""
     assert gateway()()("WATCH", "new") == b"OK"
     assert rows.rows == {}
+
+
+def test_a_bug_in_sending_reaches_the_command_of_the_publisher(gateway, table, monkeypatch):
+    publisher = gateway()()
+    subscribed(gateway()())
+    publisher("PUBLISH", "news", "first")
+    monkeypatch.setattr(table, "put", lambda *_, **__: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        publisher("PUBLISH", "news", "second")
+
+
+def test_a_bug_in_receiving_is_logged_and_the_gateway_joins_again(gateway, table, loop, caplog):
+    connect = gateway()
+    subscribed(connect())
+    table.feed_errors = [KeyError("a bug")]
+    table.messages.append(b"")
+    run_until(loop, lambda: caplog.messages)
+    assert ["unexpected error" in line and "KeyError" in line for line in caplog.messages] == [True]
+    subscribed(connect())

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.access.rules import AccessPolicy, AccessRules, Right
 from zkv.errors import AccessDeniedError, Overloaded, Timeout, Unavailable, ZkvError
+from zkv.gateway import client_log
 from zkv.gateway.access.certificate import Certificate
 from zkv.gateway.access.logins import Login, Logins
 from zkv.gateway.access.tls_connections import Accept, TlsConnections, accept_plain
@@ -154,8 +155,8 @@ class Access:
     def _followed(self, task: "asyncio.Task[None]") -> None:
         """The task has ended: at a stop, or because of a bug."""
         failure = Unavailable("it has stopped reading the users of the cluster", advice="restart the gateway")
-        if not task.cancelled():
-            log.error("the gateway serves no client: %s; %s", failure.what, failure.advice, exc_info=task.exception())
+        if not task.cancelled() and (error := task.exception()) is not None:
+            client_log.unexpected(f"the gateway serves no client: {failure.what}; {failure.advice}", error)
         self._close(failure)
 
 

@@ -14,6 +14,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.access.rules import Right
 from zkv.errors import AccessDeniedError, InvalidRequest, NotPossible, ZkvError
 from zkv.gateway.access.access import Access
+from zkv.gateway.background import keep_running
 from zkv.gateway.course.members import Members
 from zkv.gateway.course.nodes import CourseNode
 from zkv.gateway.course.ring import Ring
@@ -73,7 +74,7 @@ class CourseService:
     async def start(self) -> None:
         """Prepare the service."""
         self._server.start()
-        self._following = asyncio.create_task(self._follow())
+        self._following = keep_running("course", self._follow)
 
     def connection(self, listener: Listener) -> HttpConnection:
         """A new connection to a node."""

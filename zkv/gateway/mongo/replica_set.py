@@ -21,6 +21,7 @@ from zkv.core.client.transactions.waiting import wait_for_range
 from zkv.documents.store.keys import TABLE
 from zkv.documents.store.requests import create_table
 from zkv.errors import ConditionFailed, TableExists, Timeout, ZkvError
+from zkv.gateway.background import keep_running
 from zkv.net import machine
 
 NAME: Final = "rs0"
@@ -87,7 +88,7 @@ class ReplicaSet:
             if not is_temporary(error):
                 raise
             log.warning("mongo: waiting for the cluster: %s", error.what)
-            self._tasks.append(asyncio.create_task(self._join_later()))
+            self._tasks.append(keep_running("mongo", self._join_later))
 
     async def _join_later(self) -> None:
         while True:
@@ -105,7 +106,7 @@ class ReplicaSet:
             await self._take_over(view.election)
             rows = await self._read()
         await self._apply(rows)
-        self._tasks += [asyncio.create_task(self._follow()), asyncio.create_task(self._renew())]
+        self._tasks += [keep_running("mongo", self._follow), keep_running("mongo", self._renew)]
 
     async def stop(self) -> None:
         """Leave the set, so that another gateway becomes the primary at once."""

@@ -9,8 +9,9 @@ from zkv.client.aio import AsyncClient
 from zkv.documents.store.authority import ALL_RIGHTS
 from zkv.documents.store.requests import Steps
 from zkv.errors import StartError, ZkvError
-from zkv.gateway import limits
+from zkv.gateway import client_log, limits
 from zkv.gateway.access.access import Access
+from zkv.gateway.background import keep_running
 from zkv.gateway.mongo import limits as mongo_limits
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
@@ -86,7 +87,7 @@ async def keep_tidy(gateway: Gateway) -> None:
     """
     store = gateway.store.acting_for(ALL_RIGHTS)
     await asyncio.gather(
-        _end_idle(gateway),
+        keep_running("mongo", lambda: _end_idle(gateway)),
         _repeat(gateway, store.expire, "delete expired documents"),
         _repeat(gateway, store.finish_builds, "finish an index build"),
         _repeat(gateway, store.collect_garbage, "delete what was dropped"),
@@ -110,4 +111,4 @@ async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str
         if isinstance(outcome, ZkvError):
             log.warning("mongo: cannot %s: %s", what, outcome)
         elif isinstance(outcome, BaseException):  # a bug must not end the work for the life of the process
-            log.error("mongo: cannot %s", what, exc_info=outcome)
+            client_log.unexpected(f"mongo: cannot {what}", outcome)

@@ -84,6 +84,10 @@ class KeyQueues:
             for waiter, replies in zip(waiting, await self.commit(groups), strict=True):
                 if not waiter.result.done():
                     waiter.result.set_result(replies)
+        except Exception as error:  # a bug: each connection answers it
+            for waiter in waiting:
+                if not waiter.result.done():
+                    waiter.result.set_exception(error)
         finally:
             for waiter in waiting:
                 waiter.result.cancel()

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from zkv.client.aio import AsyncClient
 from zkv.client.iterators.changes import AsyncChangeIterator
 from zkv.errors import Overloaded, Timeout, Unavailable, ZkvError
+from zkv.gateway import client_log
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.key_queues import QUEUED_S
@@ -119,6 +120,9 @@ class Peers:
             while self._unsent and machine.monotonic_s() - self._unsent[0].since_s > QUEUED_S:
                 _fail([self._unsent.popleft()], Unavailable(error.what))
             return
+        except Exception as error:  # a bug: each connection answers it
+            _fail(batch, error)
+            return
         for one in batch:
             if not one.result.done():
                 one.result.set_result(version)
@@ -168,6 +172,8 @@ class Peers:
                 if self._has_joined or not is_reported:
                     log.warning("redis: no messages of other gateways: %s", errors.exceptions[0])
                 is_reported = True
+            except* Exception as errors:
+                client_log.unexpected("redis", errors.exceptions[0])
             self._has_joined = False
             self._channels.disconnect_subscribers()
             await asyncio.sleep(_RETRY_S)
@@ -250,7 +256,7 @@ class Peers:
             raise Timeout("the gateway does not receive the messages of other gateways") from None
 
 
-def _fail(batch: Sequence[_Unsent], error: ZkvError) -> None:
+def _fail(batch: Sequence[_Unsent], error: Exception) -> None:
     for one in batch:
         if not one.result.done():
             one.result.set_exception(error)

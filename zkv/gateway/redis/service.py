@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 
 from zkv.client.aio import AsyncClient
 from zkv.gateway.access.access import Access
+from zkv.gateway.background import keep_running
 from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.connection import RedisConnection, Start
 from zkv.gateway.redis.data.store import Rows
@@ -105,7 +106,7 @@ class RedisService:
 
     async def start(self) -> None:
         """Begin to delete abandoned rows and to finish flushes. Tables are created with the first write."""
-        self._tasks = [asyncio.create_task(self._sweeper.run()), asyncio.create_task(self._drops.run())]
+        self._tasks = [keep_running("redis", self._sweeper.run), keep_running("redis", self._drops.run)]
         self._has_peers = False
 
     def connection(self, listener: Listener) -> asyncio.Protocol:

@@ -1,0 +1,38 @@
+"""A bug in work that runs in its own task is logged, and leaves no client without a reply."""
+
+import asyncio
+
+import pytest
+
+from zkv.gateway import background
+from zkv.gateway.redis.groups import Group
+from zkv.gateway.redis.key_queues import KeyQueues
+
+
+def test_work_begins_again_after_an_unexpected_error(monkeypatch, caplog):
+    monkeypatch.setattr(background, "_PAUSE_S", 0.0)
+    divisors = [1, 0]
+
+    async def work():
+        1 / divisors.pop()
+
+    async def run():
+        await background.keep_running("redis", work)
+
+    asyncio.run(run())
+    assert (divisors, ["redis: unexpected error" in line for line in caplog.messages]) == ([], [True])
+
+
+def test_commands_that_wait_for_a_key_get_the_error_of_their_commit():
+    async def commit(groups):
+        raise KeyError("a bug")
+
+    async def run():
+        queues = KeyQueues(commit)
+        await queues.lock("a")
+        replies = queues.join("a", Group([], version=2))
+        queues.release("a", None)
+        await replies
+
+    with pytest.raises(KeyError):
+        asyncio.run(run())

@@ -2,12 +2,13 @@
 
 import json
 import random
+import re
 from contextlib import closing, suppress
 from http.client import HTTPException, HTTPResponse
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from tests.fuzz.gateways.links import WAITING_S, Fault, FuzzLink, send_and_close
+from tests.fuzz.gateways.links import WAITING_S, Fault, FuzzLink, send_and_close, without_bug
 from tests.fuzz.gateways.mutations import TEXTS, Trees, damaged
 
 
@@ -72,6 +73,7 @@ _COURSE = (
 _METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS", "TRACE")
 _HEADERS = {name: value for one in _SAMPLES for name, value in (one.headers or {}).items()}
 _HEADERS |= {"Host": "[::1", "Connection": "close, Upgrade", "Upgrade": "h2c", "Expect": "nothing"}
+_WAITS = re.compile(rb"wait|/watch|/events|Bearer")  # a wrong login is answered late
 _ARGUMENTS = {name: value for one in _SAMPLES for name, value in (one.query or {}).items()}
 
 
@@ -97,7 +99,11 @@ class HttpRequests:
                 self._ask(port, _encoded(rng, Sample("DELETE", sample.path.replace("default", "gone"))))
         for _ in range(20):
             first, second, other = (_encoded(rng, one) for one in rng.choices(samples, k=3))
-            send_and_close(port, damaged(rng, first + second, other), self._sent)
+            data = damaged(rng, first + second, other)
+            send_and_close(port, data, self._sent, waits=bool(_WAITS.search(data)))
+        pipeline = [one for sample in rng.choices(samples, k=30) if not _WAITS.search(one := _encoded(rng, sample))]
+        if send_and_close(port, b"".join(pipeline), self._sent).count(b"\r\nDate: ") != len(pipeline):
+            raise Fault("the number of responses is not that of the requests of a pipeline")
 
     def _changed(self, rng: random.Random, sample: Sample) -> Sample:
         kind, query, headers = rng.random(), sample.query or {}, sample.headers or {}
@@ -119,7 +125,8 @@ class HttpRequests:
         return sample._replace(method=rng.choice([one for one in _METHODS if one != "DELETE" or "keys" in sample.path]))
 
     def _ask(self, port: int, request: bytes) -> None:
-        waits = b"wait" in request.partition(b"\r\n\r\n")[0]
+        head = request.partition(b"\r\n\r\n")[0]
+        waits = bool(_WAITS.search(head)) or b"Authorization" in head
         with closing(FuzzLink(port, self._sent)) as link, closing(HTTPResponse(link.socket)) as response:
             with suppress(ConnectionError):  # the response to a large request can come before its end
                 link.send(request)
@@ -131,6 +138,11 @@ class HttpRequests:
                     raise Fault(f"a request has no response: {error!r}") from None
             if response.status == 500:
                 raise Fault(f"status 500: {response.read(500)!r}")
+            if not waits and not head.startswith(b"HEAD"):
+                try:
+                    without_bug(response.read())
+                except HTTPException as error:
+                    raise Fault(f"a response is incomplete: {error!r}") from None
 
 
 def _text(rng: random.Random, valid: str) -> str:

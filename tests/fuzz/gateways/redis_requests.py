@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from tests.differential.redis_servers import CLOSED, Client, Reply
-from tests.fuzz.gateways.links import WAITING_S, Fault, FuzzLink, send_and_close
+from tests.fuzz.gateways.links import Fault, FuzzLink, send_and_close
 from tests.fuzz.gateways.mutations import TEXTS, damaged
 from tests.scenarios import recorded
 from tests.scenarios.redis_script import words_of
@@ -39,12 +39,15 @@ class RedisRequests:
         commands = [one for words in case for one in self._variants(rng, words, share)]
         if rng.random() < 0.2:
             commands = [[b"MULTI"], *commands, [b"EXEC"]]
+        if rng.random() < 0.5:
+            self._pipeline(rng, [one for one in commands if not _is_among(one, _WAITING | _CLOSING | _UNCOUNTED)])
         while commands:
             with closing(FuzzLink(self._port, self._sent)) as link:
                 commands = self._play(Client(link, rng.choice((2, 3))), commands)
         for _ in range(10):
             data = b"".join(_encoded(rng, words) for words in rng.choices(case, k=3))
-            send_and_close(self._port, damaged(rng, data, _encoded(rng, rng.choice(self._commands))), self._sent)
+            data = damaged(rng, data, _encoded(rng, rng.choice(self._commands)))
+            send_and_close(self._port, data, self._sent, waits=b"debug" in data.lower())
         with closing(FuzzLink(self._port, self._sent)) as link:
             Client(link).ask_all([["FLUSHDB"], ["FUNCTION", "FLUSH"]])
 
@@ -74,12 +77,19 @@ class RedisRequests:
                 words += rng.choice(self._commands)[rng.randrange(1, 4) :]
         return words
 
+    def _pipeline(self, rng: random.Random, commands: list[Words]) -> None:
+        """Send all commands before the first reply is read."""
+        with closing(FuzzLink(self._port, self._sent)) as link:
+            replies = Client(link, rng.choice((2, 3))).ask_all([*commands, [b"RESET"], [b"ECHO", _MARKER]])
+        if replies[-1] != Reply("$", _MARKER):
+            raise Fault("the number of replies is not that of the commands of a pipeline")
+
     def _play(self, client: Client, commands: list[Words]) -> list[Words]:
         """Returns the commands that are left for another connection."""
         for at, words in enumerate(commands):
             if _is_among(words, _WAITING | _CLOSING):
-                client.link.socket.settimeout(WAITING_S)
-                _reply_or_none(client, words)
+                client.send([words])
+                client.link.end(waits=words[0].lower() == b"debug")
                 return commands[at + 1 :]
             if _is_among(words, _UNCOUNTED):
                 rest = [one for one in commands[at : at + 12] if not _is_among(one, _WAITING | _CLOSING)]

@@ -1,6 +1,7 @@
 """Sends damaged requests to a gateway process, which has 1 GB of memory. Exits with 1 after a fault.
 
-A fault is a missing reply, an unexpected error in the log, a stall of the event loop, or the end of a process.
+A fault is a missing reply, a connection that stays open after the end of its input, an unexpected error in a reply or
+in the log, a stall of the event loop, or the end of a process.
 Each round has its own seed, and a fault names it.
 
 python -m tests.fuzz.gateways.run --seconds 1200 redis mongodb http      # this long for each protocol

@@ -77,7 +77,7 @@ def test_a_slow_script_keeps_its_keys_for_its_second_run(loop, clock):
 
     async def run():
         await locks.lock()
-        with locks.running():
+        with locks:
             while queues.waiting:
                 await asyncio.sleep(0.001)
             clock.now_s += 1

@@ -85,12 +85,12 @@ class Executor:
 
         The commands of a pipeline after PIPELINE_REPLY_BYTES of replies are not executed, and have no reply.
         """
-        if sum([len(call.arguments) for call in group.calls]) > BATCH_OPERATIONS_MAX:
+        if group.arguments > BATCH_OPERATIONS_MAX:
             await in_slices(Group.list_keys, group)
         else:
             group.list_keys()
         keys = _lock_order(group.keys)
-        if not any(call.command.flags & RUNS_SCRIPT for call in group.calls):
+        if not group.flags & RUNS_SCRIPT:
             return await self._wait_for_keys(self._queues, keys, group)
         named = [one for call in group.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
         try:
@@ -106,7 +106,7 @@ class Executor:
 
     async def _wait_for_keys(self, queues: KeyQueues, keys: Sequence[Hashable], group: Group) -> list[Reply]:
         """Commit the group when no other command of the queues changes its keys."""
-        if not any(call.command.writes for call in group.calls):
+        if not group.writes:
             return (await queues.commit([group]))[0]
         locked: list[Hashable] = []
         try:
@@ -124,8 +124,7 @@ class Executor:
 
     async def _commit_scripts(self, groups: Sequence[Group]) -> list[list[Reply]]:
         """Commit groups with scripts when no other command changes their keys."""
-        writes = any(call.command.writes for group in groups for call in group.calls)
-        locks = ScriptLocks(self._queues, _lock_order({key for one in groups for key in one.keys} if writes else ()))
+        locks = ScriptLocks(self._queues, _lock_order({key for one in groups if one.writes for key in one.keys}))
         try:
             await locks.lock()
             return await self._commit(groups, locks)
@@ -188,7 +187,7 @@ class Executor:
         except ZkvError as error:
             for group, outcome in zip(groups, outcomes, strict=True):
                 reply = error_reply(error)
-                if any(call.command.writes for call in group.calls):
+                if group.writes:
                     reply = RedisError(
                         f"UNKNOWN zkv: {error.what}; the writes were done, but perhaps no message was sent"
                     )
@@ -196,8 +195,8 @@ class Executor:
                     outcome.replies[place] = reply
 
     def _used_rows(self, groups: Sequence[Group]) -> UsedRows:
-        calls = [call for group in groups for call in group.calls]
-        if not any(call.command.writes for call in calls):
+        calls = groups[0].calls if len(groups) == 1 else [call for group in groups for call in group.calls]
+        if not groups[0].writes:  # only groups that write share a commit
             used = UsedRows(None, self._new_keys, ("", 0))
         else:
             name = calls[0].command.name
@@ -228,7 +227,7 @@ class Executor:
 
     async def _script_outcomes(self, groups: Sequence[Group], locks: ScriptLocks, view: View) -> list[_Outcome]:
         used = ViewMemory(view)
-        with locks.running():
+        with locks:
             outcomes = [await self._script_outcome(view, group, used) for group in groups]
         await locks.ended()
         return outcomes

@@ -37,6 +37,11 @@ class Group:
         is_transaction: bool = False,
     ) -> None:
         self.calls = calls
+        self.writes, self.flags, self.arguments = False, 0, 0  # of all commands together
+        for command, arguments, _ in calls:
+            self.writes |= command.writes
+            self.flags |= command.flags
+            self.arguments += len(arguments)
         self.keys: dict[RowAddress, None] = {}  # see `list_keys`
         self.version = version
         self.rights = rights

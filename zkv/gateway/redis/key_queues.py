@@ -7,8 +7,8 @@ commit checks the versions of its rows.
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from zkv.errors import Unavailable, ZkvError
@@ -105,6 +105,7 @@ class ScriptLocks:
         self._keys = keys
         self._locked: list[Hashable] = []
         self._began_s = 0.0  # of the last run
+        self._timer: asyncio.TimerHandle | None = None
         self.hold_s = limits.SCRIPT_HOLD_S
 
     async def lock(self) -> None:
@@ -119,16 +120,14 @@ class ScriptLocks:
         for key in locked:
             self._queues.release(key, outage)
 
-    @contextmanager
-    def running(self) -> Iterator[None]:
+    def __enter__(self) -> None:
         """The scripts run, or wait for a worker."""
         self._began_s = machine.monotonic_s()
-        timer = asyncio.get_running_loop().call_later(self.hold_s, self.release) if self._locked else None
-        try:
-            yield
-        finally:
-            if timer is not None:
-                timer.cancel()
+        self._timer = asyncio.get_running_loop().call_later(self.hold_s, self.release) if self._locked else None
+
+    def __exit__(self, *error: object) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
 
     async def ended(self) -> None:
         """The scripts have returned. Wait for the keys if they were released."""

@@ -110,11 +110,11 @@ def _executor(lua: Any, ask: m.Ask) -> Callable[..., tuple[bool, Any]]:
     def execute(version: int, *words: Any) -> tuple[bool, Any]:
         """(whether the script must end, the reply of the command)."""
         try:
-            answer = ask(m.Command([_argument(word) for word in words], version))
+            answer = ask(m.Command([word if type(word) is bytes else _argument(word) for word in words], version))
         except RedisError as error:
             answer = m.Answer({b"err": str(error).encode()})
         value = answer.value
-        return answer.is_aborted, lua.table_from(value, recursive=True) if isinstance(value, list | dict) else value
+        return answer.is_aborted, lua.table_from(value, recursive=True) if isinstance(value, (list, dict)) else value
 
     return execute
 

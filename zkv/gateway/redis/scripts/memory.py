@@ -26,7 +26,8 @@ class ViewMemory:
     def count(self, words: list[bytes], *, keeps_words: bool) -> None:
         """A command has run. `keeps_words`: it can have added its arguments to a collection or to the messages."""
         view = self._view
-        new_keys, self._keys = view.key_count - self._keys, view.key_count
+        new_keys = view.key_count - self._keys
+        self._keys += new_keys
         if new_keys or (keeps_words and not view.assigned):
             self.bytes += _KEY_BYTES * new_keys + ITEM_BYTES * len(words) + sum(map(len, words))
         for entry in view.assigned:  # a short command can make a large value, as SETRANGE and COPY do

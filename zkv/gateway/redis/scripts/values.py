@@ -24,9 +24,9 @@ class LuaValues:
         self._left -= ITEM_BYTES + (len(reply) if type(reply) is bytes else 0)
         if self._left < 0:
             raise TooLargeForLua
+        if isinstance(reply, (bytes, int)):
+            return reply
         match reply:
-            case bytes() | int():
-                return reply
             case None | NullArray():
                 return None if self._is_new else False
             case float():

@@ -157,7 +157,7 @@ class WorkerProcess(asyncio.Protocol):
             message = m.decode_in_gateway(memoryview(data)[m.HEADER.size :])
         except (ValueError, msgspec.DecodeError, RecursionError):
             raise WorkerFailed("it has sent a damaged message") from None
-        if not isinstance(message, m.Command | m.NeedSource):
+        if not isinstance(message, m.Question):
             self.used_s += reported_s if reported_s >= 0 else self._left_s  # also for nan
             self._outcome.set_result(message)
         elif self.used_s > min(self._left_s, limits.SCRIPT_COMMANDS_S_MAX):

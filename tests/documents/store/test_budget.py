@@ -264,6 +264,8 @@ NAN = bson.Decimal128("sNaN")
 ODD: dict[str, tuple[Operation, int]] = {
     "many indexes": (lambda shop: shop.client.create_indexes(USERS, [{"key": {f"f{n}": 1}} for n in range(201)]), 67),
     "wide index": (lambda shop: shop.client.create_indexes(USERS, [{"key": {f"f{n}": 1 for n in range(65)}}]), 13103),
+    "count": (lambda shop: shop.client.count(USERS, {"$or": ["a"]}), 2),
+    "explain": (lambda shop: shop.client.explain(USERS, {"find": "users", "filter": {"_id": {"$in": 1}}}), 2),
     "long path": (find(filter={".".join("a" * 5_000): 1}), 15),
     "long position": (update({"$set": {"a." + "9" * 5_000: 1}}), 34),
     "many stages": (aggregate(*[{"$skip": 1}] * 1_001), 7749501),

@@ -100,7 +100,7 @@ class MongoRequests:
                 command |= {"lsid": session} if given.get("lsid") == _SESSION else {}
                 command |= {"getMore": self._cursor} if "getMore" in given else {}
                 for _ in range(4 if rng.random() < share else 0):
-                    self._ask(link, self._trees.changed(rng, command))
+                    self._ask(link, self._trees.changed(rng, _variant(rng, command)))
                 self._ask(link, command)
             self._ask(link, {"killAllSessions": [], "$db": "admin"})
             self._ask(link, {"dropDatabase": 1, "$db": "test"} if rng.random() < 0.05 else {"drop": "c", "$db": "test"})
@@ -131,6 +131,15 @@ class MongoRequests:
                 raise Fault(f"an internal error: {error['errmsg']}")
         if "cursor" in reply and reply["cursor"]["id"]:
             self._cursor = reply["cursor"]["id"]
+
+
+def _variant(rng: random.Random, command: Document) -> Document:
+    """Sometimes another command with the same filter, or the explanation of the command."""
+    kind, database = rng.random(), {"$db": command["$db"]}
+    if "find" in command and kind < 0.2:
+        name, query = command["find"], {"query": command.get("filter", {})}
+        return ({"count": name} if kind < 0.1 else {"distinct": name, "key": "a"}) | query | database
+    return {"explain": command, "verbosity": "queryPlanner"} | database if kind > 0.95 else command
 
 
 def _message(operation: int, content: bytes) -> bytes:

@@ -23,12 +23,12 @@ def count(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
         found = yield from _total(state, namespace, query)
         left = max(0, found - query.skip)
         return min(left, query.limit) if query.limit else left
+    matches = Matches(state, namespace, query._replace(sort={}))
     if not query.skip and not query.limit:
         nothing: int | None = 0
-        entries = yield from read_checked(state.catalogue, namespace, partial(_count_entries, state, query), nothing)
+        entries = yield from read_checked(state.catalogue, namespace, partial(_count_entries, state, matches), nothing)
         if entries is not None:
             return entries
-    matches = Matches(state, namespace, query)
     return (yield from matches.at_one_moment(partial(_count_matches, matches)))
 
 
@@ -57,9 +57,9 @@ def _count_matches(matches: Matches) -> Steps[int]:
     return found
 
 
-def _count_entries(state: StoreState, query: Query, opened: OpenCollection) -> Steps[int | None]:
+def _count_entries(state: StoreState, matches: Matches, opened: OpenCollection) -> Steps[int | None]:
     """Count by the entries of an index alone; None if none expresses the filter completely."""
-    plan = query._replace(sort={}).plan(opened.collection)
+    plan = matches.plan_for(opened.collection)
     if plan.by_index is None or not plan.is_exact:
         return None
     opened.index = plan.by_index
@@ -77,7 +77,7 @@ def _entries_in(state: StoreState, plan: Plan, opened: OpenCollection) -> Steps[
 def _total(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
     def read(opened: OpenCollection) -> Steps[int]:
         if query.hint:
-            query.plan(opened.collection)  # raises if there is no such index
+            Matches(state, namespace, query).plan_for(opened.collection)  # raises if there is no such index
         return at_one_moment(state, opened, partial(_sum_of_counts, state, opened), (COUNT,))
 
     return read_checked(state.catalogue, namespace, read, 0)

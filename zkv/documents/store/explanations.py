@@ -16,7 +16,8 @@ from zkv.documents.store.state import StoreState
 def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
     """The plan of a query. `executes`: also read the documents and count them."""
     collection = yield from state.catalogue.current(namespace)
-    stage = _stages(query.plan(collection), query) if collection is not None else {"stage": "EOF"}
+    matches = Matches(state, namespace, query)
+    stage = _stages(matches.plan_for(collection), query) if collection is not None else {"stage": "EOF"}
     result: Document = {
         "queryPlanner": {
             "namespace": str(namespace),
@@ -26,7 +27,7 @@ def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: 
         }
     }
     if executes:
-        result["executionStats"] = yield from _execute(state, namespace, query)
+        result["executionStats"] = yield from _execute(state, matches)
     return result
 
 
@@ -45,9 +46,8 @@ def query_of(command: Mapping[str, Any]) -> Query:
     raise DocumentError(f"cannot explain the command {name}", Code.CommandNotSupported)
 
 
-def _execute(state: StoreState, namespace: Namespace, query: Query) -> Steps[Document]:
+def _execute(state: StoreState, matches: Matches) -> Steps[Document]:
     started_ms = state.environment().now_ms
-    matches = Matches(state, namespace, query)
     returned = 0
     while not matches.is_finished:
         returned += len((yield from matches.next_page()))

@@ -48,10 +48,6 @@ class Query(NamedTuple):
             return compile_collated_filter(self.filter, self.collation)
         return compile_filter(self.filter, self.variables)
 
-    def plan(self, collection: Collection) -> Plan:
-        """How to read the documents. Raises DocumentError."""
-        return make_plan(collection, self.filter, self.sort, self.hint, self.collation)
-
     def compile_sort(self) -> SortKey | None:
         """Compile the order; None: any. Raises DocumentError."""
         if not self.sort:
@@ -87,6 +83,11 @@ class Matches:
         if self._filter is None:
             self._filter = self._query.compile_filter()
         return self._filter
+
+    def plan_for(self, collection: Collection) -> Plan:
+        """How to read the documents. It needs a valid filter, as the constructor has checked. Raises DocumentError."""
+        query = self._query
+        return make_plan(collection, query.filter, query.sort, query.hint, query.collation)
 
     def require_source(self, collection: Collection) -> Steps[None]:
         """For a writer of the documents: raise unless `collection` is the one that they were read from.
@@ -141,7 +142,7 @@ class Matches:
             return [(yield from consume())]
 
         def read(opened: OpenCollection) -> Steps[list[T]]:
-            self.plan = self._query.plan(opened.collection)
+            self.plan = self.plan_for(opened.collection)
             return at_one_moment(self._state, opened, partial(attempt, opened), kinds, self._needs_moment)
 
         nothing: list[T] = []

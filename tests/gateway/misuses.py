@@ -155,6 +155,12 @@ def redis_large_executions_of_many_connections(m: Misuser) -> None:
 
 
 @misuse
+def redis_long_replies_of_many_connections(m: Misuser) -> None:
+    m.redis.set("middle", b"x" * 10_000)
+    m.ask(m.gateway.redis_port, command("MGET", *["middle"] * 6_000), connections=40)
+
+
+@misuse
 def redis_large_transactions_of_many_connections(m: Misuser) -> None:
     for one in range(12):
         growing = b"".join(command("SETRANGE", f"grown{one}-{other}", MB - 1, "x") for other in range(120))

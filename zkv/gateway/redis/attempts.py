@@ -9,7 +9,6 @@ keeps each row as it first saw it, and the commit requires the versions of all r
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from traceback import clear_frames
 from types import CoroutineType
 from typing import Any, Final, Generic, TypeVar, cast
 
@@ -75,7 +74,7 @@ class Attempts(Generic[T]):
         while True:
             if used.charge.size:
                 self._close_view()
-            view = result = writes = None  # their memory is not counted any more
+            view = self._view = result = writes = None  # their memory is not counted any more
             while used.wanted:
                 await self._load()
             view = self._view = View(used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
@@ -113,13 +112,16 @@ class Attempts(Generic[T]):
         if error is not None:
             self._used.restart()
         while error is not None:
-            clear_frames(error.__traceback__)
-            error = error.__context__
+            error = error.with_traceback(None).__context__
+
+    @property
+    def reply_bytes(self) -> int:
+        """The size of the replies of the last execution."""
+        return 0 if self._view is None else self._view.reply_bytes
 
     def _close_view(self) -> None:
         if self._view is not None:
             self._view.close()
-        self._view = None
 
     def version(self, address: RowAddress, *, after_commit: bool) -> int:
         """The version of a row before or after the commit; 0: there is no row, or it is not known."""

@@ -163,6 +163,7 @@ class Executor:
         is_last = True  # otherwise the commit can have an element that the blocked command has not seen
         for group, outcome in zip(reversed(groups), reversed(outcomes), strict=True):
             group.memory, group.is_refused = outcome.memory, outcome.is_refused
+            group.reply_bytes = attempts.reply_bytes // len(groups)
             if outcome.replies and isinstance(blocked := outcome.replies[0], Blocked):
                 addresses = [RowAddress(group.calls[0].database, head_key(key)) for key in blocked.keys]
                 group.awaited = {address: attempts.version(address, after_commit=is_last) for address in addresses}

@@ -49,6 +49,7 @@ class Group:
         self.is_transaction = is_transaction
         self.is_last_attempt = is_transaction
         self.is_refused = False  # the only reply is that of the whole transaction: a changed key, or an error
+        self.reply_bytes = 0  # about the size of the replies
         self.outage: ZkvError | None = None  # the cluster did not reply
         self.memory: dict[object, object] = {}  # see Context.memory
         self.runner: Runner | None = None  # if a command has the flag RUNS_SCRIPT

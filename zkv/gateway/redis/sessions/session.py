@@ -6,6 +6,7 @@ from functools import cache
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
+from zkv.budget import Charge
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
@@ -21,6 +22,7 @@ from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions.databases import Databases
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Words
 from zkv.gateway.redis.turns import computed
+from zkv.limits import SMALL_WORK_BYTES
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
@@ -89,6 +91,7 @@ class Session:
         rights: Rights,
     ) -> None:
         self.executor = executor
+        self._replies = Charge()  # while they are encoded
         self.channels = channels
         self.relay = relay
         self.info = info
@@ -177,6 +180,7 @@ class Session:
     def end(self) -> None:
         """The connection is closed."""
         self.close()
+        self._replies.set(0)
         self.sessions.remove(self.number)
 
     def review_rights(self) -> None:
@@ -204,6 +208,8 @@ class Session:
             reply = error
         if isinstance(reply, (list, dict)):
             return (await computed(self._encoded, [reply]))[0]
+        if self._replies.size:
+            self._replies.set(0)
         return b"" if reply is NO_REPLY else encode(reply, self.version)
 
     def calls_together(self, pipeline: Iterable[Words | RedisError]) -> list[Call]:
@@ -232,11 +238,21 @@ class Session:
     async def handle_together(self, calls: Sequence[Call]) -> list[bytes]:
         """Execute commands with one commit and return the bytes of their replies. After large ones, it stops early."""
         self.command = calls[-1].command.name
-        replies = await self.executor.execute(Group(calls, version=self.version, rights=self.rights))
+        replies = await self.execute(Group(calls, version=self.version, rights=self.rights))
         return await computed(self._encoded, replies)
 
+    async def execute(self, group: Group) -> list[Reply]:
+        """See Executor.execute. Large replies count for the process until they are encoded."""
+        replies = await self.executor.execute(group)
+        if group.reply_bytes > SMALL_WORK_BYTES:
+            self._replies.set(2 * group.reply_bytes)  # it has taken effect, so it cannot be refused
+        return replies
+
     def _encoded(self, replies: Sequence[Reply]) -> list[bytes]:
-        return [encode(reply, self.version) for reply in replies]
+        encoded = [encode(reply, self.version) for reply in replies]
+        if self._replies.size:
+            self._replies.set(0)
+        return encoded
 
     async def _dispatch(self, words: Words) -> Reply:
         try:
@@ -284,7 +300,7 @@ class Session:
     async def _execute_until_ready(self, call: Call) -> Reply:
         """Execute one command. A blocking one is repeated when one of its keys has changed."""
         group = Group([call], version=self.version, rights=self.rights)
-        (reply,) = await self.executor.execute(group)
+        (reply,) = await self.execute(group)
         if not isinstance(reply, Blocked):
             return reply
         loop = asyncio.get_running_loop()
@@ -296,7 +312,7 @@ class Session:
                 return NO_REPLY
             self.rights.require(call.command, call.database)  # it can have waited long
             group.is_last_attempt = loop.time() >= deadline
-            (reply,) = await self.executor.execute(group)
+            (reply,) = await self.execute(group)
         return reply
 
     async def _wait(self, versions: Versions, left_s: float) -> None:

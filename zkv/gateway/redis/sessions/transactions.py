@@ -40,7 +40,7 @@ async def _exec(session: Session, words: Words) -> Reply:
     for database in dict.fromkeys([address.database for address in watched]):
         session.rights.require_read(database)
     group = Group(calls, version=session.version, rights=session.rights, watched=watched, is_transaction=True)
-    replies = await session.executor.execute(group)
+    replies = await session.execute(group)
     return replies[0] if group.is_refused else replies
 
 

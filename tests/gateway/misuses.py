@@ -179,7 +179,7 @@ def redis_costly_commands(m: Misuser) -> None:
 def redis_endless_scripts(m: Misuser) -> None:
     m.ask(m.gateway.redis_port, command("EVAL", "while 1 do pcall(function() while 1 do end end) end", 0))
     m.ask(m.gateway.redis_port, command("EVAL", "return string.find(('a'):rep(99), ('a*'):rep(30) .. 'b')", 0))
-    m.ask(m.gateway.redis_port, command("EVAL", "while 1 do redis.call('get', 'k') end", 0))
+    m.ask(m.gateway.redis_port, command("EVAL", "while 1 do redis.call('get', KEYS[1]) end", 1, "k"))
 
 
 @misuse

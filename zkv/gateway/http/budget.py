@@ -1,13 +1,9 @@
 """Counts the bytes that requests collect for their replies, before these are built."""
 
-import asyncio
-
 from zkv.budget import PROCESS, Charge, no_memory
 from zkv.errors import TooLarge, ZkvError
 from zkv.gateway.http import limits
-
-_TURN_BYTES = 256 * 1024
-_PAUSE_S = 0.003  # before a large value: a request of another client needs several turns of the event loop
+from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
 
 
 class SharedBudget:
@@ -15,7 +11,7 @@ class SharedBudget:
 
     def __init__(self) -> None:
         self.charge = Charge()
-        self.turns = asyncio.Lock()
+        self.turns = LargeReplies()
 
 
 class Budget:
@@ -34,10 +30,9 @@ class Budget:
     async def before_work(self, size: int) -> None:
         """Call it before encoding so many bytes. If that makes much work in a row, other clients are served first."""
         self._turn_bytes += size
-        if self._turn_bytes > _TURN_BYTES:
+        if self._turn_bytes > LARGE_BYTES:
             self._turn_bytes = 0
-            async with self._shared.turns:
-                await asyncio.sleep(_PAUSE_S if size > _TURN_BYTES else 0)
+            await self._shared.turns.turn(size)
 
     def release(self) -> None:
         """Count from zero again."""

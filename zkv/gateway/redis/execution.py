@@ -13,6 +13,7 @@ from zlib import crc32
 
 from zkv.documents.meter import tick
 from zkv.errors import Overloaded, StorageError, Timeout, Unavailable, ZkvError
+from zkv.gateway.large_replies import LargeReplies
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.attempts import Attempts
 from zkv.gateway.redis.commands.flags import BLIND, RUNS_SCRIPT
@@ -56,6 +57,7 @@ class Executor:
     def __init__(self, rows: Rows, relay: Relay, subscribers: Callable[[Message], int], lua: Lua) -> None:
         self.rows = rows
         self.recent = RecentRows()
+        self.large_replies = LargeReplies()
         self._relay = relay
         self._subscribers = subscribers
         self._new_keys = NewKeys()

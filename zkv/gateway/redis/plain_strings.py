@@ -16,6 +16,7 @@ from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, Reply
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, unpack_row
 from zkv.errors import Conflict, NoSuchTable, NotPossible, ZkvError
+from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import ClusterRows, RowReader
 from zkv.gateway.redis.data import rows as r
@@ -141,6 +142,7 @@ class PlainStrings:
         self._rows = rows or ClusterRows(client)
         self._groups: dict[str, WriteGroups] = {}  # by table
         self._total = Charge()
+        self._large_replies = LargeReplies()
 
     def start(self, database: int, version: int, pipeline: Iterable[Words | RedisError]) -> PlainBatch | None:
         """Start GETs, or SETs. None: the first command needs an execution. `version`: of the protocol.
@@ -205,6 +207,9 @@ class PlainStrings:
             rows = await self._client.ask(request, timeout_s=limits.REQUEST_S)
             if reader.replies > 1 and not reader.is_full and not await self._are_unchanged(database, rows):
                 return None
+            first, size = _first_rows([rows[key] for key in keys])
+            if size > LARGE_BYTES and not reader.is_full:
+                await self._large_replies.turn(size)
         except ZkvError as error:
             error.results = {}  # its traceback keeps it until a garbage collection
             if not reader.is_full:
@@ -213,18 +218,21 @@ class PlainStrings:
             reader.close()
         if reader.is_full:
             return []
-        return _replies(_first_rows([rows[key] for key in keys]), null)
+        return _replies(first, null)
 
     async def _are_unchanged(self, database: int, rows: Mapping[bytes, bytes | None]) -> bool:
         versions = {RowAddress(database, key): unpack_row(row).version if row else 0 for key, row in rows.items()}
         return await self._rows.hold(versions)
 
 
-def _first_rows(rows: list[bytes | None]) -> list[bytes | None]:
-    """The rows up to the first that exceeds the size of a reply. Many GETs can ask for the same one."""
-    if sum(map(len, filter(None, rows))) <= limits.PLAIN_REPLY_BYTES:
-        return rows
-    return rows[: bisect([*accumulate([len(row or b"") for row in rows])], limits.PLAIN_REPLY_BYTES) + 1]
+def _first_rows(rows: list[bytes | None]) -> tuple[list[bytes | None], int]:
+    """The rows up to the first that exceeds the size of a reply, and their size. Many GETs can ask for the same one."""
+    size = sum(map(len, filter(None, rows)))
+    if size <= limits.PLAIN_REPLY_BYTES:
+        return rows, size
+    sizes = [*accumulate([len(row or b"") for row in rows])]
+    last = bisect(sizes, limits.PLAIN_REPLY_BYTES)
+    return rows[: last + 1], sizes[last]
 
 
 def is_get(words: Words | RedisError) -> bool:

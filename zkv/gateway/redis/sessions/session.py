@@ -7,6 +7,7 @@ from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
 from zkv.budget import Charge
+from zkv.gateway.large_replies import LARGE_BYTES
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
@@ -22,7 +23,6 @@ from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions.databases import Databases
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Words
 from zkv.gateway.redis.turns import computed
-from zkv.limits import SMALL_WORK_BYTES
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
@@ -244,8 +244,9 @@ class Session:
     async def execute(self, group: Group) -> list[Reply]:
         """See Executor.execute. Large replies count for the process until they are encoded."""
         replies = await self.executor.execute(group)
-        if group.reply_bytes > SMALL_WORK_BYTES:
+        if group.reply_bytes > LARGE_BYTES:
             self._replies.set(2 * group.reply_bytes)  # it has taken effect, so it cannot be refused
+            await self.executor.large_replies.turn(group.reply_bytes)
         return replies
 
     def _encoded(self, replies: Sequence[Reply]) -> list[bytes]:

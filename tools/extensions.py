@@ -27,7 +27,7 @@ _HOT: Final = (
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
-    r"node/merge/|/(changefeeds|users|leases|snapshots)/|^zkv/client/(async_|transaction|locks|runners)"
+    r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_"
     r"|client/(\w*queues|\w*tables|codecs)\b"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|replica_lifecycle|restart|settings|snapshot_requests)\.py"
 )
@@ -47,11 +47,15 @@ _CALLED: Final = (
     "client/aio.py",
     "client/arguments.py",
     "client/async_metering.py",  # inherits from a class that is not compiled
+    *("core/client/calls.py", "client/client.py", "client/documents.py", "client/twins.py"),  # they make methods
+    *("client/leases.py", "client/locks.py", "client/async_locks.py", "client/renewal.py", "client/runners.py"),
+    *("client/transaction.py", "client/async_transaction.py", "core/client/transactions/writes.py"),
     "client/pipeline.py",
     "core/client/operations.py",
     "core/client/admin.py",
     "core/client/durations.py",
     "core/client/changefeeds/cursor.py",
+    *("core/client/paging.py", "core/client/read_views/reading.py"),  # their heirs are iterators
     "core/client/scan.py",
     "core/client/transactions/open_snapshot.py",
     "net/keys.py",

@@ -152,6 +152,12 @@ class CodecError(InvalidRequest):
         self.key = key
 
 
+class Forked(InvalidRequest):
+    """A forked child uses a future, lock, lease, iterator, snapshot or transaction of its parent. Nothing is sent."""
+
+    advice = "create it in the child; the client itself works there"
+
+
 class StorageError(ZkvError):
     """A process cannot use its data directory: it is damaged, locked or of another owner, or a flush failed."""
 

@@ -11,7 +11,7 @@ from zkv.client.async_locks import AsyncLock
 
 @pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="no clock counts suspended time")
 def test_time_of_a_lock_passes_while_the_machine_is_suspended(monkeypatch: pytest.MonkeyPatch) -> None:
-    lock = AsyncLock(FakeClient(), "job", ttl_s=600, wait_s=0, table="default")  # type: ignore[arg-type]  # a fake
+    lock = AsyncLock(FakeClient().ask, "job", ttl_s=600, wait_s=0, table="default")  # type: ignore[arg-type]  # a fake
     assert asyncio.run(lock.acquire())
     assert lock.remaining_s > 0
     resumed_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME) + 600 * 10**9

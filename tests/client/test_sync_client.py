@@ -143,12 +143,6 @@ def raised_in_a_child(call: Callable[[], object]) -> str:
         return raised.read()
 
 
-def test_forked_child_must_connect_again(client: zkv.Client) -> None:
-    client.put("k", "v")
-    assert "fork" in raised_in_a_child(lambda: client.get("k"))
-    assert client.get("k") == b"v"
-
-
 def test_forked_child_can_leave_inherited_pipeline(server: FakeServer, client: zkv.Client) -> None:
     server.fault = lambda address, group: REPLY_LOST
     pipeline = client.pipeline()

@@ -106,24 +106,6 @@ def usual_call_s(adapter: Adapter, server: FakeServer) -> float:
 # Fork -----------------------------------------------------------------------------------------------------------------
 
 
-def test_forked_child_gets_error_and_parent_goes_on(adapter: Adapter, server: FakeServer) -> None:
-    adapter.call("increment", "n")
-
-    def increment() -> None:
-        if isinstance(adapter, SyncAdapter):
-            adapter.client.increment("n")
-        else:
-            asyncio.run(adapter.client.increment("n"))
-
-    def use() -> None:
-        with pytest.raises(zkv.InvalidRequest, match="fork") as error:
-            increment()
-        assert error.value.effect == "none"
-
-    assert run_in_child(use) == 0
-    assert adapter.call("increment", "n") == 2
-
-
 @pytest.mark.parametrize("forget", [False, True], ids=["closes", "forgets"])
 def test_forked_child_that_drops_client_does_not_delay_parent(
     adapter: Adapter, server: FakeServer, forget: bool

@@ -49,7 +49,7 @@ def test_arguments_of_other_types_are_refused(shop: Shop, call: Callable[[Any], 
         (lambda users: users.find(None, None, None, skip=-1), "skip must be a whole number from 0 on, not -1"),
         (lambda users: users.find(None, None, None, limit="a"), "limit must be a whole number from 0 on, not 'a'"),
         (lambda users: users.count_documents({}, skip=0, limit=-1), "limit must be a whole number from 0 on, not -1"),
-        (lambda users: users.distinct(5, None), "the key must be a str, not int"),
+        (lambda users: users.distinct(5), "the key must be a str, not int"),
     ],
 )
 def test_impossible_numbers_and_names_are_refused(shop: Shop, call: Callable[[Any], Any], what: str) -> None:
@@ -60,6 +60,6 @@ def test_impossible_numbers_and_names_are_refused(shop: Shop, call: Callable[[An
 
 def test_limit_below_zero_counts_as_one_above(shop: Shop) -> None:
     query = QueryBuilder(methods(shop), (None, None), {"sort": None}).limit(-1)
-    cursor = shop.memory.run(query.begin())
+    cursor = shop.memory.run(query._query.begin())
     assert len(shop.memory.run(cursor.next_batch(10))) == 1
     assert cursor.is_exhausted

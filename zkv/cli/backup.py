@@ -20,7 +20,7 @@ from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import note, print_json
 from zkv.client import documents
 from zkv.client.callback_client import CallbackClient
-from zkv.client.snapshots.snapshot import Snapshot
+from zkv.client.snapshots import Snapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
 from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
 from zkv.errors import NoSuchTable, TableExists, ZkvError
@@ -132,7 +132,7 @@ def _write_rows(writer: RowWriter, header: Header, pieces: Iterator[Rows]) -> li
 
 def _write_catalogue(address: str, timeout_s: float, rows: Sequence[SavedRow]) -> None:
     with o.connected(address, timeout_s) as client:
-        documents.run(client, restore_catalogue(rows, documents.environment))
+        documents.run(client.ask, restore_catalogue(rows, documents.environment))
 
 
 @contextmanager

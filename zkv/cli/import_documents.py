@@ -40,7 +40,7 @@ def import_documents(
                 errors += [(line.number, line.fault) for line in batch if line.fault]
                 valid = [line for line in batch if not line.fault]
                 documents = [line.document for line in valid]
-                answer = run(client, store.insert(Namespace(database, collection), documents, ordered=False))
+                answer = run(client.ask, store.insert(Namespace(database, collection), documents, ordered=False))
                 stored += answer["n"]
                 errors += [(valid[one["index"]].number, one["errmsg"]) for one in answer.get("writeErrors", ())]
     except ZkvError:

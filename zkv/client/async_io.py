@@ -17,7 +17,7 @@ from typing import Final, TypeVar
 from zkv.client import guards
 from zkv.client.socket_loop import SocketLoop
 from zkv.core.client.request import Request
-from zkv.errors import ZkvError
+from zkv.errors import Forked, ZkvError
 from zkv.net.clock import now_ms
 
 T = TypeVar("T")
@@ -44,7 +44,7 @@ class AsyncIo:
     def check_caller(self) -> None:
         """Raise InvalidRequest if the client cannot be used here (see `guards`)."""
         if self._process.is_forked_child:
-            raise guards.forked()
+            self._process.check()
         if self._is_closed:
             raise guards.closed()
         running = asyncio._get_running_loop()
@@ -59,6 +59,18 @@ class AsyncIo:
         if self._sending is None:
             self._sending = self._loop.call_soon(self._send)
         return future
+
+    def in_this_process(self) -> "AsyncIo":
+        """This object, or in a forked child a new one with its own connections, for the child's event loop."""
+        if not self._process.is_forked_child:
+            return self
+        if self._is_closed:
+            raise guards.closed()
+        if asyncio._get_running_loop() in (None, self._loop):
+            what = "the event loop of the parent process cannot be used after a fork"
+            raise Forked(what, advice="use the client in a new event loop, such as that of `asyncio.run`")
+        guards.keep(self)
+        return AsyncIo(self._sockets.reopened())
 
     def close(self) -> None:
         """Close the sockets and end all calls. Raises InvalidRequest while the event loop runs in another thread."""

@@ -95,12 +95,12 @@ class ResultFuture(Generic[T_co]):
     def wait(self) -> None:
         """Return when the call has ended, by its deadline at the latest.
 
-        Raises InvalidRequest in a forked child and in the I/O thread of a client, where the result could not arrive.
+        The result could not arrive in a forked child (Forked) or in the I/O thread of a client (InvalidRequest).
         Raises Timeout if the I/O thread is blocked, for example by a `__del__` method that waits for a lock.
         """
         while self._outcome is _PENDING:
-            if self._chain.process.is_forked_child:
-                raise guards.forked()
+            if self._chain.process.is_forked_child:  # the test spares each call a function call
+                self._chain.process.check()
             if sys.is_finalizing():  # after the `atexit` handlers, other threads do not run
                 raise guards.program_ends(self._withdraw())
             if guards.is_io_thread():

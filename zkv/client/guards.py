@@ -2,7 +2,8 @@
 
 | case | result |
 |---|---|
-| a forked child uses an inherited client | InvalidRequest; nothing is sent |
+| a forked child uses an inherited client | it gets connections and a client id of its own |
+| a forked child uses a future, lock, lease, iterator or transaction of its parent | Forked; nothing is sent |
 | a forked child closes an inherited client | no effect on the parent |
 | the client is closed | InvalidRequest; nothing is sent |
 | an asyncio client is used from another event loop or thread | InvalidRequest; nothing is sent |
@@ -16,11 +17,13 @@ import os
 import warnings
 import weakref
 from collections.abc import Callable
-from threading import get_ident
-from typing import Final
+from threading import RLock, get_ident
+from typing import Any, Final, Generic, TypeVar, cast
 
-from zkv.errors import Effect, InvalidRequest
+from zkv.errors import Effect, Forked, InvalidRequest
 
+F = TypeVar("F", bound=Callable[..., Any])
+T = TypeVar("T")
 _io_threads: Final[set[int]] = set()  # the identifiers of all I/O threads in this process
 
 
@@ -28,12 +31,25 @@ class Process:
     """The process in which a client was created. `is_forked_child`: this is a forked child, which has no I/O thread.
 
     The flag is cheaper than a system call for the process id, which would take as long as creating a request.
+    `connecting` is held while an inherited client connects. Each process has its own, so a fork cannot leave it held.
     """
 
-    __slots__ = ("is_forked_child",)
+    __slots__ = ("connecting", "is_forked_child")
 
     def __init__(self) -> None:
         self.is_forked_child = False
+        self.connecting = RLock()
+
+    def check(self) -> None:
+        """Raise Forked in a forked child."""
+        if self.is_forked_child:
+            raise Forked("this object belongs to the parent process, and cannot be used after a fork")
+
+    def may_leave(self, error: BaseException | None) -> bool:
+        """Whether a block releases what it holds. A child keeps its exception, such as SystemExit, or gets Forked."""
+        if error is None:
+            self.check()
+        return not self.is_forked_child
 
 
 _process = Process()
@@ -44,10 +60,43 @@ def current_process() -> Process:
     return _process
 
 
-def forked() -> InvalidRequest:
-    """The error of each call in a forked child."""
-    what = "a client cannot be used after a fork, because its connections belong to the parent process"
-    return InvalidRequest(what, advice="connect again in the child")
+def in_this_process(function: F) -> F:
+    """The function, for an object that has state in this process. In a forked child it raises Forked."""
+    process = _process
+
+    def checked(*args: Any, **kwargs: Any) -> Any:
+        process.check()
+        return function(*args, **kwargs)
+
+    return cast(F, checked)
+
+
+class Mutex:
+    """A reentrant lock. A forked child gets Forked, because it can be held by a thread that the child does not have."""
+
+    def __init__(self) -> None:
+        self.process = _process
+        self._lock = RLock()
+
+    def __enter__(self) -> None:
+        self.process.check()
+        self._lock.acquire()
+
+    def __exit__(self, *error: object) -> None:
+        self._lock.release()
+
+
+class PerProcess(Generic[T]):
+    """A value that each process creates for itself."""
+
+    def __init__(self, create: Callable[[], T]) -> None:
+        self._create = create
+        self._value, self._process = create(), _process
+
+    def __call__(self) -> T:
+        if self._process.is_forked_child:
+            self._value, self._process = self._create(), _process
+        return self._value
 
 
 def closed() -> InvalidRequest:
@@ -110,12 +159,17 @@ def warn_unclosed() -> None:
 
 def _unless_forked(release: Callable[[], object], process: Process) -> None:
     if process.is_forked_child:
-        _inherited.append(release)  # closing the sockets in the child could disturb the parent
+        keep(release)
     else:
         release()
 
 
-_inherited: Final[list[Callable[[], object]]] = []
+def keep(inherited: object) -> None:
+    """Never free this object of the parent: closing its sockets in the child could disturb the parent."""
+    _inherited.append(inherited)
+
+
+_inherited: Final[list[object]] = []
 
 
 def _after_fork() -> None:

@@ -48,9 +48,9 @@ class IoThread:
             raise StartError(f"cannot start the client's thread: {error}") from error
 
     def ask(self, request: Request[T], deadline_ms: int, now_ms: int) -> ResultFuture[T]:
-        """Submit a request and return its future. Raises InvalidRequest after `stop` and in a forked child."""
+        """Submit a request and return its future. Raises InvalidRequest after `stop`, and Forked in a child."""
         if self._process.is_forked_child:
-            raise guards.forked()
+            self._process.check()
         if self._stopping:
             raise guards.closed()
         is_write = type(request) is not KeyRequest or request.kind == WRITE
@@ -61,6 +61,15 @@ class IoThread:
         if self._ended and self._withdraw(future):  # otherwise `_reject_inbox` has ended it
             future.set_result(Unavailable(CLOSED))
         return future
+
+    def in_this_process(self) -> "IoThread":
+        """This thread, or in a forked child a new one with its own connections. Raises InvalidRequest after `stop`."""
+        if not self._process.is_forked_child:
+            return self
+        if self._stopping:
+            raise guards.closed()
+        guards.keep(self)
+        return IoThread(self._sockets.reopened())
 
     def stop(self, *, wait: bool = True) -> None:
         """Stop the thread. Unfinished calls raise Unavailable. `wait`: return when the sockets are closed."""

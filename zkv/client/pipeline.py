@@ -1,25 +1,35 @@
 """Many requests in flight from one thread: each method returns a future."""
 
 from collections import deque
-from collections.abc import Iterable, Mapping
-from types import TracebackType
-from typing import Final, TypeVar
+from collections.abc import Callable
+from types import GenericAlias, TracebackType
+from typing import Concatenate, Final, ParamSpec, Self, TypeVar
 
+from zkv.client import guards
 from zkv.client.future import ResultFuture
 from zkv.client.runners import Ask
+from zkv.client.twins import defined_by
+from zkv.core.client import calls
 from zkv.core.client import operations as ops
-from zkv.core.client.append import append
 from zkv.core.client.durations import Duration
-from zkv.core.client.operations import Bytes, Level, Receipt, VersionedValue
-from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.operations import Bytes, Level, Value
+from zkv.core.client.request import Request
 from zkv.errors import InvalidRequest
 
+P = ParamSpec("P")
 T = TypeVar("T")
 OUTSTANDING_MAX: Final = 8_192  # to bound memory, a method then waits for the oldest result
 
 
+def _request(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["Pipeline", P], ResultFuture[T]]:
+    def method(self: "Pipeline", /, *args: P.args, **kwargs: P.kwargs) -> ResultFuture[T]:
+        return self._add(*call(*args, **kwargs))
+
+    return defined_by(call, method, GenericAlias(ResultFuture, calls.result_type(call)))
+
+
 class Pipeline:
-    """A context manager with methods that return futures (`.result()`). Owned by one thread.
+    """A context manager with the client's methods on keys. They return futures (`.result()`). Owned by one thread.
 
     At its end it waits for all requests, then raises the first error that the caller has not retrieved. The requests
     run concurrently. So if two of them write the same key and one is retried, either value can be the final one.
@@ -27,13 +37,14 @@ class Pipeline:
 
     def __init__(self, ask: Ask) -> None:
         self._ask = ask
+        self._process = guards.current_process()
         self._outstanding: deque[ResultFuture[object]] = deque()
         self._failed: deque[ResultFuture[object]] = deque()
 
     def put(
         self,
         key: Bytes,
-        value: Bytes,
+        value: Value,
         *,
         table: str = "default",
         if_version: int | None = None,
@@ -42,102 +53,32 @@ class Pipeline:
         ttl_s: Duration | None = None,
         timeout_s: Duration | None = None,
     ) -> ResultFuture[int]:
-        """See Client.put."""
+        """Begin `Client.put`, and return the future of the version."""
         request = ops.put(key, value, table=table, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s)
         return self._add(request, timeout_s)
 
     def get(
         self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
     ) -> ResultFuture[bytes | None]:
-        """See Client.get."""
+        """Begin `Client.get`, and return the future of the value."""
         return self._add(ops.get(key, table=table, r=r), timeout_s)
 
-    def get_entry(
-        self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
-    ) -> ResultFuture[VersionedValue | None]:
-        """See Client.get_entry."""
-        return self._add(ops.get_entry(key, table=table, r=r), timeout_s)
-
-    def delete(
-        self,
-        key: Bytes,
-        *,
-        table: str = "default",
-        if_version: int | None = None,
-        w: Level = "majority",
-        timeout_s: Duration | None = None,
-    ) -> ResultFuture[bool]:
-        """See Client.delete."""
-        return self._add(ops.delete(key, table=table, if_version=if_version, w=w), timeout_s)
-
-    def expire(
-        self,
-        key: Bytes,
-        ttl_s: float | None,
-        *,
-        table: str = "default",
-        if_version: int | None = None,
-        timeout_s: Duration | None = None,
-    ) -> ResultFuture[bool]:
-        """See Client.expire."""
-        return self._add(ops.expire(key, ttl_s, table=table, if_version=if_version), timeout_s)
-
-    def increment(
-        self,
-        key: Bytes,
-        by: int = 1,
-        *,
-        table: str = "default",
-        w: Level = "majority",
-        timeout_s: Duration | None = None,
-    ) -> ResultFuture[int]:
-        """See Client.increment."""
-        return self._add(ops.increment(key, by, table=table, w=w), timeout_s)
-
-    def append(
-        self, prefix: Bytes, value: Bytes, *, table: str = "default", timeout_s: Duration | None = None
-    ) -> ResultFuture[bytes]:
-        """See Client.append."""
-        return self._add(append(prefix, value, table=table), timeout_s)
-
-    def mput(
-        self,
-        rows: Mapping[bytes, Bytes] | Mapping[str, Bytes],
-        *,
-        table: str = "default",
-        w: Level = "majority",
-        timeout_s: Duration | None = None,
-    ) -> ResultFuture[dict[bytes, int]]:
-        """See Client.mput."""
-        return self._add(ops.mput(rows, table=table, w=w), timeout_s)
-
-    def mget(
-        self,
-        keys: Iterable[Bytes],
-        *,
-        table: str = "default",
-        r: str = "linearizable",
-        timeout_s: Duration | None = None,
-    ) -> ResultFuture[dict[bytes, bytes | None]]:
-        """See Client.mget."""
-        return self._add(ops.mget(keys, table=table, r=r), timeout_s)
-
-    def mdelete(
-        self, keys: Iterable[Bytes], *, table: str = "default", w: Level = "majority", timeout_s: Duration | None = None
-    ) -> ResultFuture[dict[bytes, bool]]:
-        """See Client.mdelete."""
-        return self._add(ops.mdelete(keys, table=table, w=w), timeout_s)
-
-    def receipt(self, request: KeyRequest[T], *, timeout_s: Duration | None = None) -> ResultFuture[Receipt[T]]:
-        """See Client.receipt."""
-        return self._add(ops.with_receipt(request), timeout_s)
+    get_entry = _request(calls.get_entry)
+    delete = _request(calls.delete)
+    expire = _request(calls.expire)
+    increment = _request(calls.increment)
+    append = _request(calls.append)
+    mput = _request(calls.mput)
+    mget = _request(calls.mget)
+    mdelete = _request(calls.mdelete)
+    receipt = _request(calls.receipt)
 
     def wait(self) -> None:
-        """Return when all requests have ended. Raises InvalidRequest in a forked child, where none can end."""
+        """Return when all requests have ended. Raises Forked in a forked child, where none can end."""
         while self._outstanding:
             self._finish_oldest()
 
-    def __enter__(self) -> "Pipeline":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(
@@ -154,6 +95,8 @@ class Pipeline:
             unretrieved[0].result()
 
     def _add(self, request: Request[T], timeout_s: Duration | None) -> ResultFuture[T]:
+        if self._process.is_forked_child:  # the test spares each call a function call
+            self._process.check()
         outstanding = self._outstanding
         while outstanding and (outstanding[0].is_done or len(outstanding) >= OUTSTANDING_MAX):
             self._finish_oldest()

@@ -4,9 +4,9 @@ asyncio is imported at its first use, so that the synchronous client does not lo
 """
 
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from zkv.client.future import ResultFuture
 from zkv.core.client.durations import Duration
@@ -14,7 +14,12 @@ from zkv.core.client.request import Request
 from zkv.core.client.steps import Pause, Steps, TimeLimited, Together
 from zkv.errors import ZkvError
 
+if TYPE_CHECKING:
+    import asyncio
+
 T = TypeVar("T")
+_FINISH_S: Final = 1.0  # a cancelled caller waits this long for the end of its operation
+_RUNNING: Final["set[asyncio.Task[Any]]"] = set()  # an event loop refers to its tasks only weakly
 _NO_MUTEX: Final = nullcontext()
 
 
@@ -68,18 +73,50 @@ async def run_async(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None =
         steps.close()
 
 
+async def run_to_end(
+    ask: AsyncAsk,
+    steps: Steps[T],
+    timeout_s: Duration | None = None,
+    undo: "Callable[[asyncio.Task[T]], Coroutine[Any, Any, None]] | None" = None,
+) -> T:
+    """As `run_async`, but the operation goes on if its caller is cancelled. Then `undo` gets its task."""
+    import asyncio
+
+    task = start(run_async(ask, steps, timeout_s))
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        await asyncio.wait({task if undo is None else start(undo(task))}, timeout=_FINISH_S)
+        raise
+
+
+def start(work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
+    """Start a task that may outlast its caller. Its error is not logged."""
+    import asyncio
+
+    task = asyncio.create_task(work)
+    _RUNNING.add(task)
+    task.add_done_callback(_RUNNING.discard)
+    task.add_done_callback(retrieve_exception)
+    return task
+
+
+def retrieve_exception(future: "asyncio.Future[Any]") -> None:
+    """A callback that keeps asyncio from logging the error of an unused result."""
+    if not future.cancelled():
+        future.exception()
+
+
 def submit(ask: AsyncAsk, step: Request[Any], timeout_s: Duration | None = None) -> Awaitable[Any]:
     """Submit the requests of one step to an asyncio client."""
-    if isinstance(step, TimeLimited):
+    if type(step) is TimeLimited:
         return ask(step.request, timeout_s=step.timeout_s)
-    if not isinstance(step, Together | Pause):
+    if type(step) is not Together and type(step) is not Pause:
         return ask(step, timeout_s=timeout_s)
     import asyncio
 
     if isinstance(step, Pause):
         return asyncio.sleep(step.pause_s)
-    if not step.requests:
-        return asyncio.sleep(0, [])
     return asyncio.gather(*[ask(one, timeout_s=timeout_s) for one in step.requests], return_exceptions=True)
 
 

@@ -1,65 +1,16 @@
 """The iterators that `scan` returns. They prefetch the next page while the caller processes the current one."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from typing import Generic, TypeVar
 
-from zkv.client.iterators.prefetch import MakeRequest, Prefetch
-from zkv.core.client.request import Request
-from zkv.core.client.scan import Scan, ScanPage, ScanRow, VersionedRow
+from zkv.client.iterators import Prefetch
+from zkv.client.twins import twin_of
+from zkv.core.client.paging import ScanPages
+from zkv.core.client.scan import ScanPage, ScanRow, VersionedRow
 from zkv.errors import ZkvError
 
-PendingPage = TypeVar("PendingPage")  # a future or an awaitable
 
-
-class _Pages(Generic[PendingPage]):
-    """The state of both iterators: the current page, the last returned row, and the prefetched page.
-
-    After an error, the next call requests the page again. StopIteration would look like the end of the table.
-    """
-
-    def __init__(self, scan: Scan, fetch: Callable[[Request[ScanPage], MakeRequest[ScanPage]], PendingPage]) -> None:
-        self._scan = scan
-        self._fetch = fetch
-        self._page: ScanPage | None = None
-        self._rows: Iterator[ScanRow] = iter(())
-        self._last: ScanRow | None = None
-        self._prefetched: PendingPage | None = self._request_next()
-
-    @property
-    def cursor(self) -> str | None:
-        """Pass it to an equal `scan` to continue after the last returned row; None if there are no more rows."""
-        if self._page is not None and self._last is not None:
-            self._scan.row_returned(self._page, self._last)
-        return self._scan.cursor
-
-    def _next_in_page(self) -> ScanRow | None:
-        row = next(self._rows, None)
-        if row is not None:
-            self._last = row
-            return row
-        if self._page is not None:
-            self._scan.page_returned(self._page)
-            self._page = self._last = None
-        return None
-
-    def _next_page(self) -> PendingPage | None:
-        """The next page; None if there is none."""
-        prefetched, self._prefetched = self._prefetched, None
-        return self._request_next() if prefetched is None else prefetched
-
-    def _start_page(self, page: ScanPage) -> None:
-        """Return rows from this page next, and prefetch the one after it."""
-        self._scan.add_page(page)
-        self._page, self._rows, self._last = page, iter(page.rows), None
-        self._prefetched = self._request_next()
-
-    def _request_next(self) -> PendingPage | None:
-        request = self._scan.next_request()
-        return self._fetch(request, self._scan.next_request) if request is not None else None
-
-
-class ScanIterator(_Pages[Prefetch[ScanPage]]):
-    """Iterates over (key, value). After an error, `next` retries. `cursor` is the current position."""
+class ScanIterator(ScanPages[Prefetch[ScanPage]]):
+    """Iterates over (key, value) of `client.scan`. After an error, `next` retries. `cursor` is the current position."""
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
         return self
@@ -94,8 +45,9 @@ class _VersionedRows(Iterator[VersionedRow]):
         return VersionedRow(key, value, version)
 
 
-class AsyncScanIterator(_Pages[Awaitable[ScanPage]]):
-    """The same for asyncio. After a cancelled `anext`, the iteration can continue with the same pending page."""
+@twin_of(ScanIterator)
+class AsyncScanIterator(ScanPages[Awaitable[ScanPage]]):
+    """A ScanIterator for asyncio. After a cancelled `anext`, the iteration can continue with the same pending page."""
 
     def __aiter__(self) -> AsyncIterator[tuple[bytes, bytes]]:
         return self
@@ -105,7 +57,6 @@ class AsyncScanIterator(_Pages[Awaitable[ScanPage]]):
         return key, value
 
     def with_versions(self) -> AsyncIterator[VersionedRow]:
-        """Iterate over the remaining rows as (key, value, version)."""
         return _AsyncVersionedRows(self._next_row)
 
     async def _next_row(self) -> ScanRow:

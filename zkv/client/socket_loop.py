@@ -24,10 +24,11 @@ from zkv.core.protocol.connection_string import Credentials, parse_target
 from zkv.errors import BadFrame, InvalidRequest, StartError
 from zkv.net import socket_io, sockets
 from zkv.net.clock import now_ms, wall_ms
-from zkv.net.keys import PASSWORD_VARIABLE, PROCESS_KEYS, KeyFile, read_keys
+from zkv.net.keys import PASSWORD_VARIABLE, PROCESS_KEYS, VARIABLE, KeyFile, Keys, read_keys
 from zkv.net.poller import Socket, Source, has_message
 from zkv.wire import codec
 
+LOCAL_ADDRESS: Final = "127.0.0.1:7400"  # of `zkv up`
 _EVENT: Final = struct.Struct("=hi")  # the first frame of a monitor: event and value; see zmq_socket_monitor(3)
 _IDLE_MS: Final = 1_000  # the maximum duration of a poll
 _RETRY_MS: Final = 500  # the delay after a socket could not be created
@@ -44,7 +45,7 @@ class SocketLoop:
         *,
         direct: bool,
         context: zmq.Context[Socket] | None = None,
-        keys: KeyFile = None,
+        keys: KeyFile | Keys = None,
         credentials: Credentials | None = None,
     ) -> None:
         """`context`: shared by several clients, which then share its I/O thread; the caller terminates it after them.
@@ -53,9 +54,9 @@ class SocketLoop:
 
         Raises StartError for an invalid address, and if there are too few file descriptors.
         """
-        self._open = OpenSockets(context, read_keys(keys))
+        self._open = OpenSockets(context, keys if isinstance(keys, Keys) else read_keys(keys))
         now = now_ms()
-        credentials = credentials or PROCESS_KEYS.credentials
+        credentials = self._credentials = credentials or PROCESS_KEYS.credentials
         self.router = Router(
             addresses, direct=direct, rng=SystemRandom(), wall_ms=wall_ms(), now_ms=now, credentials=credentials
         )
@@ -73,6 +74,16 @@ class SocketLoop:
         except BaseException:
             self.close(clean=False)
             raise
+
+    def reopened(self) -> "SocketLoop":
+        """New connections to the same cluster, with a new client id and no request. It uses no socket of this object.
+
+        The key file is not read again: a forked worker often has fewer rights than its parent.
+        """
+        endpoints, keys = self.router.endpoints, sockets.keys_of(self._open.context)
+        coordinators = [one.address for one in [*endpoints.by_address.values()] if one.role == "coordinator"]
+        addresses = tuple(dict.fromkeys([*endpoints.seed_addresses, *(coordinators if endpoints.direct else ())]))
+        return SocketLoop(addresses, direct=endpoints.direct, keys=keys, credentials=self._credentials)
 
     def next_ms(self) -> int:
         """When the next turn is due; NEVER if nothing is."""
@@ -230,13 +241,21 @@ class SocketLoop:
 
 
 def open_sockets(given: tuple[Given, ...], *, direct: bool, keys: KeyFile) -> SocketLoop:
-    """`given`: addresses, or one string zkv://USER:PASSWORD@HOST:PORT/?keys=FILE. Raises InvalidRequest, StartError."""
-    credentials = None
+    """Raises InvalidRequest, StartError."""
+    addresses, keys, credentials = target_of(given, keys)
+    return SocketLoop(addresses, direct=direct, keys=keys, credentials=credentials)
+
+
+def target_of(given: tuple[Given, ...], keys: KeyFile) -> tuple[tuple[str, ...], KeyFile, Credentials | None]:
+    """`given`: addresses, or one string zkv://USER:PASSWORD@HOST:PORT/?keys=FILE. Nothing: those of the environment."""
+    credentials, default_keys = None, None
+    if not given:
+        given, default_keys = (os.environ.get("ZKV_ADDRESS") or LOCAL_ADDRESS,), os.environ.get(VARIABLE)
     if len(given) == 1 and isinstance(given[0], str):
         target = parse_target(given[0])
         given, keys = (target.addresses,), keys or target.keys
         credentials = with_password(target.credentials)
-    return SocketLoop(parse_addresses(given), direct=direct, keys=keys, credentials=credentials)
+    return parse_addresses(given), keys or default_keys, credentials
 
 
 def with_password(credentials: Credentials | None) -> Credentials | None:

@@ -102,6 +102,15 @@ class DocumentError(ZkvError):
         return Code(self.code).name if self.code in Code._value2member_map_ else f"Location{self.code}"
 
 
+class UnsupportedArgument(DocumentError, TypeError):
+    """A method of `client.documents` got an argument that it does not have, such as one that only pymongo has."""
+
+    advice = "leave it out, or use pymongo with the MongoDB gateway"
+
+    def __init__(self, what: str) -> None:
+        super().__init__(what, Code.InvalidOptions)
+
+
 class DocumentTooLarge(DocumentError, TooLarge):
     """A document or its write exceeds a limit of size. The code is BSONObjectTooLarge."""
 

@@ -3,20 +3,26 @@
 The synchronous and the asyncio client run the same generators.
 """
 
-from collections.abc import Iterable, Mapping, MutableMapping, Sequence
+import inspect
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
 from contextlib import suppress
+from types import TracebackType
 from typing import Any, NamedTuple, Self
 
-from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, after_writes
+from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, UnsupportedArgument, after_writes
 from zkv.documents.store.bson_codec import Document, decode
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
-from zkv.errors import Effect, ZkvError
+from zkv.errors import Effect, InvalidRequest, ZkvError
 
 _INSERT_MAX = 1_000  # documents in one command
+_OF_DRIVER = ("session", "comment", "maxTimeMS", "commitQuorum")  # arguments of `create_index` that describe no index
+BATCH_DOCUMENTS = 1_000  # that a cursor reads at once
 Spec = Mapping[str, Any]
+Projection = Spec | Sequence[str] | None
 SortSpec = str | Sequence[tuple[str, int]] | Mapping[str, int]
 
 
@@ -47,19 +53,23 @@ class DeleteResult(NamedTuple):
 
 
 class CollectionMethods:
-    """The methods of one collection."""
+    """The methods of one collection. The clients take the signatures and docstrings from here."""
 
     def __init__(self, store: DocumentStore, namespace: Namespace) -> None:
         self._store = store
         self._namespace = namespace
 
     def insert_one(self, document: Spec) -> Steps[InsertOneResult]:
-        """Insert a document."""
+        """Insert a document, and return its `_id`. It gets one if it has none. DocumentError 11000: a duplicate key."""
         ids = yield from self.insert_many([document], ordered=True)
         return InsertOneResult(ids.inserted_ids[0])
 
-    def insert_many(self, documents: Iterable[Spec], *, ordered: bool) -> Steps[InsertManyResult]:
-        """Insert documents. Raises DocumentError for the first that is refused; the others of its call are inserted."""
+    def insert_many(self, documents: Iterable[Spec], *, ordered: bool = True) -> Steps[InsertManyResult]:
+        """Insert documents, and return their `_id`s.
+
+        Raises DocumentError for the first that is refused; earlier ones stay. `ordered` False: later ones of the same
+        1,000 are inserted, too.
+        """
         given = list(documents)
         for document in given:
             _require_fields("document", document)
@@ -74,6 +84,21 @@ class CollectionMethods:
                 raise
         return InsertManyResult([document["_id"] for document in given])
 
+    def update_one(
+        self, filter: Spec, update: Spec | Sequence[Spec], *, upsert: bool = False, array_filters: Sequence[Spec] = ()
+    ) -> Steps[UpdateResult]:
+        """Change the first document that matches `filter`, by operators or a pipeline. Returns the counts.
+
+        `upsert`: insert one if none matches. `array_filters`: the conditions for `$[name]` in `update`.
+        """
+        return self.update(filter, update, multi=False, upsert=upsert, array_filters=array_filters)
+
+    def update_many(
+        self, filter: Spec, update: Spec | Sequence[Spec], *, upsert: bool = False, array_filters: Sequence[Spec] = ()
+    ) -> Steps[UpdateResult]:
+        """As `update_one`, for all documents that match, each on its own. After an error, earlier ones stay changed."""
+        return self.update(filter, update, multi=True, upsert=upsert, array_filters=array_filters)
+
     def update(
         self, filter: Spec, update: Spec | Sequence[Spec], *, multi: bool, upsert: bool, array_filters: Sequence[Spec]
     ) -> Steps[UpdateResult]:
@@ -86,13 +111,21 @@ class CollectionMethods:
         statement = {"q": filter, "u": update, "multi": multi, "upsert": upsert, "arrayFilters": array_filters}
         return (yield from self._update(statement))
 
-    def replace_one(self, filter: Spec, replacement: Spec, *, upsert: bool) -> Steps[UpdateResult]:
-        """Replace the first document that matches."""
+    def replace_one(self, filter: Spec, replacement: Spec, *, upsert: bool = False) -> Steps[UpdateResult]:
+        """Replace the first document that matches; it keeps its `_id`. `upsert`: insert one if none matches."""
         _require_fields("filter", filter)
         _require_fields("replacement", replacement)
         if next(iter(replacement), "").startswith("$"):
             raise DocumentError("replacement can not include $ operators: use update_one", Code.FailedToParse)
         return (yield from self._update({"q": filter, "u": replacement, "upsert": upsert}))
+
+    def delete_one(self, filter: Spec) -> Steps[DeleteResult]:
+        """Delete the first document that matches, and return the count."""
+        return self.delete(filter, limit=1)
+
+    def delete_many(self, filter: Spec) -> Steps[DeleteResult]:
+        """Delete all documents that match, each on its own, and return the count."""
+        return self.delete(filter, limit=0)
 
     def delete(self, filter: Spec, *, limit: int) -> Steps[DeleteResult]:
         """Delete the first document that matches, or with `limit` 0 all."""
@@ -101,7 +134,26 @@ class CollectionMethods:
         _raise_write_error(answer)
         return DeleteResult(answer["n"])
 
-    def find_one_and_change(self, filter: Spec, sort: SortSpec | None, **command: Any) -> Steps[Document | None]:
+    def find_one_and_update(
+        self,
+        filter: Spec,
+        update: Spec | Sequence[Spec],
+        *,
+        sort: SortSpec | None = None,
+        upsert: bool = False,
+        return_document: bool = False,
+    ) -> Steps[Document | None]:
+        """Change the first document that matches, in the order `sort`. Returns it as it was, or None.
+
+        `return_document` True: return it as it is afterwards. `upsert`: insert one if none matches.
+        """
+        return self._find_and_modify(filter, sort, update=update, upsert=upsert, new=return_document)
+
+    def find_one_and_delete(self, filter: Spec, *, sort: SortSpec | None = None) -> Steps[Document | None]:
+        """Delete the first document that matches, in the order `sort`. Returns it, or None."""
+        return self._find_and_modify(filter, sort, remove=True)
+
+    def _find_and_modify(self, filter: Spec, sort: SortSpec | None, **command: Any) -> Steps[Document | None]:
         """Change or delete the first document that matches, and return it."""
         _require_fields("filter", filter)
         command = {"query": filter, "sort": sort_fields(sort), **command}
@@ -126,23 +178,25 @@ class CollectionMethods:
         }
         return (yield from self._store.find(self._namespace, **query))
 
-    def find_one(self, filter: Spec | None, projection: Any, sort: SortSpec | None) -> Steps[Document | None]:
-        """The first document that matches, or None."""
+    def find_one(
+        self, filter: Spec | None = None, projection: Projection = None, *, sort: SortSpec | None = None
+    ) -> Steps[Document | None]:
+        """Return the first document that matches, in the order `sort` and with the fields of `projection`, or None."""
         cursor = yield from self.find(filter, projection, sort, limit=1)
         while not cursor.is_exhausted:
             for content in (yield from cursor.next_batch(1)):
                 return decode(content)
         return None
 
-    def count_documents(self, filter: Spec, *, skip: int, limit: int) -> Steps[int]:
-        """The number of documents that match."""
+    def count_documents(self, filter: Spec, *, skip: int = 0, limit: int = 0) -> Steps[int]:
+        """Return the number of documents that match, after `skip` and up to `limit`. An empty filter reads none."""
         _require_fields("filter", filter)
         _require_count("skip", skip)
         _require_count("limit", limit)
         return (yield from self._store.count(self._namespace, filter, skip, limit))
 
-    def distinct(self, key: str, filter: Spec | None) -> Steps[list[Any]]:
-        """The different values of a field."""
+    def distinct(self, key: str, filter: Spec | None = None) -> Steps[list[Any]]:
+        """Return the different values of the field `key` in the documents that match."""
         _require_fields("filter", filter or {})
         if not isinstance(key, str):
             raise DocumentError(f"the key must be a str, not {type(key).__name__}", Code.TypeMismatch)
@@ -155,8 +209,11 @@ class CollectionMethods:
             yield from _tidy(self._store.collect_garbage())
         return cursor
 
-    def create_index(self, keys: SortSpec, **options: Any) -> Steps[str]:
-        """Create an index and return its name."""
+    def create_index(self, /, keys: SortSpec, **options: Any) -> Steps[str]:
+        """Create an index, such as "name" or [("name", 1), ("age", -1)], and wait until it is ready. Returns its name.
+
+        `options`: `unique`, `sparse`, `expireAfterSeconds`, `partialFilterExpression`, `name`.
+        """
         key = sort_fields(keys)
         name = options.pop("name", None) or "_".join(f"{path}_{direction}" for path, direction in key.items())
         yield from self._store.create_indexes(self._namespace, [{"key": key, "name": name, **options}])
@@ -164,16 +221,16 @@ class CollectionMethods:
         return str(name)
 
     def drop_index(self, index: SortSpec) -> Steps[None]:
-        """Drop an index by its name or its fields."""
+        """Drop an index by its name or its fields. Raises DocumentError if there is none."""
         yield from self._store.drop_indexes(self._namespace, index if isinstance(index, str) else sort_fields(index))
         yield from _tidy(self._store.collect_garbage())
 
-    def list_indexes(self) -> Steps[list[Document]]:
-        """The indexes."""
-        return (yield from self._store.list_indexes(self._namespace))
+    def index_information(self) -> Steps[dict[str, Document]]:
+        """Return name -> description of each index."""
+        return {index["name"]: index for index in (yield from self._store.list_indexes(self._namespace))}
 
     def drop(self) -> Steps[None]:
-        """Drop the collection and delete its rows."""
+        """Drop the collection with its documents and indexes, if it exists."""
         yield from self._store.drop_collection(self._namespace)
         yield from _tidy(self._store.collect_garbage())
 
@@ -186,32 +243,114 @@ class CollectionMethods:
         return UpdateResult(answer["n"], answer["nModified"])
 
 
+class _Query:
+    def __init__(self, methods: CollectionMethods, arguments: Sequence[Any], options: Mapping[str, Any]) -> None:
+        self._methods = methods
+        self._arguments = arguments
+        self._options = dict(options)
+        self._has_begun = False
+
+    def set(self, option: str, value: object) -> None:
+        if self._has_begun:
+            raise InvalidRequest(f"{option} cannot be set after the query has begun", advice="call `find` again")
+        self._options[option] = value
+
+    def begin(self) -> Steps[Cursor]:
+        cursor = yield from self._methods.find(*self._arguments, **self._options)
+        self._has_begun = True
+        return cursor
+
+
 class QueryBuilder:
-    """A query that has not begun. `sort`, `skip` and `limit` can be set until the first document is read."""
+    """The options of a query. After its first document was read, they raise InvalidRequest."""
 
     def __init__(self, methods: CollectionMethods, query: Sequence[Any], options: Mapping[str, Any]) -> None:
-        self._methods = methods
-        self._query = query
-        self._options = dict(options)
+        self._query = _Query(methods, query, options)
 
     def sort(self, key: SortSpec, direction: int = 1) -> Self:
-        """Set the order: a field and its direction, or [(field, direction), ...]."""
-        self._options["sort"] = {key: direction} if isinstance(key, str) else key
+        """Set the order: a field and its direction, or [(field, direction), ...]. Returns the cursor."""
+        self._query.set("sort", {key: direction} if isinstance(key, str) else key)
         return self
 
     def skip(self, count: int) -> Self:
-        """Leave out the first documents."""
-        self._options["skip"] = count
+        """Leave out the first documents. Returns the cursor."""
+        self._query.set("skip", count)
         return self
 
     def limit(self, count: int) -> Self:
-        """Return at most so many documents; 0: all."""
-        self._options["limit"] = count
+        """Return at most so many documents; 0: all. Returns the cursor."""
+        self._query.set("limit", count)
         return self
 
-    def begin(self) -> Steps[Cursor]:
-        """Begin to read."""
-        return self._methods.find(*self._query, **self._options)
+
+class CursorReader:
+    """The documents of a cursor, one by one. The caller runs each `next_read` inside `with reader`.
+
+    After an error or a cancellation the cursor has lost its place. An early end would look like the last document, so
+    each later use raises an error.
+    """
+
+    def __init__(self, begin: Callable[[], Steps[Cursor]]) -> None:
+        self._begin = begin
+        self._cursor: Cursor | None = None
+        self._batch: deque[bytes] = deque()
+        self._error: Exception | None = None
+        self._is_closed = False
+
+    def open(self) -> Steps[None]:
+        """Begin the query or pipeline, unless it has begun."""
+        if self._cursor is None:
+            self._cursor = yield from self._begin()
+
+    def next_read(self) -> Steps[None] | None:
+        """What must run before `take`; None: nothing."""
+        if self._error is not None:
+            raise self._error
+        if self._batch or self._is_closed:
+            return None
+        if self._cursor is None:
+            return self.open()
+        return None if self._cursor.is_exhausted else self._read(self._cursor)
+
+    def take(self) -> Document | None:
+        """The next document; None: there is none left."""
+        return decode(self._batch.popleft()) if self._batch else None
+
+    def close(self) -> None:
+        """Return no further document."""
+        self._is_closed = True
+        self._batch.clear()
+
+    def _read(self, cursor: Cursor) -> Steps[None]:
+        self._batch.extend((yield from cursor.next_batch(BATCH_DOCUMENTS)))
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if error is not None and self._cursor is not None:
+            interrupted = InvalidRequest("the cursor was interrupted, and has lost its place", advice="query again")
+            self._error = error if isinstance(error, Exception) else interrupted
+
+
+def argument_check(method: Callable[..., Any]) -> Callable[[Sequence[object], Mapping[str, object]], None]:
+    """A function that raises UnsupportedArgument for positional and named arguments that the method does not have."""
+    _, *parameters = inspect.signature(method).parameters.values()
+    names = [one.name for one in parameters if one.kind is not one.VAR_KEYWORD]
+    positional = sum(one.kind is one.POSITIONAL_OR_KEYWORD for one in parameters)
+    takes_any = len(names) < len(parameters)
+    offer = f"it has {', '.join(names) or 'none'}"
+
+    def check(args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        if len(args) > positional:
+            raise UnsupportedArgument(f"{method.__name__} takes at most {positional} arguments without a name; {offer}")
+        for name in kwargs:
+            if name in _OF_DRIVER if takes_any else name not in names:
+                raise UnsupportedArgument(f"{method.__name__} does not support the argument `{name}`; {offer}")
+
+    return check
 
 
 def sort_fields(given: SortSpec | None) -> dict[str, int]:

@@ -29,4 +29,4 @@ async def restore(client: AsyncClient, table: str, rows: Sequence[SavedRow]) -> 
     for row in rows:
         if not is_restored_last(table, row.key):
             await client.put(row.key, row.value, table=table, ttl_s=row.ttl_ms / 1_000 or None)
-    await run(client, restore_catalogue([row for row in rows if is_restored_last(table, row.key)], environment))
+    await run(client.ask, restore_catalogue([row for row in rows if is_restored_last(table, row.key)], environment))

@@ -120,7 +120,7 @@ def test_failed_renewal_leaves_the_ttl_of_its_row() -> None:
 
 def test_revocation_deletes_only_rows_of_the_lease() -> None:
     keys = lease_with(Clock(), "a", "b", "c")
-    steps = keys.revoke()
+    steps = keys.release()
     assert operations(next(steps)) == [Delete(b"a", 1), Delete(b"b", 2), Delete(b"c", 3)]
     assert len(steps.send([GONE]).requests) == 3
     commit = steps.send([entry(1), None, entry(9)])  # b was deleted, c was written again
@@ -133,7 +133,7 @@ def test_revocation_deletes_only_rows_of_the_lease() -> None:
 
 @pytest.mark.parametrize("error", [Timeout("no reply", effect="unknown"), ZkvError("too many shards")])
 def test_revocation_without_a_transaction_deletes_each_row(error: ZkvError) -> None:
-    steps = lease_with(Clock(), "a", "b").revoke()
+    steps = lease_with(Clock(), "a", "b").release()
     next(steps)
     assert operations(steps.send([error])) == [Delete(b"a", 1), Delete(b"b", 2)]
     with pytest.raises(StopIteration):
@@ -181,6 +181,6 @@ def test_later_version_of_a_key_stays_if_replies_are_swapped() -> None:
 
 def test_put_that_ends_after_the_revocation_deletes_its_row() -> None:
     keys = lease_with(Clock())
-    writing, revocation = put(keys, "a"), keys.revoke()
+    writing, revocation = put(keys, "a"), keys.release()
     next(writing), next(revocation)
     assert operations(writing.send([1])) == [Delete(b"a", 1)]

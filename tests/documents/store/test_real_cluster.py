@@ -14,9 +14,11 @@ import pytest
 from tests.documents.store.memory import MemoryStore
 from zkv import connect, connect_async
 from zkv.cli import main as cli_main
-from zkv.client import documents
+from zkv.client import documents, runners
 from zkv.client.async_documents import AsyncDatabase
-from zkv.client.documents import Database, new_store
+from zkv.client.documents import Database, Scope, new_store
+from zkv.client.guards import PerProcess
+from zkv.documents import methods
 from zkv.documents.errors import DocumentError
 from zkv.errors import Unavailable, ZkvError
 from zkv.testing.cluster import Cluster
@@ -68,7 +70,7 @@ def test_memory_behaves_like_a_cluster(address: str, is_sharded: bool, monkeypat
     with connect(address) as client:
         real = list(play(client.documents("shop"), is_sharded=is_sharded))
         monkeypatch.setattr(documents, "run", lambda client, steps: memory.run(steps))
-        assert real == list(play(Database(client, new_store(), "shop"), is_sharded=is_sharded))
+        assert real == list(play(Database(Scope(client.ask, PerProcess(new_store)), "shop"), is_sharded=is_sharded))
 
 
 def test_large_document_is_stored_in_pieces(address: str) -> None:
@@ -217,14 +219,14 @@ def test_cursor_does_not_end_in_silence_after_an_error(address: str, monkeypatch
     def fail(*arguments: object) -> None:
         raise Unavailable("the shard has no leader")
 
-    monkeypatch.setattr(documents, "BATCH_DOCUMENTS", 2)
+    monkeypatch.setattr(methods, "BATCH_DOCUMENTS", 2)
     with connect(address) as client:
         users = client.documents("interrupted").users
         users.insert_many([{"_id": number} for number in range(5)])
         found = users.find()
         assert [next(found), next(found)] == [{"_id": 0}, {"_id": 1}]
         with monkeypatch.context() as outage:
-            outage.setattr(documents, "_answer", fail)
+            outage.setattr(runners, "_answer", fail)
             with pytest.raises(Unavailable):
                 next(found)
         with pytest.raises(Unavailable):

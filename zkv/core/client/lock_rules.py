@@ -47,6 +47,19 @@ class Renewable:
         """Begin the TTL again."""
         raise NotImplementedError
 
+    def release(self) -> Steps[None]:
+        """Give it up. Raises ConditionFailed if it was lost before."""
+        raise NotImplementedError
+
+    def leave(self, error: BaseException | None) -> Steps[None]:
+        """Its block has ended. An error of the release does not replace the exception of the block."""
+        try:
+            if self.is_held:
+                yield from self.release()
+        except ZkvError:
+            if error is None:
+                raise
+
     def keep_alive(self) -> Steps[None]:
         """Renew. After an error, the next attempt follows soon; the holder's own calls report a loss.
 
@@ -58,6 +71,17 @@ class Renewable:
             if isinstance(error, InvalidRequest) and self.is_held:
                 raise
             self._retry_ms = self._clock() + min(self.ttl_ms // 30, _RETRY_MS_MAX)
+
+
+class Acquisition:
+    """One call of `acquire`. While it `is_waiting`, it can be dropped: no request in flight can take the lock.
+
+    `is_abandoned`: the caller was cancelled, so the call does not wait again.
+    """
+
+    def __init__(self) -> None:
+        self.is_waiting = False
+        self.is_abandoned = False
 
 
 class LockState(Renewable):
@@ -83,13 +107,16 @@ class LockState(Renewable):
             return 0
         return max(self._expires_ms - self._clock(), 0)
 
-    def acquire(self, owner: bytes, wait_s: float | None, *, may_hold: bool = False) -> Steps[bool]:
+    def acquire(
+        self, owner: bytes, wait_s: float | None, *, may_hold: bool = False, call: Acquisition | None = None
+    ) -> Steps[bool]:
         """Take the lock. Returns False if it is not free within `wait_s`; None: wait without a limit.
 
         `owner`: the value of the entry, which no other caller uses. `may_hold`: an earlier call had the same value.
         """
         deadline_ms = None if wait_s is None else self._clock() + wait_s * 1_000
         unanswered: ZkvError | None = None
+        call = call or Acquisition()
         while True:
             try:
                 other = yield from self._take(owner, may_hold=may_hold or unanswered is not None)
@@ -103,10 +130,12 @@ class LockState(Renewable):
             if other is None:
                 return True
             left_s = _REQUEST_S_MAX if deadline_ms is None else (deadline_ms - self._clock()) / 1_000
-            if left_s <= 0:
+            if left_s <= 0 or call.is_abandoned:
                 return False
             if other:
+                call.is_waiting = True
                 yield from self._wait(other, min(left_s, _REQUEST_S_MAX))
+                call.is_waiting = False
 
     def renew(self) -> Steps[None]:
         """Begin the TTL again. Raises ConditionFailed if the lock was lost."""
@@ -179,9 +208,9 @@ class LockState(Renewable):
         return self.token
 
 
-def lock_timeout(name: bytes, wait_s: float | None) -> Timeout:
+def lock_timeout(name: bytes, wait_s: float) -> Timeout:
     """The error of a block that did not get the lock."""
-    what = f"the lock {name.decode(errors='replace')} was not free within {wait_s} s"
+    what = f"the lock {name.decode(errors='replace')} was not free within {wait_s:g} s"
     return Timeout(what, effect="none", advice="try again, or read its entry to see which process holds it")
 
 

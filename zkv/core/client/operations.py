@@ -4,9 +4,10 @@ A key or value is bytes or str (encoded as UTF-8). Each constructor returns a `R
 InvalidRequest or TooLarge. It has no other effect.
 """
 
+from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import ceil
-from typing import Final, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar, cast
 
 from zkv import limits
 from zkv.core.client.durations import Duration, seconds
@@ -22,7 +23,7 @@ from zkv.core.client.request import (
     KeyRequest,
     ReplyInfo,
 )
-from zkv.core.shard.atomic_batch import ANY_VERSION, ExtendTtl, PutWithTtl
+from zkv.core.shard.atomic_batch import ANY_VERSION, Append, ExtendTtl, PutWithTtl, appended_key
 from zkv.core.shard.commands import (
     ALL,
     MAJORITY,
@@ -37,11 +38,12 @@ from zkv.core.shard.commands import (
     Put,
     PutIf,
 )
-from zkv.core.shard.key_layout import ROW_HEADER_BYTES, unpack_row, unpack_row_with_ttl
+from zkv.core.shard.key_layout import ROW_HEADER_BYTES, VERSION_BYTES, unpack_row, unpack_row_with_ttl
 from zkv.errors import ConditionFailed, InvalidRequest, TooLarge, ZkvError
 
 T = TypeVar("T")
 Bytes = bytes | str  # a str is encoded as UTF-8
+Value: TypeAlias = Bytes | bytearray | memoryview | array  # type: ignore[type-arg]  # not generic before Python 3.12
 Level = str | int
 
 _CONDITION_MESSAGES: Final = {
@@ -84,7 +86,7 @@ class VersionedValue(_ReadValue):
 
 def put(
     key: Bytes,
-    value: Bytes,
+    value: Value,
     *,
     table: str = "default",
     if_version: int | None = None,
@@ -154,6 +156,20 @@ def increment(key: Bytes, by: int = 1, *, table: str = "default", w: Level = "ma
     return KeyRequest(WRITE, table, copies_of(w), (Increment(key, by),), _sum, len(key) + OPERATION_BYTES)
 
 
+def append(prefix: Bytes, value: Value, *, table: str = "default") -> KeyRequest[bytes]:
+    """Store `value` under a new key: the prefix and the version of the row, 8 bytes. The result is the key."""
+    start, data = key_bytes(prefix), value_bytes(value)
+    if len(start) > limits.KEY_BYTES_MAX - VERSION_BYTES:
+        most = limits.KEY_BYTES_MAX - VERSION_BYTES
+        raise TooLarge(f"the prefix has {len(start)} bytes; the maximum is {most}")
+
+    def convert(raw: object, reply: ReplyInfo) -> object:
+        return appended_key(start, raw) if type(raw) is int else failed(raw)
+
+    size = len(start) + len(data) + OPERATION_BYTES
+    return AtomicRequest(WRITE, table, MAJORITY, (Append(start, data),), convert, size)
+
+
 def get(key: Bytes, *, table: str = "default", r: str = "linearizable") -> KeyRequest[bytes | None]:
     """Read the value. The result is None if there is no entry."""
     if type(key) is not bytes or not 0 < len(key) <= limits.KEY_BYTES_MAX:
@@ -170,7 +186,7 @@ def get_entry(key: Bytes, *, table: str = "default", r: str = "linearizable") ->
 
 
 def mput(
-    rows: Mapping[bytes, Bytes] | Mapping[str, Bytes], *, table: str = "default", w: Level = "majority"
+    rows: Mapping[bytes, Value] | Mapping[str, Value], *, table: str = "default", w: Level = "majority"
 ) -> KeyRequest[dict[bytes, int]]:
     """Store all rows, each on its own (not atomic). The result is key -> version."""
     if not isinstance(rows, Mapping):
@@ -264,9 +280,17 @@ def key_bytes(key: Bytes) -> bytes:
     return key
 
 
-def value_bytes(value: Bytes) -> bytes:
-    """Encode and check a value. Raises InvalidRequest, or TooLarge above limits.VALUE_BYTES_MAX."""
-    value = plain_bytes(value, "value")
+def value_bytes(value: Value) -> bytes:
+    """Encode or copy a value, and check it. Raises InvalidRequest, or TooLarge above limits.VALUE_BYTES_MAX."""
+    if isinstance(value, bytes | str):
+        value = plain_bytes(value, "value")
+    elif isinstance(value, bytearray | memoryview | array):
+        try:
+            value = bytes(value)
+        except ValueError as error:  # a memoryview that was released
+            raise InvalidRequest(f"the value cannot be read: {error}") from error
+    else:
+        raise InvalidRequest(f"the value must be bytes or str, or a buffer, not {type(value).__name__}")
     if len(value) > limits.VALUE_BYTES_MAX:
         raise TooLarge(f"the value has {len(value)} bytes; the maximum is {limits.VALUE_BYTES_MAX}")
     return value
@@ -293,7 +317,7 @@ def all_of(given: Iterable[T], what: str) -> list[T]:
     return list(given)
 
 
-def _many(given: Iterable[Bytes], least: int, most: int, one: Callable[[Bytes], bytes]) -> list[bytes]:
+def _many(given: Iterable[Any], least: int, most: int, one: Callable[[Any], bytes]) -> list[bytes]:
     """Apply `one` to each item, unless all are already bytes with `least` to `most` bytes, which is fast to check."""
     many = all_of(given, "keys")
     if {*map(type, many)} == {bytes}:

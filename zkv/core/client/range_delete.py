@@ -9,6 +9,7 @@ from typing import cast
 from zkv.core.client.operations import Bytes
 from zkv.core.client.request import WRITE, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
+from zkv.core.client.steps import Steps
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Deleted
 from zkv.errors import InvalidRequest, ZkvError
 
@@ -24,6 +25,15 @@ class RangeDelete:
         self._table = table
         self._scan = Scan(table, start=start, end=end, prefix=prefix)
         self._rows: tuple[ScanRow, ...] = ()
+
+    def run(self) -> Steps[int]:
+        """Delete all rows. Returns their number."""
+        while (request := self.next_request()) is not None:
+            try:
+                self.add_result((yield request))
+            except ZkvError as error:
+                raise self.failure(error) from error
+        return self.deleted
 
     def next_request(self) -> KeyRequest[object] | None:
         """Return the next request; None: all rows are deleted."""

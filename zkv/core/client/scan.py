@@ -12,6 +12,7 @@ from zkv import limits
 from zkv.core.client.operations import Bytes, plain_bytes, read_level
 from zkv.core.client.request import SCAN, KeyRequest, ReplyInfo
 from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.steps import Steps
 from zkv.core.shard.commands import OPERATION_BYTES, Page
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
@@ -156,6 +157,14 @@ class Scan:
         window = ScanWindow(*self._bounds, limit, self._reverse, self._position, most)
         size = sum(map(len, self._bounds)) + OPERATION_BYTES
         return KeyRequest(SCAN, self._table, self._level, (window,), _unchanged, size)
+
+    def pages(self) -> Steps[list[ScanPage]]:
+        """Read all pages."""
+        pages: list[ScanPage] = []
+        while (request := self.next_request()) is not None:
+            pages.append((yield request))
+            self.add_page(pages[-1])
+        return pages
 
     def add_page(self, page: ScanPage) -> None:
         """Adopt a page, so that the next one can be requested before the rows of this one are returned."""

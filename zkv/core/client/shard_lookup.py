@@ -7,7 +7,6 @@ requested again before a caller gets NoSuchTable.
 from itertools import groupby
 from typing import Final, cast
 
-from zkv.core.client.append import append_reject_reason
 from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangeWindow, needed_keys
 from zkv.core.client.map_cache import MapCache
@@ -240,6 +239,17 @@ def level_reject_reason(part: SubRequest, voters: int) -> str:
         return f"w={copies} is more than the shard's {voters} replicas"
     if is_below_majority(copies, voters) and not all(map(is_unconditional, part.items)):
         return f"w={copies} is below the majority: only unconditional put and delete allow that"
+    return ""
+
+
+def append_reject_reason(operation: Append, table: TableInfo) -> str:
+    """Why the table does not keep all keys with the prefix in one shard, or ""."""
+    delimiter = table.delimiter
+    if not delimiter:
+        example = "zkv table create NAME --partitioner range --delimiter /"
+        return f"append needs a range table with a delimiter ({example}), and table {table.name} has none"
+    if delimiter not in operation.key:
+        return f"the prefix {operation.key!r} does not contain the delimiter {delimiter!r} of table {table.name}"
     return ""
 
 

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from zkv.client.iterators.changes import AsyncChangeIterator
+from zkv.client.iterators import AsyncChangeIterator
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.errors import ZkvError
 from zkv.gateway.http import arguments as a

@@ -7,8 +7,9 @@ from typing import Any, TypeVar
 
 from zkv.client.aio import AsyncClient
 from zkv.client.async_metering import run_metered
+from zkv.client.runners import submit
 from zkv.core.client.request import Request
-from zkv.core.client.steps import TimeLimited, Together
+from zkv.core.client.steps import TimeLimited
 from zkv.documents.store.requests import Steps
 from zkv.errors import Timeout, Unavailable
 from zkv.gateway.mongo import limits
@@ -56,10 +57,6 @@ def run_steps(client: AsyncClient, steps: Steps[T], allowance: Allowance) -> Cor
         left_s = allowance.next_timeout_s()
         if isinstance(request, TimeLimited):
             return client.ask(request.request, timeout_s=min(request.timeout_s, left_s))
-        timeout_s = min(left_s, limits.REQUEST_S)
-        if not isinstance(request, Together):
-            return client.ask(request, timeout_s=timeout_s)
-        answers = [client.ask(one, timeout_s=timeout_s) for one in request.requests]
-        return asyncio.gather(*answers, return_exceptions=True)
+        return submit(client.ask, request, min(left_s, limits.REQUEST_S))
 
     return run_metered(steps, ask, allowance.next_timeout_s)

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from zkv.client.aio import AsyncClient
-from zkv.client.iterators.changes import AsyncChangeIterator
+from zkv.client.iterators import AsyncChangeIterator
 from zkv.errors import Overloaded, Timeout, Unavailable, ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.redis import limits

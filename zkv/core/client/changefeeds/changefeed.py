@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
+from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes, plain_bytes
 from zkv.core.client.request import Request
 from zkv.core.client.scan import ScanWindow, bounds
@@ -106,7 +107,7 @@ class FeedRange:
 class Changefeed:
     """Owned by one consumer. `next_request` returns the request for the next changes; one at a time."""
 
-    def __init__(self, table: str, *, prefix: Bytes | None, keep_s: object, after: object) -> None:
+    def __init__(self, table: str, *, prefix: Bytes | None, keep_s: Duration, after: object) -> None:
         self.table = table
         self.prefix = plain_bytes(prefix, "prefix") if prefix is not None else b""
         if len(self.prefix) > limits.KEY_BYTES_MAX:
@@ -174,8 +175,9 @@ def needed_keys(window: ChangeWindow, partitioner: Partitioner) -> tuple[bytes, 
     return max(low, window.start), min(filter(None, (high, window.end)), default=b"")
 
 
-def _keep_ms(keep_s: object) -> int:
+def _keep_ms(keep_s: Duration) -> int:
     most = limits.KEEP_CHANGES_MS_MAX // 1_000
-    if not isinstance(keep_s, int | float) or isinstance(keep_s, bool) or not 1 <= keep_s <= most:
+    time_s = seconds(keep_s, "keep_s")
+    if isinstance(keep_s, bool) or not 1 <= time_s <= most:
         raise InvalidRequest(f"keep_s must be a number of seconds from 1 to {most}, not {keep_s!r}")
-    return round(keep_s * 1_000)
+    return round(time_s * 1_000)

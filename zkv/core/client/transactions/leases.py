@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
 from zkv.core.client.lock_rules import Renewable
-from zkv.core.client.operations import Bytes, VersionedValue, key_bytes
+from zkv.core.client.operations import Bytes, Value, VersionedValue, key_bytes
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.transaction import RowKey, commit_request
@@ -50,7 +50,7 @@ class LeaseKeys(Renewable):
         expires_ms = min([self._renewed_ms + self.ttl_ms, *[row.expires_ms for row in list(self.rows.values())]])
         return max(0, expires_ms - self._clock())
 
-    def put(self, key: Bytes, value: Bytes, table: str, if_version: int | None, *, if_absent: bool) -> Steps[int]:
+    def put(self, key: Bytes, value: Value, table: str, if_version: int | None, *, if_absent: bool) -> Steps[int]:
         """Write a row that expires with the others. Returns its version."""
         self._check()
         expires_ms = self._expires_ms
@@ -86,7 +86,7 @@ class LeaseKeys(Renewable):
         self._check()
         self._renewed_ms = max(self._renewed_ms, began_ms)
 
-    def revoke(self) -> Steps[None]:
+    def release(self) -> Steps[None]:
         """End the lease and delete its rows, in one transaction if possible. Raises ConditionFailed if it had ended."""
         had_ended, self.is_revoked = not self.left_ms, True
         rows = {place: row.version for place, row in self.rows.items()}

@@ -163,6 +163,9 @@ def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvEr
     if len(spans) > limits.TRANSACTION_SHARDS_MAX:
         what = f"the transaction has keys in {len(spans)} shards; the maximum is {limits.TRANSACTION_SHARDS_MAX}"
         return NotPossible(what, advice="use several transactions")
+    if len(spans) > 1 and not all(span.is_checked for span in spans.values()):
+        advice = "use only keys of one table that are equal up to its delimiter"
+        return InvalidRequest("a transaction over several shards cannot append", advice=advice)
     parts: list[Part] = []
     for span in sorted(spans.values(), key=_order) if len(spans) > 1 else spans.values():
         operations = tuple([commit.request.items[place][1] for place in span.places])

@@ -1,23 +1,32 @@
 """One transaction in progress: what it has read, and what it will write.
 
 Reads return the transaction's own writes. What was read becomes a condition of the commit, so a commit succeeds only if
-nothing that was read has changed since. The shells do the reads, and send the request that `commit` returns.
+nothing that was read has changed since. The methods that return `Steps` do the reads and the commit.
 
 Until then, reads of different moments can contradict each other. So a transaction that ends in any other way validates
 its reads before the caller gets a result or an exception that rests on them.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple, cast
 
 from zkv import limits
 from zkv.core.client import operations as ops
-from zkv.core.client.operations import Bytes, key_bytes
-from zkv.core.client.request import CommitRequest, ReplyInfo
+from zkv.core.client.operations import Bytes, VersionedValue, key_bytes
+from zkv.core.client.request import CommitRequest, Convert, ReplyInfo
 from zkv.core.client.retry_policy import is_temporary
-from zkv.core.client.scan import ScanPage
-from zkv.core.client.steps import Steps, result_of
-from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
+from zkv.core.client.scan import Scan, ScanPage
+from zkv.core.client.steps import Steps, Together, result_of
+from zkv.core.shard.atomic_batch import (
+    ANY_VERSION,
+    Append,
+    AtomicOperation,
+    CheckRange,
+    CheckVersion,
+    PutWithTtl,
+    appended_key,
+)
 from zkv.core.shard.commands import (
     OPERATION_BYTES,
     ConditionError,
@@ -42,6 +51,20 @@ class ReadValue(NamedTuple):
     version: int
 
 
+class Appended:
+    """A row that a transaction appends. It gets its key at the commit."""
+
+    def __init__(self) -> None:
+        self._key: bytes | None = None
+
+    @property
+    def key(self) -> bytes:
+        """The prefix and the version of the row. Raises InvalidRequest unless the commit has succeeded."""
+        if self._key is None:
+            raise InvalidRequest("an appended row gets its key at the commit", advice="read `key` after the commit")
+        return self._key
+
+
 class TransactionBuffer:
     """The reads and writes of one transaction, in memory until the commit."""
 
@@ -53,9 +76,74 @@ class TransactionBuffer:
         self._writes: list[tuple[str, AtomicOperation]] = []
         self._by_key: dict[RowKey, list[Operation | PutWithTtl]] = {}
         self._failures: dict[int, Callable[[], ZkvError]] = {}  # by the place in `_writes`
+        self._appended: dict[int, Appended] = {}  # by the place in `_writes`
         self._indexed = 0  # the writes that `_by_key` has
         self.is_finished = False
         self.may_have_effect = False  # the commit was sent, and was not refused
+
+    def get(self, table: str, key: Bytes, *, check: bool) -> Steps[bytes | None]:
+        """Read the value as this transaction sees it. `check`: the commit must find the same version."""
+        key = key_bytes(key)
+        if self.needs_read(table, key):
+            self.row_read(table, key, _read_value((yield ops.get_entry(key, table=table))), check=False)
+        if check:
+            self.rely_on(table, key)
+        return self.value(table, key)
+
+    def mget(self, table: str, keys: Iterable[Bytes], *, check: bool) -> Steps[dict[bytes, bytes | None]]:
+        """As `get`, for several rows at once."""
+        wanted = dict.fromkeys([key_bytes(key) for key in ops.all_of(keys, "keys")])
+        unread = [key for key in wanted if self.needs_read(table, key)]
+        entries = (yield Together([ops.get_entry(key, table=table) for key in unread])) if unread else []
+        for key, entry in zip(unread, entries, strict=True):
+            if isinstance(entry, BaseException):
+                raise entry
+            self.row_read(table, key, _read_value(entry), check=check)
+        for key in wanted if check else ():
+            self.rely_on(table, key)
+        return {key: self.value(table, key) for key in wanted}
+
+    def scan(self, table: str, start: bytes, end: bytes) -> Steps[list[tuple[bytes, bytes]]]:
+        """Read all rows of [start, end). Raises InvalidRequest for a hash table, in which a range has no condition."""
+        scan, pages = Scan(table, start=start, end=end), list[ScanPage]()
+        while (request := scan.next_request()) is not None:
+            page: ScanPage = yield request
+            if page.partitioner != Partitioner.RANGE:
+                raise InvalidRequest(f"table {table} is not a range table, so a transaction cannot scan it")
+            scan.add_page(page)
+            pages.append(page)
+        return self.range_read(table, start, end, pages)
+
+    def run_commit(self) -> Steps[None]:
+        """Write everything, or raise an error."""
+        self._require_open()
+        try:
+            yield self.commit()
+        except ZkvError as error:
+            self.commit_failed(error)
+            if self.needs_validation(error):
+                yield from self.validation()
+            raise
+
+    def leave(self, error: BaseException | None) -> Steps[None]:
+        """The block of the transaction has ended, with this exception or without one."""
+        if error is None and not self.is_finished:
+            yield from self.run_commit()
+        self.is_finished = True
+        if self.needs_validation(error):
+            yield from self.validation()
+
+    def has_conflict(self) -> Steps[bool]:
+        """Whether something that was read has changed since."""
+        try:
+            yield from self.validation()
+        except Conflict:
+            return True
+        return False
+
+    def is_conflict(self, error: Exception) -> bool:
+        """Whether to repeat the transaction after this error."""
+        return isinstance(error, Conflict) and not self.may_have_effect
 
     def needs_read(self, table: str, key: bytes) -> bool:
         """Whether the value of the row depends on the store: it was not read, and not overwritten."""
@@ -125,6 +213,13 @@ class TransactionBuffer:
         self.write(table, operation)
         self._failures[len(self._writes) - 1] = failure
 
+    def append(self, table: str, operation: Append) -> Appended:
+        """Add an append. Reads do not return its row, which has no key yet."""
+        self._require_open()
+        appended = self._appended[len(self._writes)] = Appended()
+        self._writes.append((table, operation))
+        return appended
+
     def check(self, table: str, key: bytes, version: int | None) -> None:
         """Add a condition of the caller. `version` None: there must be a row."""
         self._require_open()
@@ -137,6 +232,8 @@ class TransactionBuffer:
         self._require_open()
         self.is_finished = True
         request = commit_request(self._checks, self._writes, self._failures)
+        if self._appended:
+            request.convert = partial(self._with_appended_keys, request.convert, len(self._checks))
         self.may_have_effect = True
         return request
 
@@ -172,10 +269,18 @@ class TransactionBuffer:
             yield from result_of(commit_request(batch, []))
         self._consistent = len(checks)
 
+    def _with_appended_keys(self, convert: Convert, checks: int, results: Sequence[object], reply: ReplyInfo) -> object:
+        error = convert(results, reply)
+        if error is None:
+            for place, appended in self._appended.items():
+                prefix = cast(Append, self._writes[place][1]).key
+                appended._key = appended_key(prefix, cast(int, results[checks + place]))
+        return error
+
     def _writes_by_key(self) -> dict[RowKey, list[Operation | PutWithTtl]]:
         """The writes of each row. Only reads need it, so it is not kept up to date."""
         for table, operation in self._writes[self._indexed :]:
-            if not isinstance(operation, CheckVersion):
+            if not isinstance(operation, CheckVersion | Append):
                 write = cast(Operation | PutWithTtl, operation)
                 self._by_key.setdefault((table, write.key), []).append(write)
         self._indexed = len(self._writes)
@@ -220,13 +325,6 @@ def commit_request(
     return CommitRequest(items, convert, size)
 
 
-def ordered_page(table: str, page: ScanPage) -> ScanPage:
-    """The page, if it is in key order. Raises InvalidRequest for a hash table, in which a range has no condition."""
-    if page.partitioner != Partitioner.RANGE:
-        raise InvalidRequest(f"table {table} is not a range table, so a transaction cannot scan it")
-    return page
-
-
 def scan_range(start: Bytes | None, end: Bytes | None, prefix: Bytes | None) -> tuple[bytes, bytes]:
     """[start, end) of the keys that a scan covers."""
     first = ops.plain_bytes(start, "start") if start is not None else b""
@@ -238,19 +336,18 @@ def scan_range(start: Bytes | None, end: Bytes | None, prefix: Bytes | None) -> 
     return first, last
 
 
-def keys_to_read(buffer: TransactionBuffer, table: str, keys: Iterable[Bytes]) -> list[bytes]:
-    """The keys with rows that must still be read, each once."""
-    return [key for key in dict.fromkeys(map(key_bytes, keys)) if buffer.needs_read(table, key)]
-
-
 def operation_bytes(operation: AtomicOperation) -> int:
     """The approximate size of an operation in a frame."""
     if type(operation) is Put:  # the usual case, for speed
         return len(operation.key) + OPERATION_BYTES + len(operation.value)
     if isinstance(operation, CheckRange):
         return len(operation.start) + len(operation.end) + OPERATION_BYTES
-    value = operation.value if isinstance(operation, Put | PutIf | PutWithTtl) else b""
+    value = operation.value if isinstance(operation, Put | PutIf | PutWithTtl | Append) else b""
     return len(operation.key) + OPERATION_BYTES + len(value)
+
+
+def _read_value(entry: VersionedValue | None) -> ReadValue:
+    return ReadValue(entry.value, entry.version) if entry is not None else ReadValue(None, 0)
 
 
 def _is_inside(key: bytes, start: bytes, end: bytes) -> bool:

@@ -2,9 +2,27 @@
 
 from collections.abc import Sequence
 
+from zkv.core.client.operations import Bytes, get_entry, key_bytes
 from zkv.core.client.request import LINEARIZABLE, WAIT, AtomicRequest, ReplyInfo
-from zkv.core.client.scan import VersionedRow
+from zkv.core.client.scan import Scan, VersionedRow
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.transactions.transaction import scan_range
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
+from zkv.errors import InvalidRequest
+
+
+def wait(key: Bytes | None, prefix: Bytes | None, version: int | None, table: str) -> Steps[bool]:
+    """Wait until the row has another version than `version` (None: the present one), or a row of the prefix changes."""
+    if (key is None) == (prefix is None):
+        raise InvalidRequest("wait needs either a key or a prefix")
+    if key is None:
+        pages = yield from Scan(table, prefix=prefix).pages()
+        rows = [VersionedRow(row[0], row[2], row[1]) for page in pages for row in page.rows]
+        return (yield from result_of(wait_for_range(table, *scan_range(None, None, prefix), rows)))
+    if version is None:
+        entry = yield from result_of(get_entry(key, table=table))
+        version = entry.version if entry is not None else 0
+    return (yield from result_of(wait_for_row(table, key_bytes(key), version)))
 
 
 def wait_for_row(table: str, key: bytes, version: int) -> AtomicRequest[bool]:

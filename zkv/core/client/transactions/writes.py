@@ -1,9 +1,13 @@
 """The calls of a transaction that only add to it. They are the same in the synchronous and the asyncio client."""
 
+from typing import cast
+
 from zkv import limits
 from zkv.core.client import operations as ops
-from zkv.core.client.operations import Bytes, key_bytes
-from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.client.durations import Duration
+from zkv.core.client.operations import Bytes, Value, key_bytes
+from zkv.core.client.transactions.transaction import Appended, TransactionBuffer
+from zkv.core.shard.atomic_batch import Append
 from zkv.core.shard.commands import Put
 
 
@@ -16,12 +20,12 @@ class TransactionWrites:
     def put(
         self,
         key: Bytes,
-        value: Bytes,
+        value: Value,
         *,
         table: str = "default",
         if_version: int | None = None,
         if_absent: bool = False,
-        ttl_s: float | None = None,
+        ttl_s: Duration | None = None,
     ) -> None:
         """Store `value` at the commit. The conditions and `ttl_s` are those of `Client.put`."""
         if type(table) is str and if_version is None and not if_absent and ttl_s is None:  # the usual case, for speed
@@ -42,6 +46,15 @@ class TransactionWrites:
         """Add `by` to the decimal integer under `key` at the commit. This does not depend on the present value."""
         self._buffer.write(table, ops.operation_of(ops.increment(key, by, table=table)))
 
+    def append(self, prefix: Bytes, value: Value, *, table: str = "default") -> Appended:
+        """Store `value` under a new key below the prefix at the commit, as `Client.append` does.
+
+        The result has the `key` after the commit. The reads of the transaction do not return the row. All keys that the
+        transaction reads or writes must be in one shard, else the commit raises InvalidRequest. Keys of one table that
+        are equal up to its delimiter always are.
+        """
+        return self._buffer.append(table, cast(Append, ops.operation_of(ops.append(prefix, value, table=table))))
+
     def check(self, key: Bytes, *, table: str = "default", version: int | None = None) -> None:
         """Require this version of a row at the commit; 0: no row; None: a row of any version."""
         self._buffer.check(table, key_bytes(key), version)
@@ -58,10 +71,3 @@ class TransactionWrites:
     def cancel(self) -> None:
         """Discard the writes."""
         self._buffer.is_finished = True
-
-    def _values(self, table: str, keys: list[bytes], *, check: bool) -> dict[bytes, bytes | None]:
-        """The result of `mget`, once its rows are read. Rows of earlier unchecked reads become conditions, too."""
-        if check:
-            for key in keys:
-                self._buffer.rely_on(table, key)
-        return {key: self._buffer.value(table, key) for key in keys}

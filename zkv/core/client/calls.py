@@ -1,0 +1,264 @@
+"""The methods that the clients and the pipeline have in common. `put` and `get` are written out in each, for speed.
+
+Each function returns the request or the steps of the method, and the timeout.
+"""
+
+import inspect
+import warnings
+from collections.abc import Callable, Iterable, Mapping
+from functools import wraps
+from typing import Any, ParamSpec, Protocol, TypeVar, get_args
+
+from zkv.core.access.rules import AccessRules
+from zkv.core.client import admin
+from zkv.core.client import operations as ops
+from zkv.core.client.durations import Duration
+from zkv.core.client.operations import Bytes, Level, Receipt, Value, VersionedValue
+from zkv.core.client.range_delete import RangeDelete
+from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.transactions import waiting
+from zkv.core.shardmap.messages import MapSnapshot
+from zkv.errors import TableExists
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Call = tuple[Request[T], Duration | None]
+StepsCall = tuple[Steps[T], Duration | None]
+
+
+def result_type(call: Callable[..., Any]) -> object:
+    """The T of a function that returns Call[T] or StepsCall[T]."""
+    return get_args(get_args(inspect.signature(call).return_annotation)[0])[-1]
+
+
+def get_entry(
+    key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
+) -> Call[VersionedValue | None]:
+    """Return the value with its version, its remaining TTL and a receipt, or None. `r`: as for `get`."""
+    return ops.get_entry(key, table=table, r=r), timeout_s
+
+
+def delete(
+    key: Bytes,
+    *,
+    table: str = "default",
+    if_version: int | None = None,
+    w: Level = "majority",
+    timeout_s: Duration | None = None,
+) -> Call[bool]:
+    """Remove the row and return whether there was one. `if_version`: only this version, else ConditionFailed.
+
+    With `w` below a majority, this returns before the commit. Then the result is False, although there may have been a
+    row. `committed` in a receipt (`client.receipt(zkv.requests.delete(...))`) distinguishes the cases.
+    """
+    return ops.delete(key, table=table, if_version=if_version, w=w), timeout_s
+
+
+def expire(
+    key: Bytes,
+    ttl_s: Duration | None,
+    *,
+    table: str = "default",
+    if_version: int | None = None,
+    timeout_s: Duration | None = None,
+) -> Call[bool]:
+    """Let the row expire after `ttl_s` (None: never), and return whether there is one. Its value and version stay.
+
+    `if_version`: only this version, else ConditionFailed.
+    """
+    return ops.expire(key, ttl_s, table=table, if_version=if_version), timeout_s
+
+
+def increment(
+    key: Bytes, by: int = 1, *, table: str = "default", w: Level = "majority", timeout_s: Duration | None = None
+) -> Call[int]:
+    """Add `by` to the decimal integer under `key` (0 if there is no row), exactly once, and return the sum.
+
+    Raises ConditionFailed if the value is no integer, or if the sum does not fit into 64 bits.
+    """
+    return ops.increment(key, by, table=table, w=w), timeout_s
+
+
+def append(prefix: Bytes, value: Value, *, table: str = "default", timeout_s: Duration | None = None) -> Call[bytes]:
+    """Store `value` under a new key below the prefix, and return the key: the prefix and the version, 8 bytes.
+
+    The keys of a prefix are in the order of the appends. Raises InvalidRequest unless the table is a range table with a
+    delimiter, and the prefix contains it.
+    """
+    return ops.append(prefix, value, table=table), timeout_s
+
+
+def mput(
+    rows: Mapping[bytes, Value] | Mapping[str, Value],
+    *,
+    table: str = "default",
+    w: Level = "majority",
+    timeout_s: Duration | None = None,
+) -> Call[dict[bytes, int]]:
+    """Store all rows, each on its own, and return key -> version. If some fail, the error has `.results`."""
+    return ops.mput(rows, table=table, w=w), timeout_s
+
+
+def mget(
+    keys: Iterable[Bytes], *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
+) -> Call[dict[bytes, bytes | None]]:
+    """Read all keys, each on its own, and return key -> value or None. If some fail, the error has `.results`."""
+    return ops.mget(keys, table=table, r=r), timeout_s
+
+
+def mdelete(
+    keys: Iterable[Bytes], *, table: str = "default", w: Level = "majority", timeout_s: Duration | None = None
+) -> Call[dict[bytes, bool]]:
+    """Remove all keys, each on its own, and return key -> whether there was a row.
+
+    If some fail, the error has `.results`. With `w` below a majority, False can also mean unknown (see `delete`).
+    """
+    return ops.mdelete(keys, table=table, w=w), timeout_s
+
+
+def receipt(request: KeyRequest[T], *, timeout_s: Duration | None = None) -> Call[Receipt[T]]:
+    """Execute a request for one key (see `zkv.requests`). Returns its result and the replicas that have it."""
+    return ops.with_receipt(request), timeout_s
+
+
+def drop_table(name: str, *, timeout_s: Duration | None = None) -> Call[None]:
+    """Drop a table and all its rows. Raises NoSuchTable if there is none."""
+    return admin.drop_table(name), timeout_s
+
+
+def merge_shards(name: str, at: Bytes, *, timeout_s: Duration | None = None) -> Call[None]:
+    """Merge the two shards of the range table `name` that meet at the key `at`.
+
+    Requests to the right one wait for a moment. If no shard begins at `at`, nothing changes.
+    """
+    return admin.merge_shards(name, at), timeout_s
+
+
+def split_table(name: str, at: Bytes, *, timeout_s: Duration | None = None) -> Call[None]:
+    """Split the shard of the range table `name` that owns the key `at`. The new shard begins at this key."""
+    return admin.split_table(name, at), timeout_s
+
+
+def move_replica(shard: int, source: str, target: str, *, timeout_s: Duration | None = None) -> Call[None]:
+    """Start to move a shard's replica from the node `source` to the node `target`. It continues as an operator.
+
+    Raises NotPossible if the state of the cluster does not allow the move.
+    """
+    return admin.move_replica(shard, source, target), timeout_s
+
+
+def transfer_leadership(shard: int, target: str, *, timeout_s: Duration | None = None) -> Call[None]:
+    """Let the replica on the node `target` lead the shard. Raises NotPossible if it cannot."""
+    return admin.transfer_leadership(shard, target), timeout_s
+
+
+def status(*, timeout_s: Duration | None = None) -> Call[dict[str, admin.Statistics | None]]:
+    """Return the statistics of every node and coordinator, by id; None for one that does not reply."""
+    return admin.status(), timeout_s
+
+
+def shard_map(*, timeout_s: Duration | None = None) -> Call[MapSnapshot]:
+    """Return this client's copy of the shard map: tables, nodes and shards."""
+    return admin.shard_map(), timeout_s
+
+
+def _warns_of_lone_start(call: Callable[P, T]) -> Callable[P, T]:
+    @wraps(call)
+    def checked(*args: P.args, **kwargs: P.kwargs) -> T:
+        if len(args) == 2 and not kwargs.keys() & {"end", "prefix"}:  # `self` and `start`
+            what = "delete_range(KEY) deletes all rows from KEY on: write start=KEY for that, or prefix=KEY"
+            warnings.warn(what, stacklevel=3)
+        return call(*args, **kwargs)
+
+    return checked
+
+
+class Machine(Protocol):
+    """The clock and the random numbers of the shell."""
+
+    wall_s: Callable[[], float]
+
+    def random_id(self) -> int: ...
+
+
+class StepCalls:
+    """The methods that need several requests, or the machine."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+
+    @_warns_of_lone_start
+    def delete_range(
+        self,
+        start: Bytes | None = None,
+        end: Bytes | None = None,
+        *,
+        prefix: Bytes | None = None,
+        table: str = "default",
+        timeout_s: Duration | None = None,
+    ) -> StepsCall[int]:
+        """Delete the rows with start <= key < end and the prefix, and return their number.
+
+        This is not atomic: the rows are deleted in batches of up to 1,000. After an error, a part of them is deleted. A
+        row that is written meanwhile is kept. `timeout_s` applies to each batch. Raises InvalidRequest without any
+        bound. A positional `start` alone gives a UserWarning, because it looks like a prefix.
+        """
+        return RangeDelete(table, start=start, end=end, prefix=prefix).run(), timeout_s
+
+    def wait(
+        self,
+        key: Bytes | None = None,
+        *,
+        prefix: Bytes | None = None,
+        version: int | None = None,
+        table: str = "default",
+        timeout_s: Duration | None = None,
+    ) -> StepsCall[bool]:
+        """Wait until a row, or any row with a prefix, changes. Returns False if none has within `timeout_s`.
+
+        `version`: the version of `key` that the caller has read; 0: there was no row. So no change in between is
+        missed. Without it, the call waits for the next change. A prefix needs a range table, and all of its rows in one
+        shard.
+        """
+        return waiting.wait(key, prefix, version, table), timeout_s
+
+    def create_table(
+        self,
+        name: str,
+        partitioner: str = "hash",
+        *,
+        replicas: int | None = None,
+        shards: int | None = None,
+        splits: Iterable[Bytes] = (),
+        delimiter: Bytes | None = None,
+        if_not_exists: bool = False,
+        timeout_s: Duration | None = None,
+    ) -> StepsCall[None]:
+        """Create a table. Raises TableExists if another table has the name, unless `if_not_exists` is set.
+
+        `replicas`: None: as many as there are nodes, up to 3; the number grows when nodes join. `partitioner`: "hash"
+        or "range". `shards`: the number of shards of a hash table; None: the default. `splits`: the keys at which the
+        second and later shards of a range table begin. `delimiter`: one byte; keys of a range table that are equal up
+        to the first delimiter stay in one shard, so a transaction of them is cheap.
+        """
+
+        def create() -> Steps[None]:
+            options: dict[str, Any] = {"replicas": replicas, "shards": shards, "splits": splits, "delimiter": delimiter}
+            try:
+                yield admin.create_table(name, self._machine.random_id(), partitioner=partitioner, **options)
+            except TableExists:
+                if not if_not_exists:
+                    raise
+
+        return create(), timeout_s
+
+    def access_rules(self, *, timeout_s: Duration | None = None) -> StepsCall[AccessRules]:
+        """Return the users and roles. Raises AccessDeniedError without the right to administer the cluster."""
+
+        def read() -> Steps[AccessRules]:
+            rules = yield from result_of(admin.access_rules())
+            rules.wall_s = self._machine.wall_s
+            return rules
+
+        return read(), timeout_s

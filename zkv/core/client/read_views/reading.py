@@ -1,0 +1,82 @@
+"""What the snapshots of both clients have in common: which table is read, and which page is next."""
+
+from collections import deque
+from contextlib import suppress
+from typing import Final, Generic
+
+from zkv.core.client.durations import Duration
+from zkv.core.client.paging import Fetch, Pending
+from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot
+from zkv.core.client.transactions.snapshot_requests import (
+    CloseRequest,
+    EntryPage,
+    SnapshotEntry,
+    SnapshotRequest,
+    TableReader,
+)
+from zkv.errors import InvalidRequest, ZkvError
+
+_SHARDS_AT_A_TIME: Final = 4  # each with a page of up to 1 MiB
+
+
+class ViewPages(Generic[Pending]):
+    """The pages of some readers. The next page of a reader is requested while the caller processes the last one."""
+
+    def __init__(
+        self, readers: list[TableReader], fetch: Fetch[EntryPage, Pending], timeout_s: Duration | None
+    ) -> None:
+        self._waiting = deque(readers)
+        self._asked: deque[tuple[TableReader, Pending]] = deque()
+        self._fetch = fetch
+        self._timeout_s = timeout_s
+
+    def next_page(self) -> Pending | None:
+        """The page to wait for; None: all were taken."""
+        while self._waiting and len(self._asked) < _SHARDS_AT_A_TIME:
+            self._ask(self._waiting.popleft())
+        return self._asked[0][1] if self._asked else None
+
+    def take(self, page: EntryPage) -> tuple[SnapshotEntry, ...]:
+        """That page has arrived. Returns its rows."""
+        reader, _ = self._asked.popleft()
+        reader.add_page(page)
+        self._ask(reader)
+        return page.entries
+
+    def _ask(self, reader: TableReader) -> None:
+        if (request := reader.next_request()) is not None:
+            self._asked.append((reader, self._fetch(request, reader.next_request, self._timeout_s)))
+
+
+class ViewReading(Generic[Pending]):
+    """The state of both snapshots."""
+
+    def __init__(self, tables: tuple[str, ...], fetch: Fetch[EntryPage, Pending], timeout_s: Duration | None) -> None:
+        self._request = SnapshotRequest(tables)
+        self._fetch = fetch
+        self._timeout_s = timeout_s
+        self._open: OpenSnapshot | None = None
+        self._read: set[str] = set()
+
+    @property
+    def contents(self) -> OpenSnapshot:
+        """The tables and shards of the snapshot. Raises InvalidRequest outside the block."""
+        if self._open is None:
+            raise InvalidRequest("the snapshot is not open", advice="use it inside `with client.snapshot(...) as view`")
+        return self._open
+
+    def _begin(self, table: str, *, in_order: bool) -> ViewPages[Pending]:
+        view, readers = self.contents, [TableReader(self.contents, table)]
+        if table in self._read:
+            what = f"table {table!r} of the snapshot was read before"
+            raise InvalidRequest(what, advice="keep the rows, or take another snapshot")
+        self._read.add(table)
+        if not in_order:
+            readers = [TableReader(view, table, shard) for shard in range(len(view.tables[table][1]))]
+        return ViewPages(readers, self._fetch, self._timeout_s)
+
+    def _close(self) -> Steps[None]:
+        number, self._open = self.contents.number, None
+        with suppress(ZkvError):  # the client may be closed; then the nodes drop the rows after a minute
+            yield CloseRequest(number)

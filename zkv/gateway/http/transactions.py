@@ -95,7 +95,7 @@ async def run(call: Call, body: TransactionBody, once: Once | None) -> Result:
     attempts = _Attempts(call, client, body, once)
     try:
         return await transact(
-            client, lambda txn: attempts.run(txn, limits.IDEMPOTENCY_KEY_S_MAX), limits.TRANSACTION_S_MAX
+            client.ask, lambda txn: attempts.run(txn, limits.IDEMPOTENCY_KEY_S_MAX), limits.TRANSACTION_S_MAX
         )
     except InvalidRequest as error:
         if once is None or isinstance(error, KeyReused) or error.effect != "none":

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from zkv.gateway import background
-from zkv.gateway.redis.groups import Group
+from zkv.gateway.redis.command_batch import CommandBatch
 from zkv.gateway.redis.key_queues import KeyQueues
 
 
@@ -30,7 +30,7 @@ def test_commands_that_wait_for_a_key_get_the_error_of_their_commit():
     async def run():
         queues = KeyQueues(commit)
         await queues.lock("a")
-        replies = queues.join("a", Group([], version=2))
+        replies = queues.join("a", CommandBatch([], version=2))
         queues.release("a", None)
         await replies
 

@@ -10,10 +10,10 @@ import pytest
 from tests.gateway.redis.conftest import RedisClient
 from zkv.errors import Timeout, Unavailable
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.command_batch import Call, CommandBatch
 from zkv.gateway.redis.commands.needs import WRITE
 from zkv.gateway.redis.commands.registry import COMMANDS, Command, first_key
 from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.groups import Call, Group
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 from zkv.net import machine
@@ -310,7 +310,7 @@ def test_each_part_of_a_divided_pipeline_has_its_own_error(redis, rows, loop):
     rows.commit = failing
     values = (b"1", b"2", b"x" * 1_000_001, b"4", b"5", b"6")
     calls = [Call(COMMANDS["set"], [b"%d" % number, value], 0) for number, value in enumerate(values)]
-    replies = loop.run_until_complete(redis.session.executor.execute(Group(calls, version=2)))
+    replies = loop.run_until_complete(redis.session.executor.execute(CommandBatch(calls, version=2)))
     assert [str(reply).split()[0] for reply in replies] == ["OK", "UNKNOWN", "ERR", "LOADING", "LOADING", "LOADING"]
 
 

@@ -16,6 +16,7 @@ from zkv.errors import Overloaded, StorageError, Timeout, Unavailable, ZkvError
 from zkv.gateway.large_replies import LargeReplies
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.attempts import Attempts
+from zkv.gateway.redis.command_batch import Call, CommandBatch
 from zkv.gateway.redis.commands.flags import BLIND, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, Message
 from zkv.gateway.redis.commands.scripting import named_scripts
@@ -25,7 +26,6 @@ from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.store import RowAddress, Rows, Versions
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.data.view import View
-from zkv.gateway.redis.groups import Call, Group
 from zkv.gateway.redis.key_queues import KeyQueues, ScriptLocks
 from zkv.gateway.redis.pubsub import Relay
 from zkv.gateway.redis.replies import NULL_ARRAY, RedisError, Reply, reply_bytes
@@ -40,7 +40,7 @@ C = TypeVar("C", bound=Context)
 
 
 class _Outcome(NamedTuple):
-    """Of one execution of a group. `messages`: to publish after the commit, by the place of their command."""
+    """Of one execution of a batch. `messages`: to publish after the commit, by the place of their command."""
 
     replies: list[Reply]
     messages: dict[int, list[Message]]
@@ -82,67 +82,67 @@ class Executor:
         except ZkvError as error:
             raise error_reply(error) from error
 
-    async def execute(self, group: Group) -> list[Reply]:
+    async def execute(self, batch: CommandBatch) -> list[Reply]:
         """Return the replies. An error of the store is a reply, too. Raises RedisError if a key is too long.
 
         The commands of a pipeline after PIPELINE_REPLY_BYTES of replies are not executed, and have no reply.
         """
-        if group.arguments > BATCH_OPERATIONS_MAX:
-            await in_slices(Group.list_keys, group)
+        if batch.arguments > BATCH_OPERATIONS_MAX:
+            await in_slices(CommandBatch.list_keys, batch)
         else:
-            group.list_keys()
-        keys = _lock_order(group.keys)
-        if not group.flags & RUNS_SCRIPT:
-            return await self._wait_for_keys(self._queues, keys, group)
-        named = [one for call in group.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
+            batch.list_keys()
+        keys = _lock_order(batch.keys)
+        if not batch.flags & RUNS_SCRIPT:
+            return await self._wait_for_keys(self._queues, keys, batch)
+        named = [one for call in batch.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
         try:
             scripts = await self._scripts.current(chain.from_iterable(named)) if named else Scripts()
         except ZkvError as error:
-            return group.refuse(error_reply(error))
-        user = "" if group.rights is None else group.rights.owner
-        group.runner = Runner(self._lua, user, scripts)
-        replies = await self._wait_for_keys(self._script_queues, [(user, key) for key in keys], group)
-        if any(call.command.name == "script|flush" for call in group.calls):
+            return batch.refuse(error_reply(error))
+        user = "" if batch.rights is None else batch.rights.owner
+        batch.runner = Runner(self._lua, user, scripts)
+        replies = await self._wait_for_keys(self._script_queues, [(user, key) for key in keys], batch)
+        if any(call.command.name == "script|flush" for call in batch.calls):
             await self._scripts.flushed()
         return replies
 
-    async def _wait_for_keys(self, queues: KeyQueues, keys: Sequence[Hashable], group: Group) -> list[Reply]:
-        """Commit the group when no other command of the queues changes its keys."""
-        if not group.writes:
-            return (await queues.commit([group]))[0]
+    async def _wait_for_keys(self, queues: KeyQueues, keys: Sequence[Hashable], batch: CommandBatch) -> list[Reply]:
+        """Commit the batch when no other command of the queues changes its keys."""
+        if not batch.writes:
+            return (await queues.commit([batch]))[0]
         locked: list[Hashable] = []
         try:
-            if len(keys) == 1 and not group.is_transaction and keys[0] in queues.waiting:
-                return await queues.join(keys[0], group)
+            if len(keys) == 1 and not batch.is_transaction and keys[0] in queues.waiting:
+                return await queues.join(keys[0], batch)
             for key in keys:
                 await queues.lock(key)
                 locked.append(key)
-            return (await queues.commit([group]))[0]
+            return (await queues.commit([batch]))[0]
         except Unavailable as error:  # of the commands that had the key before
-            return _refuse_all([group], error)[0]
+            return _refuse_all([batch], error)[0]
         finally:
             for key in locked:
-                queues.release(key, group.outage)
+                queues.release(key, batch.outage)
 
-    async def _commit_scripts(self, groups: Sequence[Group]) -> list[list[Reply]]:
-        """Commit groups with scripts when no other command changes their keys."""
-        locks = ScriptLocks(self._queues, _lock_order({key for one in groups if one.writes for key in one.keys}))
+    async def _commit_scripts(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
+        """Commit batches with scripts when no other command changes their keys."""
+        locks = ScriptLocks(self._queues, _lock_order({key for one in batches if one.writes for key in one.keys}))
         try:
             await locks.lock()
-            return await self._commit(groups, locks)
+            return await self._commit(batches, locks)
         except Unavailable as error:  # of the commands that had the key before
-            return _refuse_all(groups, error)
+            return _refuse_all(batches, error)
         finally:
-            locks.release(groups[-1].outage)
+            locks.release(batches[-1].outage)
 
-    async def _commit(self, groups: Sequence[Group], locks: ScriptLocks | None = None) -> list[list[Reply]]:
-        """Execute groups with one commit. If that is refused, execute parts of them, one after the other.
+    async def _commit(self, batches: Sequence[CommandBatch], locks: ScriptLocks | None = None) -> list[list[Reply]]:
+        """Execute batches with one commit. If that is refused, execute parts of them, one after the other.
 
-        `locks`: the groups have scripts.
+        `locks`: the batches have scripts.
         """
-        run = partial(self._outcomes, groups) if locks is None else partial(self._script_outcomes, groups, locks)
-        is_divisible = len(groups) == 1 and groups[0].is_divisible
-        used = self._used_rows(groups)
+        run = partial(self._outcomes, batches) if locks is None else partial(self._script_outcomes, batches, locks)
+        is_divisible = len(batches) == 1 and batches[0].is_divisible
+        used = self._used_rows(batches)
         attempts = Attempts[list[_Outcome]](
             self.rows, self.recent, used, run, self._long_executions, is_divisible=is_divisible
         )
@@ -152,102 +152,102 @@ class Executor:
             attempts.release(error)
             if isinstance(ended := error.__cause__, ScriptEnded) and ended.runner is not None:
                 ended.runner.ending = ended  # it does not run again with each half
-            if len(groups) > 1:
-                middle = len(groups) // 2
-                return [*await self._commit(groups[:middle], locks), *await self._commit(groups[middle:], locks)]
+            if len(batches) > 1:
+                middle = len(batches) // 2
+                return [*await self._commit(batches[:middle], locks), *await self._commit(batches[middle:], locks)]
             if not is_divisible:
-                return [groups[0].refuse(error)]
-            return [await self._commit_halves(*groups[0].halves())]
+                return [batches[0].refuse(error)]
+            return [await self._commit_halves(*batches[0].halves())]
         except ZkvError as error:
             attempts.release(error)
-            return _refuse_all(groups, error)
+            return _refuse_all(batches, error)
         attempts.release()
         is_last = True  # otherwise the commit can have an element that the blocked command has not seen
-        for group, outcome in zip(reversed(groups), reversed(outcomes), strict=True):
-            group.memory, group.is_refused = outcome.memory, outcome.is_refused
-            group.reply_bytes = attempts.reply_bytes // len(groups)
+        for batch, outcome in zip(reversed(batches), reversed(outcomes), strict=True):
+            batch.memory, batch.is_refused = outcome.memory, outcome.is_refused
+            batch.reply_bytes = attempts.reply_bytes // len(batches)
             if outcome.replies and isinstance(blocked := outcome.replies[0], Blocked):
-                addresses = [RowAddress(group.calls[0].database, head_key(key)) for key in blocked.keys]
-                group.awaited = {address: attempts.version(address, after_commit=is_last) for address in addresses}
+                addresses = [RowAddress(batch.calls[0].database, head_key(key)) for key in blocked.keys]
+                batch.awaited = {address: attempts.version(address, after_commit=is_last) for address in addresses}
             else:
                 is_last = False
         if any(outcome.messages for outcome in outcomes):
-            await self._publish(groups, outcomes)
+            await self._publish(batches, outcomes)
         return [outcome.replies for outcome in outcomes]
 
-    async def _commit_halves(self, first: Group, second: Group) -> list[Reply]:
+    async def _commit_halves(self, first: CommandBatch, second: CommandBatch) -> list[Reply]:
         replies, room = (await self._commit([first]))[0], limits.PIPELINE_REPLY_BYTES
         if len(replies) < len(first.calls) or reply_bytes(replies, room) > room:
             return replies
         return replies + (await self._commit([second]))[0]
 
-    async def _publish(self, groups: Sequence[Group], outcomes: Sequence[_Outcome]) -> None:
+    async def _publish(self, batches: Sequence[CommandBatch], outcomes: Sequence[_Outcome]) -> None:
         """Send the messages. If that fails, an error replaces the reply of each command that has published."""
         try:
             await self._relay.publish(
                 [one for outcome in outcomes for sent in outcome.messages.values() for one in sent]
             )
         except ZkvError as error:
-            for group, outcome in zip(groups, outcomes, strict=True):
+            for batch, outcome in zip(batches, outcomes, strict=True):
                 reply = error_reply(error)
-                if group.writes:
+                if batch.writes:
                     reply = RedisError(
                         f"UNKNOWN zkv: {error.what}; the writes were done, but perhaps no message was sent"
                     )
                 for place in outcome.messages:
                     outcome.replies[place] = reply
 
-    def _used_rows(self, groups: Sequence[Group]) -> UsedRows:
-        calls = groups[0].calls if len(groups) == 1 else [call for group in groups for call in group.calls]
-        if not groups[0].writes:  # only groups that write share a commit
+    def _used_rows(self, batches: Sequence[CommandBatch]) -> UsedRows:
+        calls = batches[0].calls if len(batches) == 1 else [call for batch in batches for call in batch.calls]
+        if not batches[0].writes:  # only batches that write share a commit
             used = UsedRows(None, self._new_keys, ("", 0))
         else:
             name = calls[0].command.name
             script = calls[0].arguments[0] if name.startswith("eval") else b""
             used = UsedRows(self.recent, self._new_keys, (name, crc32(script)))
-        if not _is_blind(calls) or groups[0].watched:
+        if not _is_blind(calls) or batches[0].watched:
             wanted: dict[RowAddress, object] = {}
-            for group in groups:
-                wanted |= group.keys
-                wanted |= group.watched
+            for batch in batches:
+                wanted |= batch.keys
+                wanted |= batch.watched
             used.want(wanted)
         return used
 
-    def _outcomes(self, groups: Sequence[Group], view: View) -> list[_Outcome]:
-        return [self._outcome(view, group) for group in groups]
+    def _outcomes(self, batches: Sequence[CommandBatch], view: View) -> list[_Outcome]:
+        return [self._outcome(view, batch) for batch in batches]
 
-    def _outcome(self, view: View, group: Group) -> _Outcome:
-        if group.watched and _has_changed(view, group.watched):
+    def _outcome(self, view: View, batch: CommandBatch) -> _Outcome:
+        if batch.watched and _has_changed(view, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
-        outcome = _Outcome([], {}, {**group.memory})  # a copy, because the view can be outdated
-        for call in group.calls:
+        outcome = _Outcome([], {}, {**batch.memory})  # a copy, because the view can be outdated
+        for call in batch.calls:
             tick()
-            self._run(call, self._context(Context, view, group, call, outcome), outcome)
+            self._run(call, self._context(Context, view, batch, call, outcome), outcome)
             view.count_reply(outcome.replies[-1])
-            if view.reply_bytes > limits.PIPELINE_REPLY_BYTES and not group.is_transaction:
+            if view.reply_bytes > limits.PIPELINE_REPLY_BYTES and not batch.is_transaction:
                 break
         return outcome
 
-    async def _script_outcomes(self, groups: Sequence[Group], locks: ScriptLocks, view: View) -> list[_Outcome]:
+    async def _script_outcomes(self, batches: Sequence[CommandBatch], locks: ScriptLocks, view: View) -> list[_Outcome]:
         used = ViewMemory(view)
         with locks:
-            outcomes = [await self._script_outcome(view, group, used) for group in groups]
+            outcomes = [await self._script_outcome(view, batch, used) for batch in batches]
         await locks.ended()
         return outcomes
 
-    async def _script_outcome(self, view: View, group: Group, used: ViewMemory) -> _Outcome:
+    async def _script_outcome(self, view: View, batch: CommandBatch, used: ViewMemory) -> _Outcome:
         """As `_outcome`. The handler of a command with the flag RUNS_SCRIPT can be a coroutine function."""
-        if _has_changed(view, group.watched):
+        if _has_changed(view, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
-        assert group.runner is not None
-        group.runner.begin_attempt()
-        outcome, scripts = _Outcome([], {}, {**group.memory}), group.runner.scripts
+        assert batch.runner is not None
+        batch.runner.begin_attempt()
+        outcome, scripts = _Outcome([], {}, {**batch.memory}), batch.runner.scripts
         turn = Turn()
-        for place, call in enumerate(group.calls):
+        for place, call in enumerate(batch.calls):
             if turn.is_over():
                 await turn.pause()
-            context = self._context(ScriptContext, view, group, call, outcome)
-            context.runner, context.scripts, context.used = group.runner, scripts, used
+            context = self._context(ScriptContext, view, batch, call, outcome)
+            context.runner, context.scripts, context.used = batch.runner, scripts, used
             self._run(call, context, outcome)
             if isinstance(running := outcome.replies[place], Coroutine):
                 try:
@@ -260,9 +260,9 @@ class Executor:
             scripts = context.scripts
         return outcome
 
-    def _context(self, kind: type[C], view: View, group: Group, call: Call, outcome: _Outcome) -> C:
-        c = kind(view, call.database, machine.random, self._subscribers, version=group.version, rights=group.rights)
-        c.is_last_attempt, c.memory = group.is_last_attempt, outcome.memory
+    def _context(self, kind: type[C], view: View, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:
+        c = kind(view, call.database, machine.random, self._subscribers, version=batch.version, rights=batch.rights)
+        c.is_last_attempt, c.memory = batch.is_last_attempt, outcome.memory
         return c
 
     def _run(self, call: Call, context: Context, outcome: _Outcome) -> None:
@@ -283,10 +283,10 @@ def _has_changed(view: View, watched: Versions) -> bool:
     return any(view.version(address) != version for address, version in watched.items())
 
 
-def _refuse_all(groups: Sequence[Group], error: ZkvError) -> list[list[Reply]]:
-    for group in groups:
-        group.outage = error if isinstance(error, Unavailable | Timeout) else None
-    return [group.refuse(error_reply(error)) for group in groups]
+def _refuse_all(batches: Sequence[CommandBatch], error: ZkvError) -> list[list[Reply]]:
+    for batch in batches:
+        batch.outage = error if isinstance(error, Unavailable | Timeout) else None
+    return [batch.refuse(error_reply(error)) for batch in batches]
 
 
 def _is_blind(calls: Sequence[Call]) -> bool:

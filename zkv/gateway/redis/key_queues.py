@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from zkv.errors import Unavailable, ZkvError
 from zkv.gateway.redis import limits
-from zkv.gateway.redis.groups import Group
+from zkv.gateway.redis.command_batch import CommandBatch
 from zkv.gateway.redis.replies import Reply
 from zkv.net import machine
 
@@ -21,25 +21,25 @@ QUEUED_S: Final = 0.5  # a command that has waited longer for one that got no re
 
 
 class _Waiter(NamedTuple):
-    """A client that waits for a key. `group`: it is executed with others; None: the client executes its commands."""
+    """A client that waits for a key. `batch`: it is executed with others; None: the client executes its commands."""
 
-    group: Group | None
+    batch: CommandBatch | None
     result: asyncio.Future[list[Reply]]
     since_s: float
 
 
 class KeyQueues:
-    """`commit` executes groups with one commit. `waiting` has the keys that are in use."""
+    """`commit` executes batches with one commit. `waiting` has the keys that are in use."""
 
-    def __init__(self, commit: Callable[[Sequence[Group]], Awaitable[list[list[Reply]]]]) -> None:
+    def __init__(self, commit: Callable[[Sequence[CommandBatch]], Awaitable[list[list[Reply]]]]) -> None:
         self.commit = commit
         self.waiting: dict[Hashable, deque[_Waiter]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def join(self, key: Hashable, group: Group | None) -> asyncio.Future[list[Reply]]:
-        """Queue a group for a key that is in use. The future has its replies, or raises Unavailable."""
+    def join(self, key: Hashable, batch: CommandBatch | None) -> asyncio.Future[list[Reply]]:
+        """Queue a batch for a key that is in use. The future has its replies, or raises Unavailable."""
         result: asyncio.Future[list[Reply]] = asyncio.get_running_loop().create_future()
-        self.waiting[key].append(_Waiter(group, result, machine.monotonic_s()))
+        self.waiting[key].append(_Waiter(batch, result, machine.monotonic_s()))
         return result
 
     async def lock(self, key: Hashable) -> None:
@@ -63,11 +63,11 @@ class KeyQueues:
             if not result.cancelled():
                 result.set_exception(Unavailable(outage.what))
         together: list[_Waiter] = []
-        while waiting and len(together) < limits.COMMANDS_OF_KEY_MAX and not (together and waiting[0].group is None):
+        while waiting and len(together) < limits.COMMANDS_OF_KEY_MAX and not (together and waiting[0].batch is None):
             waiter = waiting.popleft()
             if waiter.result.cancelled():
                 continue
-            if waiter.group is None:
+            if waiter.batch is None:
                 waiter.result.set_result([])
                 return
             together.append(waiter)
@@ -79,9 +79,9 @@ class KeyQueues:
         task.add_done_callback(self._tasks.discard)
 
     async def _commit_together(self, key: Hashable, waiting: Sequence[_Waiter]) -> None:
-        groups = [waiter.group for waiter in waiting if waiter.group is not None]
+        batches = [waiter.batch for waiter in waiting if waiter.batch is not None]
         try:
-            for waiter, replies in zip(waiting, await self.commit(groups), strict=True):
+            for waiter, replies in zip(waiting, await self.commit(batches), strict=True):
                 if not waiter.result.done():
                     waiter.result.set_result(replies)
         except Exception as error:  # a bug: each connection answers it
@@ -91,7 +91,7 @@ class KeyQueues:
         finally:
             for waiter in waiting:
                 waiter.result.cancel()
-            self.release(key, groups[-1].outage)
+            self.release(key, batches[-1].outage)
 
 
 class ScriptLocks:

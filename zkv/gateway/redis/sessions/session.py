@@ -9,13 +9,13 @@ from typing import Final, NamedTuple
 from zkv.budget import Charge
 from zkv.gateway.large_replies import LARGE_BYTES
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.command_batch import Call, CommandBatch
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, wrong_arity
 from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.store import RowAddress, Versions
 from zkv.gateway.redis.execution import Executor
-from zkv.gateway.redis.groups import Call, Group
 from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
 from zkv.gateway.redis.replies import Push, RedisError, Reply, above_limit, encode, limited
 from zkv.gateway.redis.rights import Rights
@@ -238,15 +238,15 @@ class Session:
     async def handle_together(self, calls: Sequence[Call]) -> list[bytes]:
         """Execute commands with one commit and return the bytes of their replies. After large ones, it stops early."""
         self.command = calls[-1].command.name
-        replies = await self.execute(Group(calls, version=self.version, rights=self.rights))
+        replies = await self.execute(CommandBatch(calls, version=self.version, rights=self.rights))
         return await computed(self._encoded, replies)
 
-    async def execute(self, group: Group) -> list[Reply]:
+    async def execute(self, batch: CommandBatch) -> list[Reply]:
         """See Executor.execute. Large replies count for the process until they are encoded."""
-        replies = await self.executor.execute(group)
-        if group.reply_bytes > LARGE_BYTES:
-            self._replies.set(2 * group.reply_bytes)  # it has taken effect, so it cannot be refused
-            await self.executor.large_replies.turn(group.reply_bytes)
+        replies = await self.executor.execute(batch)
+        if batch.reply_bytes > LARGE_BYTES:
+            self._replies.set(2 * batch.reply_bytes)  # it has taken effect, so it cannot be refused
+            await self.executor.large_replies.turn(batch.reply_bytes)
         return replies
 
     def _encoded(self, replies: Sequence[Reply]) -> list[bytes]:
@@ -300,20 +300,20 @@ class Session:
 
     async def _execute_until_ready(self, call: Call) -> Reply:
         """Execute one command. A blocking one is repeated when one of its keys has changed."""
-        group = Group([call], version=self.version, rights=self.rights)
-        (reply,) = await self.execute(group)
+        batch = CommandBatch([call], version=self.version, rights=self.rights)
+        (reply,) = await self.execute(batch)
         if not isinstance(reply, Blocked):
             return reply
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (reply.timeout_s or float("inf"))
         while isinstance(reply, Blocked):
-            await self._wait(group.awaited, deadline - loop.time())
+            await self._wait(batch.awaited, deadline - loop.time())
             if self.input_ended.is_set():  # as in Redis: the client may be gone, and would lose the element
                 self.is_closing = True
                 return NO_REPLY
             self.rights.require(call.command, call.database)  # it can have waited long
-            group.is_last_attempt = loop.time() >= deadline
-            (reply,) = await self.execute(group)
+            batch.is_last_attempt = loop.time() >= deadline
+            (reply,) = await self.execute(batch)
         return reply
 
     async def _wait(self, versions: Versions, left_s: float) -> None:

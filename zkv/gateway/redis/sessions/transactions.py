@@ -1,11 +1,11 @@
 """MULTI, EXEC and WATCH."""
 
+from zkv.gateway.redis.command_batch import CommandBatch
 from zkv.gateway.redis.commands.flags import NOT_QUEUED
 from zkv.gateway.redis.commands.needs import ANY_USER, READ
 from zkv.gateway.redis.commands.registry import all_keys
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.store import RowAddress
-from zkv.gateway.redis.groups import Group
 from zkv.gateway.redis.replies import OK, RedisError, Reply
 from zkv.gateway.redis.sessions.registry import Words, session_command
 from zkv.gateway.redis.sessions.session import ITEM_BYTES, Session
@@ -39,9 +39,9 @@ async def _exec(session: Session, words: Words) -> Reply:
         session.rights.require(call.command, call.database)
     for database in dict.fromkeys([address.database for address in watched]):
         session.rights.require_read(database)
-    group = Group(calls, version=session.version, rights=session.rights, watched=watched, is_transaction=True)
-    replies = await session.execute(group)
-    return replies[0] if group.is_refused else replies
+    batch = CommandBatch(calls, version=session.version, rights=session.rights, watched=watched, is_transaction=True)
+    replies = await session.execute(batch)
+    return replies[0] if batch.is_refused else replies
 
 
 @session_command(

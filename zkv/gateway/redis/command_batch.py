@@ -20,7 +20,7 @@ class Call(NamedTuple):
     database: int
 
 
-class Group:
+class CommandBatch:
     """Commands of one client. `watched`: versions that head rows must have, or the reply is a null array.
 
     `rights`: what their client may do; None: everything. `is_last_attempt`: a blocking command does not wait.
@@ -67,11 +67,11 @@ class Group:
         """Whether `halves` can be executed instead."""
         return len(self.calls) > 1 and not self.is_transaction and self.runner is None
 
-    def halves(self) -> "list[Group]":
-        """Two groups with the same commands."""
+    def halves(self) -> "list[CommandBatch]":
+        """Two batches with the same commands."""
         middle = len(self.calls) // 2
         parts = (self.calls[:middle], self.calls[middle:])
-        halves = [Group(calls, version=self.version, rights=self.rights) for calls in parts]
+        halves = [CommandBatch(calls, version=self.version, rights=self.rights) for calls in parts]
         for half in halves:
             half.list_keys()
         return halves

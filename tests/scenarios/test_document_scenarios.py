@@ -1,7 +1,7 @@
 """The MongoDB gateway gives the replies that a real server gave. `--rewrite` records them again."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import documents_script
@@ -10,35 +10,19 @@ import pytest
 from tests.differential import real_servers
 from tests.differential.mongo_servers import OnPorts
 from tests.scenarios import recorded
-from zkv.documents.aggregation import accumulators, pipeline
-from zkv.documents.aggregation.stages import windowing
-from zkv.documents.expressions import compiler
-from zkv.documents.query import conditions, projection_spec
-from zkv.documents.query import filter as filters
-from zkv.documents.query.json_schema import compiler as schemas
-from zkv.documents.updates import update
+from tools.reference.mongodb import OPERATORS
 from zkv.gateway.mongo.dispatch import COMMANDS
 
-
-def _operators_in(*modules: object) -> set[str]:
-    """The operators that these modules name. They choose by conditions and have no table."""
-    return {name for module in modules for name in re.findall(r'"(\$\w+)"', Path(module.__file__).read_text())}
-
-
-_UNSUPPORTED = conditions._UNSUPPORTED | filters._UNSUPPORTED
-# The beginning of the commands in which a name counts, and the names.
-TABLES: dict[str, tuple[str, Iterable[str]]] = {
-    "query operators": ("match ", _operators_in(conditions, filters) - _UNSUPPORTED),
-    "schema keywords": (r"match \{\$jsonSchema", [*schemas._RULES, *schemas._NESTED]),
-    "projection operators": ("project ", _operators_in(projection_spec)),
-    "update operators": ("update ", _operators_in(update) | set(update._OPERATORS)),
-    "expressions": ("value ", compiler.OPERATORS),
-    "stages": ("aggregate ", [*pipeline.STAGES, *pipeline.SOURCES, *pipeline._OUTPUTS]),
-    "accumulators": (r"aggregate .*\$group", accumulators.ACCUMULATORS),
-    "window functions": (
-        r"aggregate .*\$setWindowFields",
-        {*windowing._RANKS, *windowing._ORDERED, *windowing.ACCUMULATORS},
-    ),
+# For each table of operators, the beginning of the commands in which a name counts.
+BEGINNINGS = {
+    "Query operators": "match ",
+    "Schema keywords": r"match \{\$jsonSchema",
+    "Projection operators": "project ",
+    "Update operators": "update ",
+    "Expressions": "value ",
+    "Stages": "aggregate ",
+    "Accumulators": r"aggregate .*\$group",
+    "Window functions": r"aggregate .*\$setWindowFields",
 }
 
 
@@ -63,9 +47,9 @@ def test_each_command_has_a_scenario() -> None:
     assert sorted(COMMANDS.keys() - names) == []
 
 
-@pytest.mark.parametrize("table", TABLES)
+@pytest.mark.parametrize("table", OPERATORS)
 def test_each_operator_has_a_scenario_in_which_it_gives_a_result(table: str) -> None:
-    beginning, names = TABLES[table]
+    beginning, names = BEGINNINGS[table], OPERATORS[table]
     steps = [step for step in recorded.all_steps("documents") if re.match(beginning, step.command)]
     steps = [step for step in steps if "differs" in step.marks or not step.replies[""].startswith("error")]
     used = {name for step in steps for name in re.findall(r"([$\w]+):", step.command)}

@@ -94,13 +94,17 @@ def _info(name: str) -> Reply:
     return [name.encode(), -1 if subcommands else command.arity, shown, first, last, step, [], [], [], subcommands]
 
 
+def group_of(command: Command) -> str:
+    """The group of the command, with the names that Redis has for them."""
+    handler = command.run_in_session if command.needs_session else command.run
+    return _GROUP_OF_MODULE.get(handler.__module__, "server")
+
+
 @cache
 def _docs(name: str) -> Reply:
     command = COMMANDS.get(name) or SUBCOMMANDS[name][0]
     summary = command.help if name in COMMANDS else f"See {name.upper()} HELP"
-    handler = command.run_in_session if command.needs_session else command.run
-    group = _GROUP_OF_MODULE.get(handler.__module__, "server")
-    docs: dict[Reply, Reply] = {b"summary": summary.encode(), b"group": group.encode()}
+    docs: dict[Reply, Reply] = {b"summary": summary.encode(), b"group": group_of(command).encode()}
     if name in SUBCOMMANDS:
         docs[b"subcommands"] = {one.name.encode(): _docs(one.name) for one in SUBCOMMANDS[name]}
     return docs

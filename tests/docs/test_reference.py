@@ -1,11 +1,22 @@
-"""docs/reference/limits.md has all limits, as the code has them."""
+"""The generated pages are current and complete."""
 
-from tools import limits_page
-from tools.limits_page import PAGE, ROOT, SECTIONS, Limit, limits_of, shown
+import re
+
+import pytest
+
+from tools.reference.limits import ROOT, SECTIONS, Limit, limits_of, shown
+from tools.reference.pages import DIRECTORY, GENERATORS, page
 
 
-def test_page_is_current():
-    assert PAGE.read_text() == limits_page.page(), "run `python -m tools.limits_page`"
+@pytest.mark.interpreted  # compiled functions have no docstrings
+@pytest.mark.parametrize("name", GENERATORS)
+def test_page_is_current(name):
+    assert (DIRECTORY / name).read_text() == page(name), "run `python -m tools.reference`"
+
+
+def test_page_has_each_metric():
+    defined = set(re.findall(r'"(zkv_\w+)"', (ROOT / "zkv/core/prometheus.py").read_text()))
+    assert set(re.findall(r"`(zkv_\w+)`", page("metrics.md"))) == defined
 
 
 def test_page_has_each_module_of_limits():

@@ -1,0 +1,74 @@
+# The site of the manual: `bin/docs`.
+site_name: zkv
+site_description: A sharded, replicated, durable key-value store in Python
+site_dir: build/site
+use_directory_urls: false
+
+theme:
+  name: material
+  font: false # the browser needs no network
+  features: [navigation.sections, navigation.footer, content.code.copy, search.highlight, toc.follow]
+  palette:
+    - { media: "(prefers-color-scheme: light)", scheme: default }
+    - { media: "(prefers-color-scheme: dark)", scheme: slate }
+
+plugins:
+  - search:
+      separator: '[\s\-,:!=\[\]()"`/.]+'
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc: { permalink: true }
+
+validation:
+  omitted_files: warn
+  unrecognized_links: warn
+  anchors: warn
+
+nav:
+  - Home: README.md
+  - Start:
+      - start/getting-started.md
+      - start/interfaces.md
+      - start/tour.md
+      - start/tour.es.md
+  - Guides:
+      - guides/python.md
+      - guides/tables.md
+      - guides/transactions.md
+      - guides/ttl-and-locks.md
+      - guides/queues.md
+      - guides/changefeeds.md
+      - guides/documents.md
+      - guides/redis.md
+      - guides/mongodb.md
+      - guides/http.md
+      - guides/testing-programs.md
+  - Operate:
+      - operate/deploy.md
+      - operate/gateways.md
+      - operate/security.md
+      - operate/monitor.md
+      - operate/cluster.md
+      - operate/backup.md
+      - operate/import.md
+      - operate/upgrade.md
+      - operate/recover.md
+      - operate/performance.md
+  - Reference:
+      - reference/python.md
+      - reference/cli.md
+      - reference/redis-commands.md
+      - reference/mongodb-commands.md
+      - reference/http-routes.md
+      - reference/compatibility.md
+      - reference/limits.md
+      - reference/metrics.md
+  - Internals:
+      - internals/architecture.md
+      - internals/rebalancing.md
+      - internals/decisions.md
+      - internals/invariants.md
+      - internals/protocol.md
+      - internals/testing.md

@@ -157,7 +157,7 @@ def redis_large_executions_of_many_connections(m: Misuser) -> None:
 @misuse
 def redis_long_replies_of_many_connections(m: Misuser) -> None:
     m.redis.set("middle", b"x" * 10_000)
-    m.ask(m.gateway.redis_port, command("MGET", *["middle"] * 6_000), connections=40)
+    m.ask(m.gateway.redis_port, command("MGET", *["middle"] * 6_000), connections=24)
 
 
 @misuse

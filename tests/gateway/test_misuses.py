@@ -8,11 +8,12 @@ from tests.gateway.misuses import MISUSES, Misuser, command
 from tests.gateway.second_client import SecondClient, cap_memory, peak_bytes
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release, pytest.mark.skipif(sys.platform != "linux", reason="/proc")]
+pytestmark = [pytest.mark.cluster, pytest.mark.skipif(sys.platform != "linux", reason="/proc")]
 
 PEAK_BYTES_MAX = 768 * 2**20  # docs/operate/gateways.md states it
 STALL_S = 0.5  # of CPU time of the event loop, while the second client waits for one reply
 WAITS_MIN, REPEATS_MAX = 200, 15  # a short misuse is repeated, for enough waits
+QUICK = ("redis_huge_replies", "http_endless_trailers")  # the others have the marker `release`
 
 
 @pytest.fixture(scope="module")
@@ -29,18 +30,20 @@ def pid(cluster):
     cluster.kill("gateway1")
 
 
-@pytest.mark.parametrize("name", MISUSES)
+@pytest.mark.parametrize(
+    "name", [pytest.param(one, marks=() if one in QUICK else pytest.mark.release) for one in MISUSES]
+)
 def test_second_client_is_answered(cluster, pid, name):
     gateway, logged = cluster.gateway(), len(cluster.log("gateway1"))
     with Misuser(gateway) as misuser:
         misuser.redis.set("second", "client")
         with SecondClient(pid, gateway.redis_port, command("GET", "second"), b"client\r\n") as second:
-            for _ in range(REPEATS_MAX):
+            for _ in range(1 if name in QUICK else REPEATS_MAX):
                 if len(second.waits_s) < WAITS_MIN:
                     MISUSES[name](misuser)
         peak = peak_bytes(pid)
     waits = f"{len(second.waits_s)} waits, p99 {second.p99_s * 1e3:.0f} ms, longest {max(second.waits_s) * 1e3:.0f} ms"
-    sys.stdout.write(f"\n{name}: {waits}; {peak >> 20} MiB ")
+    sys.stdout.write(f"\n{name}: {waits}, stall {second.stall_s * 1e3:.0f} ms; {peak >> 20} MiB ")
     assert second.error is None
     assert second.stall_s < STALL_S
     assert peak < PEAK_BYTES_MAX

@@ -5,6 +5,7 @@ from typing import Final
 
 LARGE_BYTES: Final = 256 * 1024
 _PAUSE_S: Final = 0.003  # a request of another client needs several turns of the event loop
+_BYTES_PER_S: Final = 500_000_000  # the pause before a very large reply is about as long as its encoding
 
 
 class LargeReplies:
@@ -17,4 +18,4 @@ class LargeReplies:
         """Wait until so many bytes may be encoded. Other clients are served first."""
         must_pause = size > LARGE_BYTES and self._lock.locked()
         async with self._lock:
-            await asyncio.sleep(_PAUSE_S if must_pause else 0)
+            await asyncio.sleep(max(_PAUSE_S, size / _BYTES_PER_S) if must_pause else 0)

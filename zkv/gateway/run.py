@@ -21,7 +21,7 @@ from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.access.tls_connections import Accept, NewProtocol, accept_plain
 from zkv.gateway.service import Listener, Service, load_service
 from zkv.server.exposure import is_loopback
-from zkv.server.process_tuning import raise_open_files_limit, tune_gc
+from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_malloc
 
 log = logging.getLogger("zkv")
 T = TypeVar("T")
@@ -31,6 +31,7 @@ _BACKLOG: Final = 2_048  # connections that wait while the gateway is busy; with
 def run(serving: Coroutine[Any, Any, None]) -> None:
     """Run `serve`. If uvloop is installed, it saves CPU time for each connection."""
     raise_open_files_limit()  # each connection needs one
+    tune_malloc()  # otherwise the memory of large replies stays in the heap, where queries cannot use it
     if find_spec("uvloop") is None:
         asyncio.run(serving)
     else:

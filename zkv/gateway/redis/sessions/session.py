@@ -22,7 +22,7 @@ from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions.databases import Databases
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Words
-from zkv.gateway.redis.turns import computed
+from zkv.gateway.redis.turns import computed, in_slices
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
@@ -207,7 +207,7 @@ class Session:
         except RedisError as error:
             reply = error
         if isinstance(reply, (list, dict)):
-            return (await computed(self._encoded, [reply]))[0]
+            return (await (in_slices if self._replies.size else computed)(self._encoded, [reply]))[0]
         if self._replies.size:
             self._replies.set(0)
         return b"" if reply is NO_REPLY else encode(reply, self.version)

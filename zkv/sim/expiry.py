@@ -14,7 +14,7 @@ from zkv.core.client.operations import Receipt, VersionedValue
 from zkv.core.client.scan import Scan, ScanPage
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.client.transactions.waiting import wait_for_row
-from zkv.core.shard.atomic_batch import CheckVersion, PutWithTtl
+from zkv.core.shard.atomic_batch import CheckVersion, IncrementWithTtl, PutWithTtl
 from zkv.core.shard.commands import Put
 from zkv.errors import ConditionFailed, Effect, ZkvError
 from zkv.sim.environment.world import MS, InvariantViolation, World
@@ -32,6 +32,8 @@ _FINAL_MS: Final = 10_000
 _PAUSE_US: Final = 100 * MS
 _OUTSTANDING: Final = 3
 _LOCKS: Final = 0.4  # of the scripts
+_COUNTERS: Final = 0.1
+_COUNTER_S: Final = 3_600
 _TRANSACTIONS: Final = 0.3  # of the rows
 _ENDLESS: Final = 0.1  # of the waits for the expiry of a row
 _READS_AT = (0.5, 0.95, 1.05, 1.3)  # times the time to live
@@ -67,7 +69,14 @@ class ExpiryLoad:
 
     def _next(self) -> None:
         if self._client.alive and self.running < _OUTSTANDING:
-            self._begin(self._use_lock() if self._rng.random() < _LOCKS else self._use_row())
+            choice = self._rng.random()
+            self._begin(
+                self._use_lock()
+                if choice < _LOCKS
+                else self._count()
+                if choice < _LOCKS + _COUNTERS
+                else self._use_row()
+            )
 
     def _begin(self, script: Script) -> None:
         self.running += 1
@@ -133,17 +142,42 @@ class ExpiryLoad:
         elif not isinstance(result, ZkvError):
             hold.confirmed_ns = asked_ns
 
+    def _count(self) -> Script:
+        """Increment a new counter three times. Each counts once, and only the one that creates it sets the TTL."""
+        self._written += 1
+        table, key = self._rng.choice(_TABLES), f"g/{self._client.name}.{self._written}/counter".encode()
+        for count in range(1, 4):
+            total = yield self._step(op.increment(key, table=table, ttl_s=_COUNTER_S * count))
+            if isinstance(total, ZkvError) or (self._clock_rate_max is None and total == 1 < count):
+                return  # a clock that jumps can let the counter expire
+            if total != count:
+                raise InvariantViolation(f"increment {count} of the counter {key!r} has returned {total}")
+        entry = yield self._step(op.get_entry(key, table=table))
+        if (
+            isinstance(entry, VersionedValue)
+            and not 0 <= (entry.ttl_s if entry.ttl_s is not None else -1) < 1.5 * _COUNTER_S
+        ):
+            raise InvariantViolation(f"the counter {key!r} has the TTL {entry.ttl_s}, not that of its creation")
+
     def _use_row(self) -> Script:
         """Write a row with a TTL, and read it before and after that."""
         rng, table, ttl_ms = self._rng, self._rng.choice(_TABLES), self._rng.choice(_TTLS_MS)
         self._written += 1
         key = rng.choice(_PREFIXES) + f"{self._client.name}.{self._written}/".encode()
         began_ns, tables = self._client.moment_ns(), [table]
-        request: object = op.put(key, b"", table=table, ttl_s=ttl_ms / 1_000)
+        write, ttl_s = rng.choice(("put", "mput", "increment")), ttl_ms / 1_000
+        request: object = op.put(key, b"", table=table, ttl_s=ttl_s)
+        if write == "mput":
+            request = op.mput({key: b"", key[:-1] + b"+": b""}, table=table, ttl_s=ttl_s)
+        elif write == "increment":
+            request = op.increment(key, table=table, ttl_s=ttl_s)
         if rng.random() < _TRANSACTIONS:
             tables = list(_TABLES)
-            request = commit_request((), [(one, PutWithTtl(key, b"", ttl_ms)) for one in tables])
+            operation = IncrementWithTtl(key, 1, ttl_ms) if write == "increment" else PutWithTtl(key, b"", ttl_ms)
+            request = commit_request((), [(one, operation) for one in tables])
         result = yield self._step(request)
+        if isinstance(result, ZkvError) and result.results:  # of an mput
+            result = result.results[key]
         effect: Effect = result.effect if isinstance(result, ZkvError) else "done"
         for one in tables:
             self.rows[one, key] = ExpiringRow(f"{one}/{key.decode()}", self._least_ms(ttl_ms), began_ns, effect, [])
@@ -152,7 +186,7 @@ class ExpiryLoad:
             yield None, max(0, int(part * ttl_ms) - (self._client.moment_ns() - began_ns) // 1_000_000)
             if table == "ordered" and rng.random() < 0.3:
                 yield from self._scan(table, key, row)
-            elif isinstance(result, int) and rng.random() < 0.3:
+            elif isinstance(result, int) and write != "increment" and rng.random() < 0.3:
                 yield from self._wait(table, key, result, row)
             else:
                 yield from self._get(table, key, row, rng.choice(_DEADLINES_MS))

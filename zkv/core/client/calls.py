@@ -71,13 +71,22 @@ def expire(
 
 
 def increment(
-    key: Bytes, by: int = 1, *, table: str = "default", w: Level = "majority", timeout_s: Duration | None = None
+    key: Bytes,
+    by: int = 1,
+    *,
+    table: str = "default",
+    w: Level = "majority",
+    ttl_s: Duration | None = None,
+    timeout_s: Duration | None = None,
 ) -> Call[int]:
     """Add `by` to the decimal integer under `key` (0 if there is no row), exactly once, and return the sum.
 
+    `ttl_s`: if this call creates the row, it expires after this time; later increments keep its TTL. That is a rate
+    limiter in one call. While a node of the shard runs release 0.2.0, a call with `ttl_s` raises Unavailable.
+
     Raises ConditionFailed if the value is no integer, or if the sum does not fit into 64 bits.
     """
-    return ops.increment(key, by, table=table, w=w), timeout_s
+    return ops.increment(key, by, table=table, w=w, ttl_s=ttl_s), timeout_s
 
 
 def append(prefix: Bytes, value: Value, *, table: str = "default", timeout_s: Duration | None = None) -> Call[bytes]:
@@ -94,10 +103,14 @@ def mput(
     *,
     table: str = "default",
     w: Level = "majority",
+    ttl_s: Duration | None = None,
     timeout_s: Duration | None = None,
 ) -> Call[dict[bytes, int]]:
-    """Store all rows, each on its own, and return key -> version. If some fail, the error has `.results`."""
-    return ops.mput(rows, table=table, w=w), timeout_s
+    """Store all rows, each on its own, and return key -> version.
+
+    `ttl_s`: each row expires after this time. If some writes fail, the error has `.results`.
+    """
+    return ops.mput(rows, table=table, w=w, ttl_s=ttl_s), timeout_s
 
 
 def mget(

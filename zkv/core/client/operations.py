@@ -6,6 +6,7 @@ InvalidRequest or TooLarge. It has no other effect.
 
 from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import repeat
 from math import ceil
 from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar, cast
 
@@ -20,10 +21,12 @@ from zkv.core.client.request import (
     WRITE,
     AtomicRequest,
     Convert,
+    CounterRequest,
     KeyRequest,
     ReplyInfo,
+    SeparateBatches,
 )
-from zkv.core.shard.atomic_batch import ANY_VERSION, Append, ExtendTtl, PutWithTtl, appended_key
+from zkv.core.shard.atomic_batch import ANY_VERSION, Append, ExtendTtl, IncrementWithTtl, PutWithTtl, appended_key
 from zkv.core.shard.commands import (
     ALL,
     MAJORITY,
@@ -40,6 +43,22 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, VERSION_BYTES, unpack_row, unpack_row_with_ttl
 from zkv.errors import ConditionFailed, InvalidRequest, TooLarge, ZkvError
+
+# The public part of this module, as `zkv.requests`.
+__all__ = [
+    "append",
+    "delete",
+    "expire",
+    "get",
+    "get_entry",
+    "increment",
+    "mdelete",
+    "mget",
+    "mput",
+    "put",
+    "with_receipt",
+    "with_receipts",
+]
 
 T = TypeVar("T")
 Bytes = bytes | str  # a str is encoded as UTF-8
@@ -148,12 +167,24 @@ def delete(
     return KeyRequest(WRITE, table, copies_of(w), (operation,), _existed, len(key) + OPERATION_BYTES)
 
 
-def increment(key: Bytes, by: int = 1, *, table: str = "default", w: Level = "majority") -> KeyRequest[int]:
-    """Add `by` to the decimal integer under the key (0 if there is no entry). The result is the sum."""
+def increment(
+    key: Bytes, by: int = 1, *, table: str = "default", w: Level = "majority", ttl_s: Duration | None = None
+) -> KeyRequest[int]:
+    """Add `by` to the decimal integer under the key (0 if there is no entry). The result is the sum.
+
+    `ttl_s`: if this creates the row, it expires after this time. An existing row keeps its TTL, or has none.
+    """
     key = key_bytes(key)
     if type(by) is not int or not -(2**63) <= by < 2**63:
         raise InvalidRequest(f"by must be an integer of 64 bits, not {by!r}")
-    return KeyRequest(WRITE, table, copies_of(w), (Increment(key, by),), _sum, len(key) + OPERATION_BYTES)
+    size = len(key) + OPERATION_BYTES
+    if ttl_s is None:
+        return KeyRequest(WRITE, table, copies_of(w), (Increment(key, by),), _sum, size)
+
+    def convert(raw: object, reply: ReplyInfo) -> object:
+        return by if type(raw) is int else _sum(raw, reply)
+
+    return CounterRequest(WRITE, table, copies_of(w), (IncrementWithTtl(key, by, ttl_ms(ttl_s)),), convert, size)
 
 
 def append(prefix: Bytes, value: Value, *, table: str = "default") -> KeyRequest[bytes]:
@@ -186,9 +217,13 @@ def get_entry(key: Bytes, *, table: str = "default", r: str = "linearizable") ->
 
 
 def mput(
-    rows: Mapping[bytes, Value] | Mapping[str, Value], *, table: str = "default", w: Level = "majority"
+    rows: Mapping[bytes, Value] | Mapping[str, Value],
+    *,
+    table: str = "default",
+    w: Level = "majority",
+    ttl_s: Duration | None = None,
 ) -> KeyRequest[dict[bytes, int]]:
-    """Store all rows, each on its own (not atomic). The result is key -> version."""
+    """Store all rows, each on its own (not atomic) and with the TTL `ttl_s`. The result is key -> version."""
     if not isinstance(rows, Mapping):
         raise InvalidRequest(f"rows must be a mapping of keys to values, not {type(rows).__name__}")
     keys = _many(rows, 1, limits.KEY_BYTES_MAX, key_bytes)
@@ -197,7 +232,11 @@ def mput(
     size = sum(map(len, keys)) + sum(map(len, values))
     if len(set(map(type, rows))) > 1 and len({put.key for put in operations}) != len(operations):
         raise InvalidRequest("the batch has a key twice, as bytes and as str")
-    return _batch(WRITE, table, copies_of(w), operations, _versions, size)
+    request: KeyRequest[dict[bytes, int]] = _batch(WRITE, table, copies_of(w), operations, _versions, size)
+    if ttl_s is None:
+        return request
+    with_ttl = tuple(map(PutWithTtl, keys, values, repeat(ttl_ms(ttl_s))))
+    return SeparateBatches(WRITE, table, request.level, with_ttl, _versions, request.size, single=False)
 
 
 def mdelete(keys: Iterable[Bytes], *, table: str = "default", w: Level = "majority") -> KeyRequest[dict[bytes, bool]]:
@@ -226,7 +265,7 @@ def with_receipt(request: KeyRequest[T]) -> KeyRequest[Receipt[T]]:
             return result
         return Receipt(result, _version_in(raw), *reply)
 
-    kind_of_request = AtomicRequest[Receipt[T]] if request.is_atomic else KeyRequest[Receipt[T]]
+    kind_of_request = cast(type[KeyRequest[Receipt[T]]], type(request))
     return kind_of_request(request.kind, request.table, request.level, request.items, convert, request.size)
 
 
@@ -243,8 +282,10 @@ def with_receipts(request: KeyRequest[dict[bytes, T]]) -> KeyRequest[dict[bytes,
             for raw, result in zip(raws, results, strict=True)
         ]
 
-    kind, table, level = request.kind, request.table, request.level
-    return KeyRequest[dict[bytes, Receipt[T]]](kind, table, level, request.items, convert, request.size, single=False)
+    kind_of_request = cast(type[KeyRequest[dict[bytes, Receipt[T]]]], type(request))
+    return kind_of_request(
+        request.kind, request.table, request.level, request.items, convert, request.size, single=False
+    )
 
 
 def operation_of(request: KeyRequest[T]) -> Operation:

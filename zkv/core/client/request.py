@@ -8,6 +8,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
+from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, TRANSACTIONS_SINCE
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import InvalidRequest
@@ -69,10 +70,13 @@ class KeyRequest(Request[T_co]):
     """A call on keys: operations, keys or one ScanWindow, all of one kind, level and table.
 
     `single`: the result is that of the only item; otherwise it is a dict by key. `remaining` counts unfinished items.
-    `is_atomic`: the items must stay together in one group (rule 29).
+    `is_atomic`: the items must stay together in one group (rule 29). `is_separate`: each item is an atomic batch of its
+    own. `protocol`: a node must have stated it; only requests with the same one share a group.
     """
 
     is_atomic: ClassVar[bool] = False
+    is_separate: ClassVar[bool] = False
+    protocol: ClassVar[int] = 0
 
     __slots__ = ("convert", "items", "kind", "level", "remaining", "results", "single", "size", "submitted_ms", "table")
 
@@ -138,6 +142,7 @@ class AtomicRequest(KeyRequest[T_co]):
 
     __slots__ = ("commit_shard", "is_unchanged", "participants")
     is_atomic: ClassVar[bool] = True
+    protocol: ClassVar[int] = TRANSACTIONS_SINCE
 
     def __init__(
         self,
@@ -171,6 +176,20 @@ class AtomicRequest(KeyRequest[T_co]):
         ReleaseLocks names a transaction of its own session. In another session, it would name another transaction.
         """
         return self.role is not BatchRole.SINGLE
+
+
+class SeparateBatches(AtomicRequest[T_co]):
+    """Writes that need an atomic batch, each on its own. `convert` and the result are those of other batches."""
+
+    __slots__ = ()
+    is_separate: ClassVar[bool] = True
+
+
+class CounterRequest(AtomicRequest[T_co]):
+    """An atomic batch with an IncrementWithTtl."""
+
+    __slots__ = ()
+    protocol: ClassVar[int] = INCREMENT_TTL_SINCE
 
 
 class CommitRequest(Request[T_co]):

@@ -36,7 +36,7 @@ class Results:
             if request.single:
                 self.awaited -= 1
                 finished.append((request.token, request.convert(results[start], reply)))
-            elif request.is_atomic:
+            elif request.is_atomic and not request.is_separate:
                 self.complete(request.token, request.convert(results[start:position], reply))
             else:
                 converted = cast(Sequence[object], request.convert(results[start:position], reply))
@@ -49,7 +49,7 @@ class Results:
         part.done = True
         if part.sequences is not None:
             part.sequences.unanswered -= len(part.items)
-        if part.request.single or part.request.is_atomic:
+        if part.request.single or (part.request.is_atomic and not part.request.is_separate):
             self.complete(part.request.token, result)
         else:
             self._add(part.request, part, [result] * len(part.items))

@@ -248,8 +248,9 @@ class Router:
             self._timeouts.wait_for_node(parts, "no node of the shard can be reached", now_ms)
         if self._batcher.outdated:
             parts, self._batcher.outdated = self._batcher.outdated, []
-            detail = f"the node has not stated protocol {versions.TRANSACTIONS_SINCE}, which transactions need"
-            self._timeouts.wait_for_node(parts, detail, now_ms)
+            for part in parts:
+                needed = max(part.request.protocol, versions.TRANSACTIONS_SINCE)
+                self._timeouts.wait_for_node([part], versions.not_stated("the node", needed), now_ms)
         shard_map = self.map_cache.map
         if shard_map is None:
             return self._outbox.take(0, 0)

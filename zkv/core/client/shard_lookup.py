@@ -173,6 +173,13 @@ class ShardRouting:
 
     def _place_atomic(self, part: SubRequest, shard_map: ShardMap, table: TableInfo) -> None:
         """Queue an atomic batch for the shard that has all of its keys and ranges. It is never cut (rule 29)."""
+        if part.request.is_separate and len(part.items) > 1:
+            part.done = True
+            for item in part.items:
+                single = SubRequest(part.request, (item,), item_bytes(item))
+                single.copy_history(part)
+                self._place_atomic(single, shard_map, table)
+            return
         if table.partitioner != Partitioner.RANGE and any(isinstance(item, CheckRange) for item in part.items):
             what = f"table {table.name} is not a range table, so a transaction cannot scan it"
             self._results.part_done(part, InvalidRequest(what, effect=effect_of(part)))

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from zkv import limits
-from zkv.core.protocol.versions import TRANSACTIONS_SINCE
+from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, TRANSACTIONS_SINCE, not_stated
 from zkv.core.shard.atomic_apply import atomic_group_bytes, write_bytes
 from zkv.core.shard.atomic_batch import (
     Append,
@@ -11,6 +11,7 @@ from zkv.core.shard.atomic_batch import (
     CheckRange,
     CheckVersion,
     ExtendTtl,
+    IncrementWithTtl,
     PutWithTtl,
     ReleaseLocks,
     sets_ttls,
@@ -60,7 +61,8 @@ def ttl_reject_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
         return "a transaction over several shards cannot extend the TTL of a row"
     by_key = machine.expirations.by_key
     if len(by_key) >= limits.ENDS_PER_SHARD_MAX and any(
-        isinstance(operation, PutWithTtl | ExtendTtl) and machine.partition(operation.key) not in by_key
+        isinstance(operation, PutWithTtl | ExtendTtl | IncrementWithTtl)
+        and machine.partition(operation.key) not in by_key
         for operation in group.operations
     ):
         return f"the shard has {len(by_key)} rows with a TTL, which is the maximum"
@@ -72,6 +74,13 @@ def unsupported_reason(group: Group, descriptor: ShardDescriptor, me: NodeId, pr
     if not isinstance(group, AtomicGroup | ReadChanges):
         return ""
     for member in (*descriptor.membership.voters, *descriptor.membership.learners):
-        if member.node != me and protocol_of(member.node) < TRANSACTIONS_SINCE:
-            return f"{member.node} has not stated protocol {TRANSACTIONS_SINCE}, which transactions need"
+        stated = protocol_of(member.node) if member.node != me else INCREMENT_TTL_SINCE
+        if stated < INCREMENT_TTL_SINCE and stated < (needed := protocol_needed(group)):
+            return not_stated(member.node, needed)
     return ""
+
+
+def protocol_needed(group: Group) -> int:
+    """The first protocol that knows a group of transactions, expiry, waiting or changefeeds."""
+    is_newer = isinstance(group, AtomicGroup) and IncrementWithTtl in map(type, group.operations)
+    return INCREMENT_TTL_SINCE if is_newer else TRANSACTIONS_SINCE

@@ -13,6 +13,7 @@ from zkv.core.node.admission import (
     group_bytes,
     level_reject_reason,
     needs_no_space,
+    protocol_needed,
     ttl_reject_reason,
     unsupported_reason,
 )
@@ -246,7 +247,7 @@ class RequestService:
     def _is_unknown_to(self, group: Group, leader: NodeId) -> bool:
         """Whether the leader's node would refuse the whole frame because of this group."""
         is_new = isinstance(group, AtomicGroup | GetWithTtl | WaitForChange | ReadChanges | PauseWrites)
-        return is_new and self._protocol_of(leader) < TRANSACTIONS_SINCE
+        return is_new and self._protocol_of(leader) < protocol_needed(group)
 
     # The turn --------------------------------------------------------------------------------------------------------
 

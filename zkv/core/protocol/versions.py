@@ -21,12 +21,19 @@ MAP_RECOVERY_SINCE: Final = 3  # first version in which nodes send their map to 
 ACCESS_SINCE: Final = 3  # first version with users and roles
 VERSION_FLOOR_SINCE: Final = 4  # first version in which a table continues the versions of a dropped one
 DROP_BY_ID_SINCE: Final = 4  # first version whose coordinators drop a table by its id
+INCREMENT_TTL_SINCE: Final = 4  # first version with an increment that gives a new counter a TTL
 APART_MAX: Final = 1
 
 
 def is_compatible(protocol: int) -> bool:
     """Return whether this process works with processes of that version."""
     return abs(protocol - PROTOCOL_VERSION) <= APART_MAX
+
+
+def not_stated(node: str, needed: int) -> str:
+    """Return why a request waits for the upgrade of a node."""
+    feature = "an increment with a TTL needs" if needed == INCREMENT_TTL_SINCE else "transactions need"
+    return f"{node} has not stated protocol {needed}, which {feature}"
 
 
 def version_mismatch(peer: str, protocol: int, receiver: str) -> str:

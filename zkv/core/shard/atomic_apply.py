@@ -12,13 +12,25 @@ from zkv.core.shard.atomic_batch import (
     CheckRange,
     CheckVersion,
     ExtendTtl,
+    IncrementWithTtl,
     PutWithTtl,
     RaiseVersion,
     ReleaseLocks,
     appended_range,
     has_only_puts,
 )
-from zkv.core.shard.commands import ConditionError, Delete, Deleted, Failed, Incremented, Operation, Put, PutIf, Result
+from zkv.core.shard.commands import (
+    ConditionError,
+    Delete,
+    Deleted,
+    Failed,
+    Increment,
+    Incremented,
+    Operation,
+    Put,
+    PutIf,
+    Result,
+)
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, SPACE_BYTES, VERSION_BYTES, KvReader, WriteBatch
@@ -83,7 +95,7 @@ class AtomicApplier:
         if type(results[0]) is Failed:  # then all are
             return results
         if commit is not None:
-            transactions.prepare(transaction, self._prepared(batch, commit, overlay))
+            transactions.prepare(transaction, self._prepared(batch, commit, overlay, results))
             return [0 if type(result) is int else _without_version(result) for result in results]
         if type(operations[0]) is ReleaseLocks:
             transactions.take(TransactionId(client, operations[0].sequence))
@@ -99,7 +111,7 @@ class AtomicApplier:
         commit = batch.commit_shard
         if commit is not None:
             writes = {self._partition(put.key): put.value for put in puts}
-            ttls = self._changed_ttls(puts) if self._expirations.by_key else ()
+            ttls = self._changed_ttls(puts, [0] * len(puts)) if self._expirations.by_key else ()
             held = PreparedWrites(commit.table, commit.key, (), tuple(writes.items()), commit.map_version, ttls)
             self._transactions.prepare(transaction, held)
             return [0] * len(puts)
@@ -108,7 +120,9 @@ class AtomicApplier:
             self._transactions.commit(transaction, first, batch.participants)
         return [self._apply_write(put, changes, self._rows.get) for put in puts]
 
-    def _prepared(self, batch: AtomicBatch, commit: CommitShard, overlay: Overlay) -> PreparedWrites:
+    def _prepared(
+        self, batch: AtomicBatch, commit: CommitShard, overlay: Overlay, results: list[Result]
+    ) -> PreparedWrites:
         """The new value of each key that changes. All other keys and ranges of the batch are only read."""
         writes = {key[SPACE_BYTES:]: value for key, value in overlay.changes.items()}
         reads: list[tuple[bytes, bytes]] = []
@@ -119,14 +133,16 @@ class AtomicApplier:
             elif key not in writes:
                 reads.append((key, key + b"\0"))
         values = ((key, None if value is None else value[ROW_HEADER_BYTES:]) for key, value in writes.items())
-        ttls = self._changed_ttls(batch.operations)
+        ttls = self._changed_ttls(batch.operations, results)
         return PreparedWrites(commit.table, commit.key, tuple(reads), tuple(values), commit.map_version, ttls)
 
-    def _changed_ttls(self, operations: Iterable[AtomicOperation]) -> tuple[tuple[bytes, int], ...]:
+    def _changed_ttls(
+        self, operations: Iterable[AtomicOperation], results: Iterable[Result]
+    ) -> tuple[tuple[bytes, int], ...]:
         """`PreparedWrites.ttls`, with the rules of `Expirations.written`. Until then, the locks keep the old TTLs."""
         ttls: dict[bytes, int] = {}
-        for operation in operations:
-            if isinstance(operation, PutWithTtl):
+        for operation, result in zip(operations, results, strict=True):
+            if isinstance(operation, PutWithTtl) or (isinstance(operation, IncrementWithTtl) and type(result) is int):
                 ttls[self._partition(operation.key)] = operation.ttl_ms
             elif isinstance(operation, Put | PutIf | Delete) and (ttls or self._expirations.by_key):
                 ttls[self._partition(operation.key)] = 0
@@ -149,6 +165,8 @@ class AtomicApplier:
                 result = 0
             elif isinstance(operation, PutWithTtl | ExtendTtl):
                 result = self._apply_with_ttl(operation, spaces, overlay)
+            elif isinstance(operation, IncrementWithTtl):
+                result = self._increment_with_ttl(operation, spaces, overlay)
             else:
                 result = self._apply_write(operation, overlay.changes, overlay.get)
             if type(result) is Failed:
@@ -165,6 +183,12 @@ class AtomicApplier:
             if isinstance(operation, ExtendTtl) or type(checked) is Failed:
                 return checked
         return self._apply_write(Put(operation.key, operation.value), overlay.changes, overlay.get)
+
+    def _increment_with_ttl(self, operation: IncrementWithTtl, spaces: SpaceMap, overlay: Overlay) -> Result:
+        """The type of the result shows whether the row is new, so that `Expirations.written` gives it the TTL."""
+        is_new = overlay.get(spaces.row_key(self._partition(operation.key))) is None
+        write = Put(operation.key, b"%d" % operation.by) if is_new else Increment(operation.key, operation.by)
+        return self._apply_write(write, overlay.changes, overlay.get)
 
     def holds(self, checks: tuple[CheckVersion | CheckRange, ...], spaces: SpaceMap) -> bool:
         """Whether all conditions hold in the engine, as of the last finished turn."""

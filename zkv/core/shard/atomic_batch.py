@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from zkv import limits
 from zkv.core.message import Message
-from zkv.core.shard.commands import Bound, ClientIdBytes, Count, Delete, Increment, Key, Put, PutIf, Value
+from zkv.core.shard.commands import Bound, ClientIdBytes, Count, Delete, Increment, Key, Put, PutIf, Signed, Value
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.transactions.records import CommitShard, Participant, TransactionId
 from zkv.ids import ShardId
@@ -92,6 +92,14 @@ class ReleaseLocks(Message, tag=11, frozen=True, gc=False):
     sequence: Annotated[int, Meta(ge=1, lt=2**62)]
 
 
+class IncrementWithTtl(Message, tag=12, frozen=True, gc=False):
+    """Without a row, store `by` for `ttl_ms`; the result is the version. Otherwise an Increment: the TTL stays."""
+
+    key: Key
+    by: Signed
+    ttl_ms: Annotated[int, Meta(ge=1, le=limits.TTL_MS_MAX)]
+
+
 AtomicOperation = (
     Put
     | PutIf
@@ -104,6 +112,7 @@ AtomicOperation = (
     | Append
     | RaiseVersion
     | ReleaseLocks
+    | IncrementWithTtl
 )
 
 
@@ -210,7 +219,11 @@ def has_only_puts(operations: tuple[AtomicOperation, ...]) -> bool:
 
 def sets_ttls(group: AtomicGroup) -> bool:
     """Whether the group gives a row a TTL, or changes one."""
-    return any(type(one) is PutWithTtl or type(one) is ExtendTtl for batch in group.batches for one in batch.operations)
+    return any(
+        type(one) is PutWithTtl or type(one) is ExtendTtl or type(one) is IncrementWithTtl
+        for batch in group.batches
+        for one in batch.operations
+    )
 
 
 encode = msgspec.msgpack.Encoder().encode

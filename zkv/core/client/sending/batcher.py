@@ -17,7 +17,7 @@ from zkv.core.client.sending.frame_gate import FrameGate
 from zkv.core.client.sending.shard_queue import LARGE_BYTES, ShardQueue, items_of, rows_of
 from zkv.core.client.state import ClientState
 from zkv.core.protocol.messages import Hello
-from zkv.core.protocol.versions import PROTOCOL_VERSION, TRANSACTIONS_SINCE
+from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, PROTOCOL_VERSION, TRANSACTIONS_SINCE
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
@@ -94,7 +94,7 @@ class Batcher:
         endpoint = self._endpoints.by_address[target.address]
         round_trip_ms = endpoint.round_trip_ms
         for parts in groups:
-            if endpoint.protocol < TRANSACTIONS_SINCE and _needs_protocol(parts[0], endpoint.protocol):
+            if endpoint.protocol < INCREMENT_TTL_SINCE and _needs_protocol(parts[0], endpoint.protocol):
                 self.outdated += parts
                 self._ask_protocol(endpoint, now_ms)
                 continue
@@ -183,13 +183,13 @@ class Batcher:
 
 
 def _needs_protocol(part: SubRequest, stated: int) -> bool:
-    """Whether the part must wait for a node that knows transactions; `stated`: the protocol of this one, or 0.
+    """Whether the part must wait for a node that knows its operations; `stated`: the protocol of this one, or 0.
 
     An older node returns rows without their remaining time, since its rows have none. So such a read waits only until
     the node has stated its protocol.
     """
     request = part.request
-    return request.is_atomic or (not stated and request.kind == READ and request.level == WITH_TTL)
+    return stated < request.protocol or (not stated and request.kind == READ and request.level == WITH_TTL)
 
 
 def _atomic_batch(part: SubRequest) -> AtomicBatch:

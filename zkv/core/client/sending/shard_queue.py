@@ -163,7 +163,7 @@ class ShardQueue:
                 break  # an atomic batch waits until the window has room for all of it
             if group:
                 other = group[0].request
-                is_alike = request.level == other.level and request.is_atomic is other.is_atomic
+                is_alike = request.level == other.level and request.protocol == other.protocol
                 if not is_alike or not _fits(count + added, size + part.size):
                     break
             group.append(new_writes.popleft())
@@ -207,6 +207,7 @@ def _can_follow(part: SubRequest, previous: SubRequest) -> bool:
         part.sequences.session is previous.sequences.session
         and (part.request.is_atomic or part.first == previous.first + len(previous.items))
         and part.request.level == previous.request.level
+        and part.request.protocol == previous.request.protocol
         and _role(part) == _role(previous)
         and part.outcome_unknown == previous.outcome_unknown
         and not (part.alone or previous.alone)

@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from typing import cast
 
 from zkv.core.client.attempts import NEVER, SubRequest
-from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, InnerToken, ReplyInfo
+from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, CounterRequest, InnerToken, ReplyInfo
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.parts import Commit, Part, find_parts, map_version
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.client.transactions.validation import Validation, VersionRead, can_validate
-from zkv.core.shard.atomic_batch import ReleaseLocks, head_bytes
+from zkv.core.shard.atomic_batch import IncrementWithTtl, ReleaseLocks, head_bytes
 from zkv.core.shard.commands import MAJORITY, Failed
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import Timeout, ZkvError
@@ -97,7 +97,8 @@ class Commits:
             size = commit.request.size
         else:
             size = sum(map(operation_bytes, part.operations)) + head_bytes(part.commit_shard, part.participants)
-        request: AtomicRequest[object] = AtomicRequest(
+        kind = CounterRequest if IncrementWithTtl in map(type, part.operations) else AtomicRequest
+        request: AtomicRequest[object] = kind(
             WRITE, part.table, MAJORITY, part.operations, _with_reply, size, single=False
         )
         request.token, request.deadline_ms, request.submitted_ms = part, commit.request.deadline_ms, now_ms

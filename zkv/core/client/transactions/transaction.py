@@ -24,6 +24,7 @@ from zkv.core.shard.atomic_batch import (
     AtomicOperation,
     CheckRange,
     CheckVersion,
+    IncrementWithTtl,
     PutWithTtl,
     appended_key,
 )
@@ -148,7 +149,9 @@ class TransactionBuffer:
     def needs_read(self, table: str, key: bytes) -> bool:
         """Whether the value of the row depends on the store: it was not read, and not overwritten."""
         writes = self._writes_by_key().get((table, key), [])
-        return (table, key) not in self._reads and all(isinstance(write, Increment) for write in writes)
+        return (table, key) not in self._reads and all(
+            isinstance(write, Increment | IncrementWithTtl) for write in writes
+        )
 
     def row_read(self, table: str, key: bytes, row: ReadValue, *, check: bool) -> None:
         """The store has returned this row. `check`: the commit must find the same version."""

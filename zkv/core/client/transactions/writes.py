@@ -42,9 +42,12 @@ class TransactionWrites:
         """Remove the entry at the commit."""
         self._buffer.write(table, ops.operation_of(ops.delete(key, table=table, if_version=if_version)))
 
-    def increment(self, key: Bytes, by: int = 1, *, table: str = "default") -> None:
-        """Add `by` to the decimal integer under `key` at the commit. This does not depend on the present value."""
-        self._buffer.write(table, ops.operation_of(ops.increment(key, by, table=table)))
+    def increment(self, key: Bytes, by: int = 1, *, table: str = "default", ttl_s: Duration | None = None) -> None:
+        """Add `by` to the decimal integer under `key` at the commit. This does not depend on the present value.
+
+        `ttl_s`: the TTL of the row if this creates it, as for `Client.increment`.
+        """
+        self._buffer.write(table, ops.operation_of(ops.increment(key, by, table=table, ttl_s=ttl_s)))
 
     def append(self, prefix: Bytes, value: Value, *, table: str = "default") -> Appended:
         """Store `value` under a new key below the prefix at the commit, as `Client.append` does.

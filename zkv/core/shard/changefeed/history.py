@@ -12,7 +12,7 @@ from heapq import merge
 from msgspec.structs import replace
 
 from zkv import limits
-from zkv.core.shard.atomic_batch import Append, AtomicOperation, PutWithTtl, appended_key
+from zkv.core.shard.atomic_batch import Append, AtomicOperation, IncrementWithTtl, PutWithTtl, appended_key
 from zkv.core.shard.changefeed.records import (
     RETENTION_RECORD,
     ChangeRetention,
@@ -93,7 +93,9 @@ class ChangeHistory:
                     self.add(changes, result, self._partition(operation.key), operation.value, last=last)
                 case Append(), int():
                     self.add(changes, result, appended_key(operation.key, result), operation.value, last=last)
-                case Increment(), Incremented():
+                case IncrementWithTtl(), int():
+                    self.add(changes, result, self._partition(operation.key), b"%d" % operation.by, last=last)
+                case ((Increment() | IncrementWithTtl()), Incremented()):
                     self.add(changes, result.version, self._partition(operation.key), b"%d" % result.value, last=last)
                 case Delete(), Deleted(existed=True):
                     self.add(changes, result.version, self._partition(operation.key), None, last=last)

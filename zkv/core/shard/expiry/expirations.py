@@ -9,6 +9,7 @@ from zkv.core.shard.atomic_batch import (
     CheckRange,
     CheckVersion,
     ExtendTtl,
+    IncrementWithTtl,
     PutWithTtl,
     RaiseVersion,
     ReleaseLocks,
@@ -48,6 +49,9 @@ class Expirations:
                 continue
             if isinstance(operation, PutWithTtl | ExtendTtl):
                 self.start(self._partition(operation.key), operation.ttl_ms)
+            elif isinstance(operation, IncrementWithTtl):
+                if type(result) is int:  # it has created the row
+                    self.start(self._partition(operation.key), operation.ttl_ms)
             elif self.by_key:
                 self.remove(self._partition(operation.key))
 

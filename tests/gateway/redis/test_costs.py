@@ -364,6 +364,7 @@ def test_a_cancelled_long_command_leaves_its_place_to_the_next(redis, other, loo
     "words", [["MSET", *map(str, range(6_000))], ["EVAL", "for i = 1, 1e9 do redis.call('MSET', i, i) end", 0]], ids=len
 )
 def test_a_write_of_too_many_keys_is_refused_at_the_first_one_above_the_limit(redis, rows, monkeypatch, words):
+    monkeypatch.setattr(limits, "BRIEF_S", 1e9)  # a slow machine would begin the execution again
     written, set_ = count(), View.set
     monkeypatch.setattr(View, "set", lambda *arguments: (next(written), set_(*arguments)))
     assert "the maximum is 1000" in redis(*words)

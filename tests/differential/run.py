@@ -2,6 +2,10 @@
 
 python -m tests.differential.run redis --count 100000
 python -m tests.differential.run mongodb --count 30000 --first-seed 500 --in-memory
+
+Redis programs use all types of keys, alone and in pipelines, transactions and scripts; errors are compared by code.
+MongoDB programs have indexes, finds, updates and pipelines, some on a sharded collection; all errors count as equal.
+`bin/test` runs a few seeds in memory against recorded checksums, and with `-m release` more on real processes.
 """
 
 import argparse

@@ -30,9 +30,6 @@ NOT_YET_RUN = {
     "docs/guides/transactions.md",
     #
     "docs/guides/documents.md",
-    "docs/guides/http.md",
-    "docs/guides/mongodb.md",
-    "docs/guides/redis.md",
     "docs/operate/gateways.md",
     #
     "docs/operate/backup.md",

@@ -9,6 +9,13 @@
 
 `--rewrite` writes the replies of the real server. The lines of zkv are written by hand, and
 docs/reference/compatibility.md explains each NAME. The modules of the protocols describe their commands and marks.
+
+To add a scenario, write its commands and record the replies:
+
+    bin/test tests/scenarios -k "of_redis or of_mongodb or programs" --rewrite
+
+This starts `redis-server` and `mongod` on loopback, from PATH or from ZKV_REDIS_SERVER and ZKV_MONGOD. conda-forge has
+both, as `redis-server` and `mongodb`.
 """
 
 import re

@@ -1,15 +1,11 @@
-"""The HTTP API and the metrics against a real cluster, with the examples of docs/guides/http.md."""
+"""The HTTP API and the metrics against a real cluster."""
 
 import json
-import os
 import re
-import shutil
-import subprocess
 from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pytest
 
@@ -20,8 +16,6 @@ from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster
 
-PAGE = (Path(__file__).parents[3] / "docs/guides/http.md").read_text()
-ADDRESS = "127.0.0.1:7480"
 KEYS = "/v1/tables/default/keys"
 
 
@@ -55,26 +49,6 @@ def ask(address: str, method: str, path: str, body: str = "", **headers: str) ->
         return response.status, response.read().decode()
     finally:
         connection.close()
-
-
-def run(script: str, address: str) -> str:
-    """Run a script of the page, and return its output without the headers that change."""
-    environment = os.environ | {"shop": f"http://{address}/v1/tables/shop/keys"}
-    words = ["bash", "-c", script.replace(ADDRESS, address)]
-    output = subprocess.run(words, capture_output=True, text=True, check=True, env=environment).stdout
-    output = re.sub(r"^Date: .*\n", "", output.replace("\r", ""), flags=re.MULTILINE)
-    return output if output.endswith("\n") or not output else output + "\n"
-
-
-@pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
-def test_examples_of_the_page_print_shown_output(address: str) -> None:
-    """In their order, because they use the same table."""
-    for language, block in re.findall(r"^```(sh|console)\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL):
-        if language == "console":
-            for command, output in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE):
-                assert (command, run(command, address)) == (command, output)
-        elif ADDRESS in block:
-            assert '"status"' not in run(block, address)  # no problem
 
 
 def test_cursor_of_another_table_gives_none_of_its_changes(cluster: Cluster, address: str) -> None:

@@ -9,8 +9,8 @@ from tests.mutants.catalogue import MUTANTS
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs/internals"
-RULES = range(1, 52)
-NOT_BUILT: set[int] = set()
+RULES = range(1, 53)
+WITHOUT_MUTANT = {31}
 
 _HEADING = re.compile(r"^### Rule (\d+): .+$", re.MULTILINE)
 _TEST = re.compile(r"`(tests/[^`]+\.(?:py|txt))`")
@@ -34,12 +34,8 @@ def test_all_rules_are_on_the_page_in_order() -> None:
     assert [int(number) for number in _HEADING.findall((DOCS / "invariants.md").read_text())] == list(RULES)
 
 
-def test_rules_that_are_not_built_say_so() -> None:
-    assert {number for number, text in rules().items() if "Not built." in text} == NOT_BUILT
-
-
-def test_each_built_rule_names_a_test() -> None:
-    assert {number for number, text in rules().items() if not _TEST.search(text)} == NOT_BUILT
+def test_each_rule_names_a_test() -> None:
+    assert [number for number, text in rules().items() if not _TEST.search(text)] == []
 
 
 def test_each_promise_names_a_test() -> None:
@@ -49,9 +45,8 @@ def test_each_promise_names_a_test() -> None:
     assert [line for line in promises if not _TEST.search(line)] == []
 
 
-def test_each_rule_has_a_mutant_or_says_that_it_has_none() -> None:
-    without = {number for number, text in rules().items() if "Not built." in text or "No mutant." in text}
-    assert set(RULES) - rules_with_a_mutant() == without
+def test_each_rule_has_a_mutant() -> None:
+    assert set(RULES) - rules_with_a_mutant() == WITHOUT_MUTANT
 
 
 @pytest.mark.parametrize("page", ["invariants.md", "testing.md"])

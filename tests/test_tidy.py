@@ -17,6 +17,7 @@ import msgspec
 
 from zkv.cli.main import COMMANDS
 from zkv.core.message import Message
+from zkv.core.shard.commands import Reason
 from zkv.gateway.service import PROTOCOLS, module_of
 from zkv.wire import codec
 
@@ -250,7 +251,7 @@ def test_package_import_loads_client_only() -> None:
 
 
 def tagged_messages() -> set[str]:
-    """Return the names of all messages that a socket accepts, including nested ones."""
+    """Return "TAG NAME" of all messages that a socket accepts, including nested ones."""
     names: set[str] = set()
     pending: list[object] = [
         codec.ToNode,
@@ -263,10 +264,11 @@ def tagged_messages() -> set[str]:
     while pending:
         kind = pending.pop()
         if inspect.isclass(kind) and issubclass(kind, Message):
-            if kind.__name__ in names:
+            name = f"{kind.__struct_config__.tag} {kind.__name__}"
+            if name in names:
                 continue
             if kind.__struct_config__.tag is not None:
-                names.add(kind.__name__)
+                names.add(name)
             pending += [field.type for field in msgspec.structs.fields(kind)]
         else:
             pending += get_args(kind)
@@ -276,3 +278,8 @@ def tagged_messages() -> set[str]:
 def test_protocol_page_lists_every_message() -> None:
     page = (ROOT / "docs/internals/protocol.md").read_text()
     assert sorted(name for name in tagged_messages() if not re.search(rf"\b{name}\b", page)) == []
+
+
+def test_protocol_page_lists_every_reason() -> None:
+    page = (ROOT / "docs/internals/protocol.md").read_text()
+    assert set(re.findall(r"\b\d+ [A-Z_]{4,}\b", page)) == {f"{reason.value} {reason.name}" for reason in Reason}

@@ -38,9 +38,6 @@ NOT_YET_RUN = {
     "docs/operate/performance.md",
     "docs/operate/security.md",
     #
-    "docs/internals/architecture.md",
-    "docs/internals/testing.md",
-    #
     "docs/start/tour.es.md",
     "docs/start/tour.md",
 }

@@ -17,45 +17,45 @@ from zkv.sim.environment.storage import DiskSpeed
 from zkv.sim.environment.world import SECOND
 
 TIMED_FAULTS = (
-    "kill",
+    "kill",  # kill -9 or power loss; unflushed data is kept, lost or torn
     "kill all",
-    "pause",
-    "stop",
-    "isolate",
+    "pause",  # SIGSTOP for up to nine leases
+    "stop",  # a clean stop
+    "isolate",  # network partitions, as are "split" and "one way"
     "split",
     "one way",
-    "break",
-    "slow link",
-    "slow disk",
+    "break",  # a broken connection
+    "slow link",  # a delay of up to 0.7 s
+    "slow disk",  # flushes of up to 2 s
     "full disk",
-    "lost disk",
-    "bad disk",
-    "failed flush",
-    "coordinator",
-    "coordinator disk",
-    "lost map",
+    "lost disk",  # a node returns with an empty data directory
+    "bad disk",  # a flipped bit in the log, or lost state rows
+    "failed flush",  # a node exits for good, and rejoins empty
+    "coordinator",  # a coordinator fails
+    "coordinator disk",  # its disk is slow or full
+    "lost map",  # all coordinators lose their disks
     "clock jump",
     "clock leap",
-    "join",
-    "leave",
-    "creation",
-    "ploys",
+    "join",  # a new node
+    "leave",  # a long absence
+    "creation",  # a table is created during faults
+    "ploys",  # scripted sequences against leases, votes and flushes
 )
 CONDITIONS = (
-    "squeeze",
-    "loss",
+    "squeeze",  # very small limits
+    "loss",  # lost messages; "doubles" and "reorder" duplicate and reorder them
     "doubles",
     "reorder",
-    "drift",
-    "doze",
-    "batches",
-    "levels",
-    "haste",
-    "pages",
+    "drift",  # clock rates differ
+    "doze",  # shards hibernate in each short pause
+    "batches",  # this and the following kinds only change the load
+    "levels",  # all levels of `w` and `r`
+    "haste",  # short deadlines
+    "pages",  # small pages of scans
     "transactions",
     "changefeeds",
-    "expiry",
-    "queue",
+    "expiry",  # locks, rows with a TTL, and waits
+    "queue",  # workers of work queues that pause and fail
 )
 FAULT_KINDS = TIMED_FAULTS + CONDITIONS
 _TIMINGS = ((limits.HEARTBEAT_MS, limits.ELECTION_MS_MIN, limits.LEASE_MS), (300, 1_800, 1_500))

@@ -90,7 +90,7 @@ def test_labels_are_escaped() -> None:
 
 
 def test_dashboard_and_alerts_use_existing_metrics() -> None:
-    pages = (ROOT / "packaging" / "grafana-dashboard.json").read_text() + (ROOT / "docs/operate/deploy.md").read_text()
+    pages = (ROOT / "packaging/grafana-dashboard.json").read_text() + (ROOT / "docs/operate/monitor.md").read_text()
     used = set(re.findall(r"zkv_[a-z_]+(?=[ )[={]|$)", pages))
     shown = set(re.findall(r"^(zkv_\w+)", text(), re.MULTILINE))
     assert len(used) > 15

@@ -32,12 +32,6 @@ NOT_YET_RUN = {
     "docs/guides/documents.md",
     "docs/operate/gateways.md",
     #
-    "docs/operate/backup.md",
-    "docs/operate/cluster.md",
-    "docs/operate/deploy.md",
-    "docs/operate/performance.md",
-    "docs/operate/security.md",
-    #
     "docs/start/tour.es.md",
     "docs/start/tour.md",
 }

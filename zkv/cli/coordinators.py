@@ -40,6 +40,9 @@ def coordinators(
 ) -> None:
     """List the coordinators, or add and remove one.
 
+    A coordinator is `up`, or `silent` after 1.5 s without a message. A `lost` one has come back with another data
+    directory, and its member is being replaced. A `leaving` one is being removed.
+
     Example: zkv coordinators --json
     """
     if context.invoked_subcommand is not None:

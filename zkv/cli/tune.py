@@ -32,7 +32,7 @@ def tune(
     ] = None,
     split: Annotated[
         str | None,
-        typer.Option(metavar="BYTES|off", help="Split shards of range tables above this size."),
+        typer.Option(metavar="BYTES|off", help="Split shards of range tables above this size: at least 64 KiB."),
     ] = None,
     merge: Annotated[
         str | None,
@@ -59,7 +59,10 @@ def tune(
 ) -> None:
     """Show or change the settings of the balancer.
 
-    The settings cover balancing, the rebuild of lost replicas, and automatic splits and merges.
+    The settings cover balancing, the rebuild of lost replicas, and automatic splits and merges. Without options,
+    the command shows them. The grace period begins again when another coordinator becomes leader.
+
+    Splits by load need two nodes and --balance on. Neighbours merge only below a quarter of --split and of --hot.
 
     Example: zkv tune --balance off --grace 300
     Example: zkv tune --split off --hot 5000

@@ -309,7 +309,7 @@ class NodeProcess:
 
     def refused(self, reason: str) -> None:
         """End the process: the coordinator refuses this node permanently."""
-        raise StorageError(f"the coordinator refuses this node: {reason}", advice="see docs/operate/deploy.md")
+        raise StorageError(f"the coordinator refuses this node: {reason}", advice="see docs/operate/recover.md")
 
     def follow_map(self) -> None:
         """Connect to the nodes and coordinators of the shard map. Store the cluster's id in the data directory."""

@@ -1,5 +1,6 @@
-"""Runs the commands of docs/operate/security.md that secure three hosts. 127.0.0.1 to 127.0.0.3 stand for the hosts."""
+"""Runs the manual's commands for three hosts with keys, a user and a gateway. 127.0.0.1 to 3 stand for the hosts."""
 
+import http.client
 import os
 import re
 import signal
@@ -7,11 +8,13 @@ import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Iterator
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.waits import wait_until
+from tests.docs.pages import ROOT, blocks_of
 from zkv.testing.ports import ClaimedPorts
 
 pytestmark = [
@@ -19,7 +22,6 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="other systems have no address 127.0.0.2"),
 ]
 
-PAGE = (Path(__file__).parents[2] / "docs/operate/security.md").read_text()
 HOSTS = (1, 2, 3)
 COMMANDS = {"zkv": f'exec "{sys.executable}" -m zkv "$@"', "scp": 'exec cp "$1" .'}  # no host is contacted
 
@@ -27,7 +29,7 @@ COMMANDS = {"zkv": f'exec "{sys.executable}" -m zkv "$@"', "scp": 'exec cp "$1" 
 @pytest.fixture
 def ports() -> Iterator[dict[str, int]]:
     """A free port of this machine for each port of the page, which all hosts use."""
-    with ClaimedPorts(3) as claimed:
+    with ClaimedPorts(5) as claimed:
         free = iter(claimed.ports)
         yield defaultdict(lambda: next(free))
 
@@ -63,10 +65,21 @@ def run(block: str, directory: Path) -> tuple[str, list[int]]:
     return (directory / "output").read_text(), [int(line) for line in (directory / "jobs").read_text().split()]
 
 
-def test_page_secures_three_hosts(directory: Path, ports: dict[str, int]) -> None:
-    section = PAGE.partition("## Three hosts")[2].partition("\n## ")[0]
-    prepare, on_each_host, use = re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
-    assert len((prepare + on_each_host + use).splitlines()) <= 10
+def marked_blocks(page: str) -> list[str]:
+    return [block.code for block in blocks_of(ROOT / "docs/operate" / page) if Path(__file__).name in block.note]
+
+
+def status_without_login(port: int) -> int | None:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=10)) as connection, suppress(ConnectionError):
+        connection.request("GET", "/v1/tables")
+        return connection.getresponse().status
+    return None
+
+
+def test_pages_set_up_a_secured_cluster(directory: Path, ports: dict[str, int]) -> None:
+    prepare, on_each_host, use, gateway = marked_blocks("deploy.md")
+    (add_user,) = marked_blocks("security.md")
+    assert len((prepare + on_each_host + use + gateway).splitlines()) <= 10
     output, _ = run(prepare, directory)
     assert "admin.keys" in output
     started: list[int] = []
@@ -78,6 +91,11 @@ def test_page_secures_three_hosts(directory: Path, ports: dict[str, int]) -> Non
             lambda: run(local(use, ports), directory)[0].endswith("\nhello\n"), "the page's client reads its entry"
         )
         assert "accepts only clients with keys" in run(local(use, ports).replace("ZKV_KEYS=", "X="), directory)[0]
+        variables = use.splitlines(keepends=True)[0]
+        password = "export ZKV_PASSWORD=a-long-password; exec <<< $ZKV_PASSWORD\n"
+        assert "default" in run(local(variables + password + add_user, ports), directory)[0]
+        started += run(local(variables + gateway, ports), directory)[1]
+        wait_until(lambda: status_without_login(ports["7480"]) == 401, "the gateway asks for a login")
     finally:
         for process in started:
             os.kill(process, signal.SIGKILL)

@@ -1,6 +1,8 @@
 """Finds data directories that were set back to an older state, such as a restored disk of a virtual machine (rule 1).
 
 The leader notices that a follower lacks entries that it acknowledged, and tells the follower's node, which must end.
+It notices only writes from before the node's last acknowledgement to this leader, or before the last pause of 3 s in
+the shard's requests. Otherwise the node catches up, and until then its vote can elect a leader that lacks them.
 """
 
 from collections.abc import Callable

@@ -28,7 +28,6 @@ _HOT: Final = (
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
     r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_"
-    r"|client/(\w*queues|\w*tables|codecs)\b"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|replica_lifecycle|restart|settings|snapshot_requests)\.py"
 )
 # mypyc adds slots itself and rejects `slots=True`.
@@ -51,6 +50,8 @@ _CALLED: Final = (
     *("client/leases.py", "client/locks.py", "client/async_locks.py", "client/renewal.py", "client/runners.py"),
     *("client/transaction.py", "client/async_transaction.py", "core/client/transactions/writes.py"),
     "client/pipeline.py",
+    *("client/tables.py", "client/queues.py", "client/codecs.py", "client/lock_rules.py"),  # jobs inherit from the last
+    *(f"client/queues/{name}.py" for name in ("claims", "held_job", "queue", "rows", "settings")),
     "core/client/operations.py",
     "core/client/admin.py",
     "core/client/durations.py",

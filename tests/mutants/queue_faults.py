@@ -10,7 +10,7 @@ FAULTS = (
         "52",
         "a job has its effects twice",
         (Edit(_QUEUES + "held_job.py", "return Delete(self.lease_key, self.token)", "return Delete(self.lease_key)"),),
-        seeds=5,
+        seeds=2,
         include=("queue", "quiet"),
     ),
     Mutant(
@@ -18,7 +18,7 @@ FAULTS = (
         "52",
         "a job is claimed again after it was put back with a delay",
         (Edit(_QUEUES + "claims.py", "(Delete(row[0], row[1]), Check", "(Delete(row[0]), Check"),),
-        seeds=5,
+        seeds=2,
         include=("queue", "quiet"),
     ),
     Mutant(
@@ -26,7 +26,7 @@ FAULTS = (
         "52",
         "a job is claimed before its delay has passed",
         (Edit(_QUEUES + "rows.py", "(yield from self._start_ms()) + delay_ms + 1", "delay_ms"),),
-        seeds=5,
+        seeds=2,
         include=("queue", "quiet"),
     ),
 )

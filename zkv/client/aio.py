@@ -4,16 +4,19 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
 from zkv.client import guards
 from zkv.client.arguments import Given, KeyFile, deadline_after
 from zkv.client.async_io import AsyncIo
 from zkv.client.async_locks import AsyncLock
+from zkv.client.async_queues import AsyncQueue
+from zkv.client.async_tables import AsyncTable
 from zkv.client.async_transaction import AsyncTransaction, transact
 from zkv.client.client import Client
 from zkv.client.iterators import AsyncChangeIterator, AsyncPrefetch
 from zkv.client.leases import AsyncLease
+from zkv.client.queues import QueueOptions, work_queue
 from zkv.client.runners import retrieve_exception, run_async
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.client.snapshots import AsyncSnapshot
@@ -22,9 +25,11 @@ from zkv.client.twins import defined_by, twin_of
 from zkv.core.client import calls
 from zkv.core.client import operations as ops
 from zkv.core.client.changefeeds.changefeed import KEEP_S, Changefeed
+from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Level, Value
 from zkv.core.client.paging import Fetch
+from zkv.core.client.queues.settings import policy_of
 from zkv.core.client.request import Request
 from zkv.core.client.scan import Scan
 from zkv.errors import Forked, InvalidRequest
@@ -113,6 +118,7 @@ class AsyncClient:
     delete_range = _steps(calls.StepCalls.delete_range)
     wait = _steps(calls.StepCalls.wait)
     create_table = _steps(calls.StepCalls.create_table)
+    tables = _steps(calls.StepCalls.tables)
     access_rules = _steps(calls.StepCalls.access_rules)
 
     def scan(  # noqa: PLR0913  each argument bounds the same range
@@ -145,6 +151,43 @@ class AsyncClient:
         return AsyncChangeIterator(
             Changefeed(table, prefix=prefix, keep_s=keep_s, after=after), timeout_s, self._fetch()
         )
+
+    @overload
+    def table(self, name: str, *, codec: Literal["bytes"] = "bytes") -> AsyncTable[bytes]: ...
+    @overload
+    def table(self, name: str, *, codec: Literal["text"]) -> AsyncTable[str]: ...
+    @overload
+    def table(self, name: str, *, codec: Literal["json", "msgpack"]) -> AsyncTable[Any]: ...
+    @overload
+    def table(self, name: str, *, codec: type[T]) -> AsyncTable[T]: ...
+    @overload
+    def table(self, name: str, *, codec: Codec[T]) -> AsyncTable[T]: ...
+    def table(self, name: str, *, codec: AnyCodec = "bytes") -> AsyncTable[Any]:
+        return AsyncTable(self, name, codec)
+
+    @overload
+    def queue(
+        self, name: str, *, codec: Literal["json", "msgpack"] = "json", **options: Unpack[QueueOptions]
+    ) -> AsyncQueue[Any]: ...
+    @overload
+    def queue(self, name: str, *, codec: Literal["bytes"], **options: Unpack[QueueOptions]) -> AsyncQueue[bytes]: ...
+    @overload
+    def queue(self, name: str, *, codec: Literal["text"], **options: Unpack[QueueOptions]) -> AsyncQueue[str]: ...
+    @overload
+    def queue(self, name: str, *, codec: type[T], **options: Unpack[QueueOptions]) -> AsyncQueue[T]: ...
+    @overload
+    def queue(self, name: str, *, codec: Codec[T], **options: Unpack[QueueOptions]) -> AsyncQueue[T]: ...
+    def queue(
+        self,
+        name: str,
+        *,
+        codec: AnyCodec = "json",
+        table: str = "queues",
+        lease_s: Duration = 30,
+        max_attempts: int = 5,
+        backoff_s: Duration = 1,
+    ) -> AsyncQueue[Any]:
+        return AsyncQueue(self.ask, work_queue(name, table, codec, policy_of(lease_s, max_attempts, backoff_s)))
 
     def lock(
         self, name: Bytes, ttl_s: Duration = 10, wait_s: Duration | None = 60, *, table: str = "default"

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
 from zkv.client import guards
 from zkv.client.arguments import Given, KeyFile, deadline_after
@@ -13,18 +13,22 @@ from zkv.client.iterators import ChangeIterator, Prefetch
 from zkv.client.leases import Lease
 from zkv.client.locks import Lock
 from zkv.client.pipeline import Pipeline
+from zkv.client.queues import Queue, QueueOptions, work_queue
 from zkv.client.runners import run
 from zkv.client.scan_iterators import ScanIterator
 from zkv.client.snapshots import Snapshot
 from zkv.client.socket_loop import open_sockets
+from zkv.client.tables import Table
 from zkv.client.transaction import Transaction, transact
 from zkv.client.twins import defined_by
 from zkv.core.client import calls
 from zkv.core.client import operations as ops
 from zkv.core.client.changefeeds.changefeed import KEEP_S, Changefeed
+from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Level, Value
 from zkv.core.client.paging import Fetch
+from zkv.core.client.queues.settings import policy_of
 from zkv.core.client.request import Request
 from zkv.core.client.scan import Scan
 from zkv.errors import Forked, InvalidRequest
@@ -132,6 +136,7 @@ class Client:
     delete_range = _steps(calls.StepCalls.delete_range)
     wait = _steps(calls.StepCalls.wait)
     create_table = _steps(calls.StepCalls.create_table)
+    tables = _steps(calls.StepCalls.tables)
     access_rules = _steps(calls.StepCalls.access_rules)
 
     def scan(  # noqa: PLR0913  each argument bounds the same range
@@ -177,6 +182,54 @@ class Client:
         nothing changes for this long.
         """
         return ChangeIterator(Changefeed(table, prefix=prefix, keep_s=keep_s, after=after), timeout_s, self._fetch())
+
+    @overload
+    def table(self, name: str, *, codec: Literal["bytes"] = "bytes") -> Table[bytes]: ...
+    @overload
+    def table(self, name: str, *, codec: Literal["text"]) -> Table[str]: ...
+    @overload
+    def table(self, name: str, *, codec: Literal["json", "msgpack"]) -> Table[Any]: ...
+    @overload
+    def table(self, name: str, *, codec: type[T]) -> Table[T]: ...
+    @overload
+    def table(self, name: str, *, codec: Codec[T]) -> Table[T]: ...
+    def table(self, name: str, *, codec: AnyCodec = "bytes") -> Table[Any]:
+        """Return a handle with the name of a table and a codec: `users = client.table("users", codec="json")`.
+
+        `codec`: "bytes", "text", "json", "msgpack", a type such as a dataclass (stored as JSON), or an object with
+        `encode` and `decode`. This sends no request, and does not create the table. See docs/guides/tables.md.
+        """
+        return Table(self, name, codec)
+
+    @overload
+    def queue(
+        self, name: str, *, codec: Literal["json", "msgpack"] = "json", **options: Unpack[QueueOptions]
+    ) -> Queue[Any]: ...
+    @overload
+    def queue(self, name: str, *, codec: Literal["bytes"], **options: Unpack[QueueOptions]) -> Queue[bytes]: ...
+    @overload
+    def queue(self, name: str, *, codec: Literal["text"], **options: Unpack[QueueOptions]) -> Queue[str]: ...
+    @overload
+    def queue(self, name: str, *, codec: type[T], **options: Unpack[QueueOptions]) -> Queue[T]: ...
+    @overload
+    def queue(self, name: str, *, codec: Codec[T], **options: Unpack[QueueOptions]) -> Queue[T]: ...
+    def queue(
+        self,
+        name: str,
+        *,
+        codec: AnyCodec = "json",
+        table: str = "queues",
+        lease_s: Duration = 30,
+        max_attempts: int = 5,
+        backoff_s: Duration = 1,
+    ) -> Queue[Any]:
+        """Return a work queue that all clients of the cluster share. See docs/guides/queues.md.
+
+        `codec`: as for `table`. `table`: a range table with the delimiter "/"; the first call of the queue creates it.
+        `lease_s`: a claimed job is free again after this time without a renewal. `max_attempts`: then a job becomes a
+        dead letter. `backoff_s`: the delay before its second attempt, which doubles with each further one.
+        """
+        return Queue(self.ask, work_queue(name, table, codec, policy_of(lease_s, max_attempts, backoff_s)))
 
     def lock(self, name: Bytes, ttl_s: Duration = 10, wait_s: Duration | None = 60, *, table: str = "default") -> Lock:
         """Return a lock that all clients of the cluster share: `with client.lock("jobs/nightly") as lock: ...`.

@@ -36,8 +36,8 @@ _DELAYS_MS: Final = (0, 0, 0, 30, 300, 1_500)
 _DEADLINES_MS: Final = (20, 300, 3_000, 3_000, 3_000, 3_000)
 _FINAL_MS: Final = 10_000
 _ROUNDING_MS: Final = 5  # clocks count milliseconds
-_PAUSE_US: Final = 120 * MS
-_OUTSTANDING: Final = 4
+_PAUSE_US: Final = 70 * MS
+_OUTSTANDING: Final = 5
 _DEATHS: Final = 0.01  # of the steps
 _STALLS: Final = 0.03
 _EXPECTED: Final = (Timeout, Unavailable, Overloaded, Conflict, LeaseLost)
@@ -59,6 +59,8 @@ class QueueLoad:
         around = Surroundings(client.clock.now_ms, rng.random, rng.randbytes, *sizes)
         self._queues = [WorkQueue[str](name, _TABLE, "text", self._policy, around) for name in _QUEUES]
         self.schedule = Schedule(world, rng, _PAUSE_US, self._next)
+        if rng.random() < 0.5:  # in most runs the table exists before the first fault
+            SimOperation(world, client, _without_errors(self._queues[0].counts()), lambda: _FINAL_MS)
 
     @property
     def running(self) -> int:
@@ -144,7 +146,7 @@ class QueueLoad:
             if attempt.has_effects:
                 transaction = TransactionBuffer()
                 transaction.write(_OTHER_TABLE, Increment(_EFFECTS + name.encode(), 1))
-                job.ack_in(transaction)
+                yield from job.ack(transaction)
                 yield transaction.commit()
             else:
                 yield from job.ack()

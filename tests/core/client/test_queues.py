@@ -176,7 +176,7 @@ def test_stale_holder_can_do_nothing(site: Site) -> None:
     holder = site.do(site.queue().claim(5))
     transaction = TransactionBuffer()
     transaction.write("scattered", Increment(b"stale", 1))
-    stale.ack_in(transaction)
+    site.do(stale.ack(transaction))
     calls = [stale.ack(), stale.renew(), stale.retry(0, ""), stale.fail(""), stale.release()]
     for call in [result_of(transaction.commit()), *calls]:
         with pytest.raises(LeaseLost, match=stale.record.id):
@@ -208,10 +208,10 @@ def test_backoff_doubles_until_the_job_is_a_dead_letter(site: Site) -> None:
     job = site.held(queue)
     for backoff_ms in (300, 600):
         began_ms = site.now_ms
-        assert site.do(job.end_block(ValueError("first"))) is None
+        site.do(job.leave(ValueError("first")))
         job = site.do(queue.claim(5))
         assert backoff_ms <= site.now_ms - began_ms < backoff_ms + 300
-    site.do(job.end_block(ValueError("x\ud800" * limits.QUEUE_ERROR_CHARACTERS_MAX)))
+    site.do(job.leave(ValueError("x\ud800" * limits.QUEUE_ERROR_CHARACTERS_MAX)))
     (letter,) = site.do(queue.dead_letters(10, None))
     assert (letter.id, letter.value, letter.attempts) == (job.record.id, 0, 3)
     assert letter.error.startswith("ValueError: x")
@@ -232,16 +232,16 @@ def test_jobs_whose_workers_die_become_dead_letters(site: Site) -> None:
 
 def test_interrupted_block_does_not_count_as_an_attempt(site: Site) -> None:
     queue = site.queue(attempts=1)
-    site.do(site.held(queue).end_block(KeyboardInterrupt()))
+    site.do(site.held(queue).leave(KeyboardInterrupt()))
     assert site.do(queue.claim(0)).record.attempts == 1
 
 
 def test_block_does_not_acknowledge_a_job_whose_transaction_was_cancelled(site: Site) -> None:
     queue, transaction = site.queue(), TransactionBuffer()
     job = site.held(queue)
-    job.ack_in(transaction)
+    site.do(job.ack(transaction))
     transaction.is_finished = True
-    site.do(job.end_block(None))
+    site.do(job.leave(None))
     assert site.do(queue.claim(0)).record.attempts == 2
 
 

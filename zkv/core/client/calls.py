@@ -266,6 +266,14 @@ class StepCalls:
 
         return create(), timeout_s
 
+    def tables(self, *, timeout_s: Duration | None = None) -> StepsCall[list[str]]:
+        """Return the names of all tables in alphabetical order, by this client's copy of the shard map."""
+
+        def read() -> Steps[list[str]]:
+            return sorted([table.name for table in (yield from result_of(admin.shard_map())).tables])
+
+        return read(), timeout_s
+
     def access_rules(self, *, timeout_s: Duration | None = None) -> StepsCall[AccessRules]:
         """Return the users and roles. Raises AccessDeniedError without the right to administer the cluster."""
 

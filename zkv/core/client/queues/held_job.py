@@ -28,6 +28,7 @@ class HeldJob(Renewable):
         self.record = record
         self.token = 0
         self.data = b""
+        self.failure: ZkvError | None = None
         self.lease_key = rows.held_key(record.id) + LEASE
         self._rows = rows
         self._policy = policy
@@ -57,20 +58,17 @@ class HeldJob(Renewable):
             self.ttl_ms = lease_ms(lease_s)
         return self.renew()
 
-    def ack(self) -> Steps[None]:
-        """Delete the job. Raises LeaseLost."""
-        return self._finish(*self._deletions())
-
-    def ack_in(self, transaction: TransactionBuffer) -> None:
-        """Delete the job at the commit, which raises LeaseLost if the lease has ended."""
-        if transaction is self._transaction:
-            return
-        if self._transaction is not None and self._transaction.may_have_effect:
-            self._may_be_finished = True
-        transaction.write_or_raise(self._rows.table, self._end_lease(), self._lost)
-        for deletion in self._deletions():
-            transaction.write(self._rows.table, deletion)
-        self._transaction = transaction
+    def ack(self, transaction: TransactionBuffer | None = None) -> Steps[None]:
+        """Delete the job, now or at the commit of a transaction. Both raise LeaseLost."""
+        rows, job_id = self._rows, self.record.id
+        deletions = Delete(rows.held_key(job_id)), Delete(rows.body_key(job_id))
+        if transaction is None:
+            yield from self._finish(*deletions)
+        elif transaction is not self._transaction:
+            transaction.write_or_raise(rows.table, self._end_lease(), self._lost)
+            for deletion in deletions:
+                transaction.write(rows.table, deletion)
+            self._transaction = transaction
 
     def retry(self, delay_s: Duration | None, error: str) -> Steps[None]:
         """Put the job back with a delay; None: the backoff. After its last attempt, it becomes a dead letter."""
@@ -90,8 +88,8 @@ class HeldJob(Renewable):
         record = Record(self.record.id, self.record.attempts - 1)
         return self._finish(Put(self._rows.held_key(record.id), record.encode()))
 
-    def end_block(self, error: BaseException | None) -> Steps[ZkvError | None]:
-        """Finish the job after a `with` block, with its exception. Returns the error that has prevented it, if any.
+    def leave(self, error: BaseException | None) -> Steps[None]:
+        """Finish the job after a `with` block, with its exception. Sets `failure` if an error prevents that.
 
         Then the lease expires, or has expired, and the job is claimed again.
         """
@@ -99,12 +97,13 @@ class HeldJob(Renewable):
             try:
                 yield from steps
             except ZkvError as failure:
-                if not isinstance(failure, LeaseLost) and not is_temporary(failure):
+                is_interrupt = not isinstance(error, Exception | None)
+                if not (is_interrupt or isinstance(failure, LeaseLost) or is_temporary(failure)):
                     raise
-                if not self.left_ms or not isinstance(error, Exception | None):  # an interrupt does not wait
-                    return failure
+                if is_interrupt or not self.left_ms:
+                    self.failure = failure
+                    return
                 yield Pause(_REPEAT_S)
-        return None
 
     def _ending(self, error: BaseException | None) -> Steps[None] | None:
         transaction = self._transaction
@@ -134,9 +133,6 @@ class HeldJob(Renewable):
 
     def _end_lease(self) -> Delete:
         return Delete(self.lease_key, self.token)
-
-    def _deletions(self) -> tuple[Delete, Delete]:
-        return Delete(self._rows.held_key(self.record.id)), Delete(self._rows.body_key(self.record.id))
 
     def _lost(self) -> LeaseLost:
         if self._is_finished:

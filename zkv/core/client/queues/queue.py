@@ -1,5 +1,6 @@
 """The operations of a work queue. `rows` describes what is stored."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -13,7 +14,8 @@ from zkv.core.client.queues.claims import Claims
 from zkv.core.client.queues.held_job import HeldJob
 from zkv.core.client.queues.rows import DELIMITER, LEASE, QueueRows, Record, Span
 from zkv.core.client.queues.settings import Policy, Surroundings, delay_ms
-from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.atomic_batch import ANY_VERSION, Append, AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Put
@@ -21,6 +23,7 @@ from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, TableExis
 
 T = TypeVar("T")
 _ID_BYTES: Final = 12
+_OUTAGE_PAUSE_S: Final = 0.5
 
 
 class QueueCounts(NamedTuple):
@@ -34,7 +37,7 @@ class QueueCounts(NamedTuple):
 
 @dataclass(frozen=True)
 class DeadLetter(Generic[T]):
-    """A job that has failed for good: its `id`, the number of its `attempts`, and the `error` of the last one."""
+    """A job that is not tried again: its `id`, the number of its `attempts`, and the `error` of the last one."""
 
     id: str
     attempts: int
@@ -53,6 +56,7 @@ class WorkQueue(Generic[T]):
     """One handle of a queue. Its first operation creates the table, or checks it."""
 
     def __init__(self, name: str, table: str, codec: AnyCodec, policy: Policy, around: Surroundings) -> None:
+        self.name = name
         self._codec = ValueCodec[T](table, codec)
         self._rows = QueueRows(table, name)
         self._around = around
@@ -84,6 +88,17 @@ class WorkQueue(Generic[T]):
             raise InvalidRequest(f"timeout_s must be at least 0, not {timeout_s!r}")
         yield from self._require_table()
         return (yield from self._claims.claim(limit_s))
+
+    def next_job(self, timeout_s: Duration | None, report: Callable[[str, ZkvError], None]) -> Steps[HeldJob | None]:
+        """As `claim`, but it reports an outage with the name of the queue, and begins again."""
+        while True:
+            try:
+                return (yield from self.claim(timeout_s))
+            except ZkvError as error:
+                if not is_temporary(error):
+                    raise
+                report(self.name, error)
+            yield Pause(_OUTAGE_PAUSE_S)
 
     def value_of(self, job: HeldJob) -> T:
         """The value of a job. Raises CodecError."""

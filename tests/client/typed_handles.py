@@ -1,0 +1,74 @@
+"""Examples for `mypy --strict`; they do not run. An ignored error must occur, or its comment is an error itself."""
+
+from dataclasses import dataclass
+from typing import Any, assert_type
+
+import msgspec
+
+import zkv
+
+
+@dataclass
+class User:
+    name: str
+
+
+class Mail(msgspec.Struct):
+    to: str
+
+
+class Fraction:
+    def encode(self, value: float) -> bytes:
+        return value.hex().encode()
+
+    def decode(self, data: bytes) -> float:
+        return float.fromhex(data.decode())
+
+
+def codecs(client: zkv.Client) -> None:
+    assert_type(client.table("t"), zkv.Table[bytes])
+    assert_type(client.table("t", codec="text"), zkv.Table[str])
+    assert_type(client.table("t", codec="json"), zkv.Table[Any])
+    assert_type(client.table("t", codec="msgpack"), zkv.Table[Any])
+    assert_type(client.table("t", codec=User), zkv.Table[User])
+    assert_type(client.table("t", codec=list[Mail]), zkv.Table[list[Mail]])
+    assert_type(client.table("t", codec=Fraction()), zkv.Table[float])
+    assert_type(client.queue("q"), zkv.Queue[Any])
+    assert_type(client.queue("q", codec="bytes", lease_s=5), zkv.Queue[bytes])
+    assert_type(client.queue("q", codec="text"), zkv.Queue[str])
+    assert_type(client.tables(), list[str])
+    client.table("t", codec="pickle")  # type: ignore[call-overload]
+    client.queue("q", lease=5)  # type: ignore[call-overload]
+
+
+def table(users: zkv.Table[User], txn: zkv.Transaction) -> None:
+    assert_type(users.get("a"), User | None)
+    assert_type(users.get("a", 0), User | int)
+    assert_type(users.get_entry("a"), zkv.TableEntry[User] | None)
+    assert_type(users.mget(["a"]), dict[str, User])
+    assert_type(users.mput({b"a": User("a")}), dict[bytes, int])
+    assert_type(next(users.scan()), tuple[str, User])
+    assert_type(next(users.scan(prefix=b"")), tuple[bytes, User])
+    assert_type(next(users.watch()), zkv.TableChange[str, User])
+    assert_type(users.within(txn).get("a"), User | None)
+    assert_type(users.within(txn).scan(prefix="a"), list[tuple[str, User]])
+    users.put("a", "text")  # type: ignore[arg-type]
+
+
+def worker(client: zkv.Client) -> None:
+    for job in client.queue("mail", codec=Mail):
+        with job:
+            assert_type(job.value, Mail)
+    client.queue("mail", codec=Mail).put(User("a"))  # type: ignore[arg-type]
+
+
+async def with_asyncio(client: zkv.AsyncClient) -> None:
+    users = client.table("users", codec=User)
+    assert_type(users, zkv.AsyncTable[User])
+    assert_type(await users.get("a"), User | None)
+    assert_type([row async for row in users.scan()], list[tuple[str, User]])
+    async for job in client.queue("mail", codec=Mail):
+        async with job, client.transaction() as txn:
+            assert_type(job.value, Mail)
+            assert_type(await users.within(txn).mget(["a"]), dict[str, User])
+            await job.ack(txn)

@@ -1,0 +1,90 @@
+"""Work queues of the asyncio client. The rules are in `zkv.core.client.queues`."""
+
+from collections.abc import AsyncIterator
+from types import TracebackType
+from typing import Generic, Self, TypeVar
+
+from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.queues import Job, JobAttributes, Queue, buffer_of, log_outage
+from zkv.client.renewal import AsyncRenewed
+from zkv.client.runners import AsyncAsk, run_async
+from zkv.client.twins import twin_of
+from zkv.core.client.durations import Duration
+from zkv.core.client.queues.held_job import HeldJob
+from zkv.core.client.queues.queue import DeadLetter, QueueCounts, WorkQueue
+
+T = TypeVar("T")
+
+
+@twin_of(Job)
+class AsyncJob(JobAttributes[T], AsyncRenewed):
+    """`Job` for asyncio. A cancellation of the `async with` block releases the job."""
+
+    def __init__(self, ask: AsyncAsk, queue: WorkQueue[T], job: HeldJob) -> None:
+        JobAttributes.__init__(self, queue, job)
+        AsyncRenewed.__init__(self, ask, job)
+
+    async def ack(self, txn: AsyncTransaction | None = None) -> None:
+        await run_async(self._ask, self._job.ack(buffer_of(txn)))
+
+    async def extend(self, lease_s: Duration | None = None) -> None:
+        await run_async(self._ask, self._job.extend(lease_s))
+
+    async def retry(self, *, delay_s: Duration | None = None, error: str = "") -> None:
+        await run_async(self._ask, self._job.retry(delay_s, error))
+
+    async def fail(self, error: str = "") -> None:
+        await run_async(self._ask, self._job.fail(error))
+
+    async def release(self) -> None:
+        await run_async(self._ask, self._job.release())
+
+    async def __aenter__(self) -> Self:
+        self._begin_renewal()
+        return self
+
+    async def __aexit__(  # type: ignore[override]  # this block handles exceptions
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> bool:
+        await super().__aexit__(kind, error, trace)
+        return self._end_of_block(error)
+
+
+@twin_of(Queue)
+class AsyncQueue(Generic[T]):
+    """`Queue` for asyncio. If `claim` is cancelled after it has taken a lease, the job is free when that expires."""
+
+    def __init__(self, ask: AsyncAsk, queue: WorkQueue[T]) -> None:
+        self._ask = ask
+        self._queue = queue
+
+    @property
+    def name(self) -> str:
+        """The name of the queue."""
+        return self._queue.name
+
+    async def put(self, value: T, *, delay_s: Duration = 0, txn: AsyncTransaction | None = None) -> str:
+        return await run_async(self._ask, self._queue.put(value, delay_s, buffer_of(txn)))
+
+    async def claim(self, *, timeout_s: Duration | None = None) -> AsyncJob[T] | None:
+        job = await run_async(self._ask, self._queue.claim(timeout_s))
+        return None if job is None else AsyncJob(self._ask, self._queue, job)
+
+    async def jobs(self, *, timeout_s: Duration | None = None) -> AsyncIterator[AsyncJob[T]]:
+        while (job := await run_async(self._ask, self._queue.next_job(timeout_s, log_outage))) is not None:
+            yield AsyncJob(self._ask, self._queue, job)
+
+    def __aiter__(self) -> AsyncIterator[AsyncJob[T]]:
+        return self.jobs()
+
+    async def counts(self) -> QueueCounts:
+        return await run_async(self._ask, self._queue.counts())
+
+    async def dead_letters(self, *, limit: int = 100, after: str | None = None) -> list[DeadLetter[T]]:
+        return await run_async(self._ask, self._queue.dead_letters(limit, after))
+
+    async def requeue(self, job_id: str) -> bool:
+        return await run_async(self._ask, self._queue.requeue(job_id))
+
+    async def discard(self, job_id: str) -> bool:
+        return await run_async(self._ask, self._queue.discard(job_id))

@@ -1,0 +1,276 @@
+"""Table handles of the asyncio client."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from typing import Any, Generic, Protocol, TypeVar, overload
+
+from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.iterators import AsyncChangeIterator
+from zkv.client.scan_iterators import AsyncScanIterator
+from zkv.client.tables import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites
+from zkv.client.twins import twin_of
+from zkv.core.client.changefeeds.changefeed import KEEP_S
+from zkv.core.client.codecs import AnyCodec
+from zkv.core.client.durations import Duration
+from zkv.core.client.operations import Bytes, Level, all_of
+from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given
+from zkv.errors import InvalidRequest
+
+T = TypeVar("T")
+D = TypeVar("D")
+K = TypeVar("K", bound=Bytes)
+
+
+class _Client(Protocol):
+    """The calls of the client, whose module imports this one."""
+
+    async def put(self, *args: Any, **options: Any) -> int: ...
+    async def get(self, *args: Any, **options: Any) -> bytes | None: ...
+    async def get_entry(self, *args: Any, **options: Any) -> Any: ...
+    async def delete(self, *args: Any, **options: Any) -> bool: ...
+    async def expire(self, *args: Any, **options: Any) -> bool: ...
+    async def increment(self, *args: Any, **options: Any) -> int: ...
+    async def append(self, *args: Any, **options: Any) -> bytes: ...
+    async def mput(self, *args: Any, **options: Any) -> dict[bytes, int]: ...
+    async def mget(self, *args: Any, **options: Any) -> dict[bytes, bytes | None]: ...
+    async def mdelete(self, *args: Any, **options: Any) -> dict[bytes, bool]: ...
+    async def delete_range(self, *args: Any, **options: Any) -> int: ...
+    async def wait(self, *args: Any, **options: Any) -> bool: ...
+    def scan(self, *args: Any, **options: Any) -> AsyncScanIterator: ...
+    def watch(self, *args: Any, **options: Any) -> AsyncChangeIterator: ...
+
+
+@twin_of(TableTransaction)
+class AsyncTableTransaction(TableWrites[T]):
+    """`TableTransaction` for asyncio. Reads are awaited, writes are plain calls."""
+
+    def __init__(self, txn: AsyncTransaction, codec: TableCodec[T]) -> None:
+        if not isinstance(txn, AsyncTransaction):
+            raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
+        super().__init__(txn, codec)
+        self._txn = txn
+
+    @overload
+    async def get(self, key: Bytes, *, check: bool = True) -> T | None: ...
+    @overload
+    async def get(self, key: Bytes, default: D, *, check: bool = True) -> T | D: ...
+    async def get(self, key: Bytes, default: object = None, *, check: bool = True) -> object:
+        return self._codec.value(key, await self._txn.get(key, table=self._codec.name, check=check), default)
+
+    async def mget(self, keys: Iterable[K], *, check: bool = True) -> dict[K, T]:
+        wanted = all_of(keys, "keys")
+        return self._codec.values(wanted, await self._txn.mget(wanted, table=self._codec.name, check=check))
+
+    async def scan(
+        self, start: Bound | None = None, end: Bound | None = None, prefix: Bound | None = None
+    ) -> list[tuple[Bound, T]]:
+        codec = RowCodec[Bound, T](self._codec, start, end, prefix)
+        return [codec.row(*row) for row in await self._txn.scan(start, end, prefix, table=self._codec.name)]
+
+
+@twin_of(TableScan)
+class AsyncTableScan(Generic[K, T]):
+    """`TableScan` for asyncio."""
+
+    def __init__(self, rows: AsyncScanIterator, codec: RowCodec[K, T]) -> None:
+        self._rows = rows
+        self._codec = codec
+
+    @property
+    def cursor(self) -> str | None:
+        """Pass it to an equal `scan` to continue after the last returned row; None if there are no more rows."""
+        return self._rows.cursor
+
+    def __aiter__(self) -> AsyncIterator[tuple[K, T]]:
+        return self
+
+    async def __anext__(self) -> tuple[K, T]:
+        return self._codec.row(*await anext(self._rows))
+
+    def with_versions(self) -> AsyncIterator[tuple[K, T, int]]:
+        rows = self._rows.with_versions()
+
+        async def next_row() -> tuple[K, T, int]:
+            key, data, version = await anext(rows)
+            return *self._codec.row(key, data), version
+
+        return _Calls(next_row)
+
+
+class _Calls(AsyncIterator[T]):
+    """Unlike a generator, it can continue after an error."""
+
+    def __init__(self, call: Callable[[], Awaitable[T]]) -> None:
+        self._call = call
+
+    async def __anext__(self) -> T:
+        return await self._call()
+
+
+@twin_of(TableWatch)
+class AsyncTableWatch(Generic[K, T]):
+    """`TableWatch` for asyncio."""
+
+    def __init__(self, changes: AsyncChangeIterator, codec: RowCodec[K, T]) -> None:
+        self._changes = changes
+        self._codec = codec
+
+    @property
+    def cursor(self) -> str:
+        """Pass it as `after` to continue after the last returned change."""
+        return self._changes.cursor
+
+    async def begin(self) -> None:
+        """Return when the feed has begun: it returns every later change. The first iteration does this, too."""
+        await self._changes.begin()
+
+    def __aiter__(self) -> AsyncIterator[TableChange[K, T]]:
+        return self
+
+    async def __anext__(self) -> TableChange[K, T]:
+        return self._codec.change(await anext(self._changes))
+
+
+@twin_of(Table)
+class AsyncTable(Generic[T]):
+    """`Table` for asyncio."""
+
+    def __init__(self, client: _Client, name: str, codec: AnyCodec) -> None:
+        self._client = client
+        self._codec = TableCodec[T](name, codec)
+
+    @property
+    def name(self) -> str:
+        """The name of the table."""
+        return self._codec.name
+
+    def within(self, txn: AsyncTransaction) -> AsyncTableTransaction[T]:
+        return AsyncTableTransaction(txn, self._codec)
+
+    async def put(
+        self,
+        key: Bytes,
+        value: T,
+        *,
+        if_version: int | None = None,
+        if_absent: bool = False,
+        w: Level = "majority",
+        ttl_s: Duration | None = None,
+        timeout_s: Duration | None = None,
+    ) -> int:
+        options = {"if_version": if_version, "if_absent": if_absent, "w": w, "ttl_s": ttl_s, "timeout_s": timeout_s}
+        return await self._client.put(key, self._codec.encode(key, value), table=self.name, **options)
+
+    @overload
+    async def get(self, key: Bytes, *, r: str = "linearizable", timeout_s: Duration | None = None) -> T | None: ...
+    @overload
+    async def get(
+        self, key: Bytes, default: D, *, r: str = "linearizable", timeout_s: Duration | None = None
+    ) -> T | D: ...
+    async def get(
+        self, key: Bytes, default: object = None, *, r: str = "linearizable", timeout_s: Duration | None = None
+    ) -> object:
+        return self._codec.value(key, await self._client.get(key, table=self.name, r=r, timeout_s=timeout_s), default)
+
+    async def get_entry(
+        self, key: Bytes, *, r: str = "linearizable", timeout_s: Duration | None = None
+    ) -> TableEntry[T] | None:
+        return self._codec.entry(key, await self._client.get_entry(key, table=self.name, r=r, timeout_s=timeout_s))
+
+    async def delete(
+        self, key: Bytes, *, if_version: int | None = None, w: Level = "majority", timeout_s: Duration | None = None
+    ) -> bool:
+        return await self._client.delete(key, table=self.name, if_version=if_version, w=w, timeout_s=timeout_s)
+
+    async def expire(
+        self, key: Bytes, ttl_s: Duration | None, *, if_version: int | None = None, timeout_s: Duration | None = None
+    ) -> bool:
+        return await self._client.expire(key, ttl_s, table=self.name, if_version=if_version, timeout_s=timeout_s)
+
+    async def increment(
+        self,
+        key: Bytes,
+        by: int = 1,
+        *,
+        w: Level = "majority",
+        ttl_s: Duration | None = None,
+        timeout_s: Duration | None = None,
+    ) -> int:
+        self._codec.require_counters()
+        return await self._client.increment(key, by, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s)
+
+    async def append(self, prefix: Bytes, value: T, *, timeout_s: Duration | None = None) -> bytes:
+        data = self._codec.encode(prefix, value)
+        return await self._client.append(prefix, data, table=self.name, timeout_s=timeout_s)
+
+    async def mput(
+        self,
+        rows: Mapping[K, T],
+        *,
+        w: Level = "majority",
+        ttl_s: Duration | None = None,
+        timeout_s: Duration | None = None,
+    ) -> dict[K, int]:
+        data = self._codec.encode_all(rows)
+        return as_given(data, await self._client.mput(data, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s))
+
+    async def mget(
+        self, keys: Iterable[K], *, r: str = "linearizable", timeout_s: Duration | None = None
+    ) -> dict[K, T]:
+        wanted = all_of(keys, "keys")
+        return self._codec.values(wanted, await self._client.mget(wanted, table=self.name, r=r, timeout_s=timeout_s))
+
+    async def mdelete(
+        self, keys: Iterable[K], *, w: Level = "majority", timeout_s: Duration | None = None
+    ) -> dict[K, bool]:
+        wanted = all_of(keys, "keys")
+        return as_given(wanted, await self._client.mdelete(wanted, table=self.name, w=w, timeout_s=timeout_s))
+
+    async def delete_range(
+        self,
+        *,
+        start: Bytes | None = None,
+        end: Bytes | None = None,
+        prefix: Bytes | None = None,
+        timeout_s: Duration | None = None,
+    ) -> int:
+        return await self._client.delete_range(
+            start=start, end=end, prefix=prefix, table=self.name, timeout_s=timeout_s
+        )
+
+    def scan(  # noqa: PLR0913  each argument bounds the same range
+        self,
+        start: Bound | None = None,
+        end: Bound | None = None,
+        prefix: Bound | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        r: str = "linearizable",
+        cursor: str | None = None,
+        timeout_s: Duration | None = None,
+        page_size: int | None = None,
+    ) -> AsyncTableScan[Bound, T]:
+        options = {"limit": limit, "reverse": reverse, "r": r, "cursor": cursor, "page_size": page_size}
+        rows = self._client.scan(start, end, prefix, table=self.name, timeout_s=timeout_s, **options)
+        return AsyncTableScan(rows, RowCodec[Bound, T](self._codec, start, end, prefix))
+
+    async def wait(
+        self,
+        key: Bytes | None = None,
+        *,
+        prefix: Bytes | None = None,
+        version: int | None = None,
+        timeout_s: Duration | None = None,
+    ) -> bool:
+        return await self._client.wait(key, prefix=prefix, version=version, table=self.name, timeout_s=timeout_s)
+
+    def watch(
+        self,
+        prefix: Bound | None = None,
+        *,
+        keep_s: Duration = KEEP_S,
+        after: str | None = None,
+        timeout_s: Duration | None = None,
+    ) -> AsyncTableWatch[Bound, T]:
+        changes = self._client.watch(prefix, table=self.name, keep_s=keep_s, after=after, timeout_s=timeout_s)
+        return AsyncTableWatch(changes, RowCodec[Bound, T](self._codec, prefix))

@@ -1,0 +1,196 @@
+"""Work queues of the synchronous client. The rules are in `zkv.core.client.queues`."""
+
+import logging
+from collections.abc import Iterator
+from functools import cached_property
+from types import TracebackType
+from typing import Final, Generic, Self, TypedDict, TypeVar
+
+from zkv.client.renewal import Renewed
+from zkv.client.runners import Ask, run
+from zkv.client.transaction import Transaction
+from zkv.core.client.codecs import AnyCodec
+from zkv.core.client.durations import Duration
+from zkv.core.client.queues.held_job import HeldJob
+from zkv.core.client.queues.queue import DeadLetter, QueueCounts, WorkQueue
+from zkv.core.client.queues.settings import Policy, Surroundings
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.client.transactions.writes import TransactionWrites
+from zkv.errors import InvalidRequest, ZkvError
+from zkv.net import machine
+from zkv.net.clock import now_ms
+
+T = TypeVar("T")
+_LOG: Final = logging.getLogger("zkv.queue")
+
+
+class QueueOptions(TypedDict, total=False):
+    """The arguments of `client.queue` that do not decide the type of its values."""
+
+    table: str
+    lease_s: Duration
+    max_attempts: int
+    backoff_s: Duration
+
+
+class JobAttributes(Generic[T]):
+    """What the jobs of both clients know without a request."""
+
+    def __init__(self, queue: WorkQueue[T], job: HeldJob) -> None:
+        self._queue = queue
+        self._job = job
+
+    @property
+    def id(self) -> str:
+        """The id that `put` has returned. It is the same in each attempt."""
+        return self._job.record.id
+
+    @property
+    def attempt(self) -> int:
+        """The number of this attempt, from 1."""
+        return self._job.record.attempts
+
+    @property
+    def value(self) -> T:
+        """The value that was put. Raises CodecError if the codec cannot decode it."""
+        return self._value
+
+    @cached_property
+    def _value(self) -> T:
+        return self._queue.value_of(self._job)
+
+    @property
+    def remaining_s(self) -> float:
+        """The time until the lease can expire. 0: it has ended, or can have expired."""
+        return self._job.left_ms / 1_000
+
+    def _end_of_block(self, error: BaseException | None) -> bool:
+        """Log what has failed. Returns whether the exception of the block is handled."""
+        job = f"job {self.id} of queue {self._queue.name}"
+        if isinstance(error, Exception):
+            _LOG.error("%s has failed in attempt %d", job, self.attempt, exc_info=error)
+        if self._job.failure is not None:
+            _LOG.warning("%s was not finished at the end of its block: %s", job, self._job.failure)
+        return isinstance(error, Exception)
+
+
+class Job(JobAttributes[T], Renewed):
+    """A claimed job. No other worker gets it while its lease runs. After that, each call raises LeaseLost.
+
+    `with job:` renews the lease while the block runs, and acknowledges the job at its end. After an exception, it
+    retries the job, logs the exception as "zkv.queue" and does not raise it. An interrupt releases the job, and is
+    raised. If the lease is lost or the cluster does not answer, the block logs that, and the job is claimed again.
+    """
+
+    def __init__(self, ask: Ask, queue: WorkQueue[T], job: HeldJob) -> None:
+        JobAttributes.__init__(self, queue, job)
+        Renewed.__init__(self, ask, job)
+
+    def ack(self, txn: Transaction | None = None) -> None:
+        """Acknowledge the job, which deletes it. The call can be repeated after an error.
+
+        `txn`: at the commit of this transaction, which raises LeaseLost without the lease. So the writes of the
+        transaction take effect once for each job.
+        """
+        self._run(self._job.ack(buffer_of(txn)))
+
+    def extend(self, lease_s: Duration | None = None) -> None:
+        """Let the lease expire `lease_s` from now (default: its present length). Later renewals use this length."""
+        self._run(self._job.extend(lease_s))
+
+    def retry(self, *, delay_s: Duration | None = None, error: str = "") -> None:
+        """Put the job back after `delay_s` (default: the backoff). After its last attempt, do as `fail` does."""
+        self._run(self._job.retry(delay_s, error))
+
+    def fail(self, error: str = "") -> None:
+        """Make the job a dead letter with this text, whatever its attempt."""
+        self._run(self._job.fail(error))
+
+    def release(self) -> None:
+        """Give the job back at once. This attempt does not count."""
+        self._run(self._job.release())
+
+    def __enter__(self) -> Self:
+        self._begin_renewal()
+        return self
+
+    def __exit__(  # type: ignore[override]  # this block handles exceptions
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> bool:
+        super().__exit__(kind, error, trace)
+        return self._end_of_block(error)
+
+
+class Queue(Generic[T]):
+    """A work queue. `client.queue` returns it. Any number of threads and processes put and claim its jobs.
+
+    `for job in queue:` is `queue.jobs()`.
+    """
+
+    def __init__(self, ask: Ask, queue: WorkQueue[T]) -> None:
+        self._ask = ask
+        self._queue = queue
+
+    @property
+    def name(self) -> str:
+        """The name of the queue."""
+        return self._queue.name
+
+    def put(self, value: T, *, delay_s: Duration = 0, txn: Transaction | None = None) -> str:
+        """Add a job and return its id. It is not claimed before `delay_s` has passed since this call.
+
+        `txn`: add it at the commit of this transaction. After an error with the effect "unknown", the job may exist.
+        """
+        return run(self._ask, self._queue.put(value, delay_s, buffer_of(txn)))
+
+    def claim(self, *, timeout_s: Duration | None = None) -> Job[T] | None:
+        """Wait for a job and take its lease. Returns None if there is none within `timeout_s`; None: no limit.
+
+        If the call fails after it has claimed a job, that job is claimed again when the lease expires.
+        """
+        job = run(self._ask, self._queue.claim(timeout_s))
+        return None if job is None else Job(self._ask, self._queue, job)
+
+    def jobs(self, *, timeout_s: Duration | None = None) -> Iterator[Job[T]]:
+        """Claim one job after the other, until there is none within `timeout_s`; None: forever.
+
+        While the cluster is unavailable or overloaded, it logs the error as "zkv.queue" and tries again.
+        """
+        while (job := run(self._ask, self._queue.next_job(timeout_s, log_outage))) is not None:
+            yield Job(self._ask, self._queue, job)
+
+    def __iter__(self) -> Iterator[Job[T]]:
+        return self.jobs()
+
+    def counts(self) -> QueueCounts:
+        """Count the jobs, with one request for each 1,000. A job that moves meanwhile can count twice or not at all."""
+        return run(self._ask, self._queue.counts())
+
+    def dead_letters(self, *, limit: int = 100, after: str | None = None) -> list[DeadLetter[T]]:
+        """Return at most `limit` dead letters in the order of their ids. `after`: the last id of the previous call."""
+        return run(self._ask, self._queue.dead_letters(limit, after))
+
+    def requeue(self, job_id: str) -> bool:
+        """Put a dead letter at the end of the queue, with all its attempts. Returns whether there was one."""
+        return run(self._ask, self._queue.requeue(job_id))
+
+    def discard(self, job_id: str) -> bool:
+        """Delete a dead letter. Returns whether there was one."""
+        return run(self._ask, self._queue.discard(job_id))
+
+
+def work_queue(name: str, table: str, codec: AnyCodec, policy: Policy) -> WorkQueue[T]:
+    """A queue with the clock and the random numbers of this machine."""
+    return WorkQueue(name, table, codec, policy, Surroundings(now_ms, machine.random, machine.token_bytes))
+
+
+def buffer_of(txn: TransactionWrites | None) -> TransactionBuffer | None:
+    """The writes of a caller's transaction. Raises InvalidRequest for another object."""
+    if txn is not None and not isinstance(txn, TransactionWrites):
+        raise InvalidRequest(f"txn must be a transaction, not {type(txn).__name__}")
+    return None if txn is None else txn._buffer
+
+
+def log_outage(queue: str, error: ZkvError) -> None:
+    """Log why a worker cannot claim a job."""
+    _LOG.warning("no job of queue %s can be claimed: %s", queue, error)

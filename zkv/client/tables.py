@@ -1,0 +1,326 @@
+"""Table handles of the synchronous client: its calls with the name of a table and a codec."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
+
+from zkv.client.iterators import ChangeIterator
+from zkv.client.scan_iterators import ScanIterator
+from zkv.client.transaction import Transaction
+from zkv.core.client.changefeeds.changefeed import KEEP_S
+from zkv.core.client.codecs import AnyCodec
+from zkv.core.client.durations import Duration
+from zkv.core.client.operations import Bytes, Level, all_of
+from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given
+from zkv.core.client.transactions.transaction import Appended
+from zkv.core.client.transactions.writes import TransactionWrites
+from zkv.errors import InvalidRequest
+
+T = TypeVar("T")
+D = TypeVar("D")
+K = TypeVar("K", bound=Bytes)
+if TYPE_CHECKING:  # type checkers have this module; Python 3.11 has no defaults of type variables
+    from typing_extensions import TypeVar as WithDefault
+
+    Bound = WithDefault("Bound", str, bytes, default=str)
+else:
+    Bound = TypeVar("Bound", str, bytes)
+
+
+class _Client(Protocol):
+    """The calls of the client, whose module imports this one."""
+
+    def put(self, *args: Any, **options: Any) -> int: ...
+    def get(self, *args: Any, **options: Any) -> bytes | None: ...
+    def get_entry(self, *args: Any, **options: Any) -> Any: ...
+    def delete(self, *args: Any, **options: Any) -> bool: ...
+    def expire(self, *args: Any, **options: Any) -> bool: ...
+    def increment(self, *args: Any, **options: Any) -> int: ...
+    def append(self, *args: Any, **options: Any) -> bytes: ...
+    def mput(self, *args: Any, **options: Any) -> dict[bytes, int]: ...
+    def mget(self, *args: Any, **options: Any) -> dict[bytes, bytes | None]: ...
+    def mdelete(self, *args: Any, **options: Any) -> dict[bytes, bool]: ...
+    def delete_range(self, *args: Any, **options: Any) -> int: ...
+    def wait(self, *args: Any, **options: Any) -> bool: ...
+    def scan(self, *args: Any, **options: Any) -> ScanIterator: ...
+    def watch(self, *args: Any, **options: Any) -> ChangeIterator: ...
+
+
+class TableWrites(Generic[T]):
+    """The calls of a table in a transaction that only add to it. They are the same in both clients."""
+
+    def __init__(self, txn: TransactionWrites, codec: TableCodec[T]) -> None:
+        self._writes = txn
+        self._codec = codec
+
+    def put(
+        self,
+        key: Bytes,
+        value: T,
+        *,
+        if_version: int | None = None,
+        if_absent: bool = False,
+        ttl_s: Duration | None = None,
+    ) -> None:
+        """Store `value` at the commit. The conditions and `ttl_s` are those of `Table.put`."""
+        data, table = self._codec.encode(key, value), self._codec.name
+        self._writes.put(key, data, table=table, if_version=if_version, if_absent=if_absent, ttl_s=ttl_s)
+
+    def delete(self, key: Bytes, *, if_version: int | None = None) -> None:
+        """Remove the row at the commit."""
+        self._writes.delete(key, table=self._codec.name, if_version=if_version)
+
+    def increment(self, key: Bytes, by: int = 1) -> None:
+        """Add `by` to the integer under `key` at the commit. It needs a codec that `Table.increment` accepts."""
+        self._codec.require_counters()
+        self._writes.increment(key, by, table=self._codec.name)
+
+    def append(self, prefix: Bytes, value: T) -> Appended:
+        """Store `value` under a new key below the prefix at the commit, as `Transaction.append` does."""
+        return self._writes.append(prefix, self._codec.encode(prefix, value), table=self._codec.name)
+
+    def check(self, key: Bytes, *, version: int | None = None) -> None:
+        """Require this version of a row at the commit; 0: no row; None: a row of any version."""
+        self._writes.check(key, table=self._codec.name, version=version)
+
+
+class TableTransaction(TableWrites[T]):
+    """A table in a transaction. `Table.within` returns it. Reads return the transaction's own writes."""
+
+    def __init__(self, txn: Transaction, codec: TableCodec[T]) -> None:
+        if not isinstance(txn, Transaction):
+            raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
+        super().__init__(txn, codec)
+        self._txn = txn
+
+    @overload
+    def get(self, key: Bytes, *, check: bool = True) -> T | None: ...
+    @overload
+    def get(self, key: Bytes, default: D, *, check: bool = True) -> T | D: ...
+    def get(self, key: Bytes, default: object = None, *, check: bool = True) -> object:
+        """Return the value, or `default` if there is no row. `check` False: the commit does not depend on this row."""
+        return self._codec.value(key, self._txn.get(key, table=self._codec.name, check=check), default)
+
+    def mget(self, keys: Iterable[K], *, check: bool = True) -> dict[K, T]:
+        """Return key -> value for those keys that have a row."""
+        wanted = all_of(keys, "keys")
+        return self._codec.values(wanted, self._txn.mget(wanted, table=self._codec.name, check=check))
+
+    def scan(
+        self, start: Bound | None = None, end: Bound | None = None, prefix: Bound | None = None
+    ) -> list[tuple[Bound, T]]:
+        """Return all rows (key, value) of a range of a range table. Keys are str, unless a bound is bytes."""
+        codec = RowCodec[Bound, T](self._codec, start, end, prefix)
+        return [codec.row(*row) for row in self._txn.scan(start, end, prefix, table=self._codec.name)]
+
+
+class TableScan(Generic[K, T]):
+    """Iterates over (key, value). It continues with the next row after a CodecError, and retries after others."""
+
+    def __init__(self, rows: ScanIterator, codec: RowCodec[K, T]) -> None:
+        self._rows = rows
+        self._codec = codec
+
+    @property
+    def cursor(self) -> str | None:
+        """Pass it to an equal `scan` to continue after the last returned row; None if there are no more rows."""
+        return self._rows.cursor
+
+    def __iter__(self) -> Iterator[tuple[K, T]]:
+        return self
+
+    def __next__(self) -> tuple[K, T]:
+        return self._codec.row(*next(self._rows))
+
+    def with_versions(self) -> Iterator[tuple[K, T, int]]:
+        """Iterate over the remaining rows as (key, value, version)."""
+        rows = self._rows.with_versions()
+
+        def next_row() -> tuple[K, T, int]:
+            key, data, version = next(rows)
+            return *self._codec.row(key, data), version
+
+        return _Calls(next_row)
+
+
+class _Calls(Iterator[T]):
+    """Unlike a generator, it can continue after an error."""
+
+    def __init__(self, call: Callable[[], T]) -> None:
+        self._call = call
+
+    def __next__(self) -> T:
+        return self._call()
+
+
+class TableWatch(Generic[K, T]):
+    """Iterates over the changes, and waits for the next one. After a CodecError, it continues with the next change."""
+
+    def __init__(self, changes: ChangeIterator, codec: RowCodec[K, T]) -> None:
+        self._changes = changes
+        self._codec = codec
+
+    @property
+    def cursor(self) -> str:
+        """Pass it as `after` to continue after the last returned change."""
+        return self._changes.cursor
+
+    def __iter__(self) -> Iterator[TableChange[K, T]]:
+        return self
+
+    def __next__(self) -> TableChange[K, T]:
+        return self._codec.change(next(self._changes))
+
+
+class Table(Generic[T]):
+    """A table with a codec. `client.table` returns it. Its calls and their options are those of the client.
+
+    A value that the codec cannot encode or decode raises CodecError. Results have the keys as they were given.
+    """
+
+    def __init__(self, client: _Client, name: str, codec: AnyCodec) -> None:
+        self._client = client
+        self._codec = TableCodec[T](name, codec)
+
+    @property
+    def name(self) -> str:
+        """The name of the table."""
+        return self._codec.name
+
+    def within(self, txn: Transaction) -> TableTransaction[T]:
+        """Return this table in a transaction: `users.within(txn).put("ada", user)`."""
+        return TableTransaction(txn, self._codec)
+
+    def put(
+        self,
+        key: Bytes,
+        value: T,
+        *,
+        if_version: int | None = None,
+        if_absent: bool = False,
+        w: Level = "majority",
+        ttl_s: Duration | None = None,
+        timeout_s: Duration | None = None,
+    ) -> int:
+        """Store `value` and return the new version. `if_version` and `if_absent` raise ConditionFailed if not met."""
+        options = {"if_version": if_version, "if_absent": if_absent, "w": w, "ttl_s": ttl_s, "timeout_s": timeout_s}
+        return self._client.put(key, self._codec.encode(key, value), table=self.name, **options)
+
+    @overload
+    def get(self, key: Bytes, *, r: str = "linearizable", timeout_s: Duration | None = None) -> T | None: ...
+    @overload
+    def get(self, key: Bytes, default: D, *, r: str = "linearizable", timeout_s: Duration | None = None) -> T | D: ...
+    def get(
+        self, key: Bytes, default: object = None, *, r: str = "linearizable", timeout_s: Duration | None = None
+    ) -> object:
+        """Return the value, or `default` if there is no row. A stored null is None, whatever the default."""
+        return self._codec.value(key, self._client.get(key, table=self.name, r=r, timeout_s=timeout_s), default)
+
+    def get_entry(
+        self, key: Bytes, *, r: str = "linearizable", timeout_s: Duration | None = None
+    ) -> TableEntry[T] | None:
+        """Return the value with its version and its remaining TTL, or None if there is no row."""
+        return self._codec.entry(key, self._client.get_entry(key, table=self.name, r=r, timeout_s=timeout_s))
+
+    def delete(
+        self, key: Bytes, *, if_version: int | None = None, w: Level = "majority", timeout_s: Duration | None = None
+    ) -> bool:
+        """Remove the row and return whether there was one. `if_version`: only this version, else ConditionFailed."""
+        return self._client.delete(key, table=self.name, if_version=if_version, w=w, timeout_s=timeout_s)
+
+    def expire(
+        self, key: Bytes, ttl_s: Duration | None, *, if_version: int | None = None, timeout_s: Duration | None = None
+    ) -> bool:
+        """Let the row expire after `ttl_s` (None: never), and return whether there is one."""
+        return self._client.expire(key, ttl_s, table=self.name, if_version=if_version, timeout_s=timeout_s)
+
+    def increment(
+        self,
+        key: Bytes,
+        by: int = 1,
+        *,
+        w: Level = "majority",
+        ttl_s: Duration | None = None,
+        timeout_s: Duration | None = None,
+    ) -> int:
+        """Add `by` to the integer under `key` and return the sum. The codec must be int, "json", "text" or "bytes"."""
+        self._codec.require_counters()
+        return self._client.increment(key, by, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s)
+
+    def append(self, prefix: Bytes, value: T, *, timeout_s: Duration | None = None) -> bytes:
+        """Store `value` under a new key below the prefix, and return the key. It is bytes, and in general not UTF-8."""
+        data = self._codec.encode(prefix, value)
+        return self._client.append(prefix, data, table=self.name, timeout_s=timeout_s)
+
+    def mput(
+        self,
+        rows: Mapping[K, T],
+        *,
+        w: Level = "majority",
+        ttl_s: Duration | None = None,
+        timeout_s: Duration | None = None,
+    ) -> dict[K, int]:
+        """Store all rows, each on its own, and return key -> version. After a CodecError, none is stored."""
+        data = self._codec.encode_all(rows)
+        return as_given(data, self._client.mput(data, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s))
+
+    def mget(self, keys: Iterable[K], *, r: str = "linearizable", timeout_s: Duration | None = None) -> dict[K, T]:
+        """Read all keys, each on its own, and return key -> value for those that have a row."""
+        wanted = all_of(keys, "keys")
+        return self._codec.values(wanted, self._client.mget(wanted, table=self.name, r=r, timeout_s=timeout_s))
+
+    def mdelete(self, keys: Iterable[K], *, w: Level = "majority", timeout_s: Duration | None = None) -> dict[K, bool]:
+        """Remove all keys, each on its own, and return key -> whether there was a row."""
+        wanted = all_of(keys, "keys")
+        return as_given(wanted, self._client.mdelete(wanted, table=self.name, w=w, timeout_s=timeout_s))
+
+    def delete_range(
+        self,
+        *,
+        start: Bytes | None = None,
+        end: Bytes | None = None,
+        prefix: Bytes | None = None,
+        timeout_s: Duration | None = None,
+    ) -> int:
+        """Delete the rows with start <= key < end and the prefix, and return their number. This is not atomic."""
+        return self._client.delete_range(start=start, end=end, prefix=prefix, table=self.name, timeout_s=timeout_s)
+
+    def scan(  # noqa: PLR0913  each argument bounds the same range
+        self,
+        start: Bound | None = None,
+        end: Bound | None = None,
+        prefix: Bound | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        r: str = "linearizable",
+        cursor: str | None = None,
+        timeout_s: Duration | None = None,
+        page_size: int | None = None,
+    ) -> TableScan[Bound, T]:
+        """Iterate over (key, value) with start <= key < end and the prefix. Keys are str, unless a bound is bytes."""
+        options = {"limit": limit, "reverse": reverse, "r": r, "cursor": cursor, "page_size": page_size}
+        rows = self._client.scan(start, end, prefix, table=self.name, timeout_s=timeout_s, **options)
+        return TableScan(rows, RowCodec[Bound, T](self._codec, start, end, prefix))
+
+    def wait(
+        self,
+        key: Bytes | None = None,
+        *,
+        prefix: Bytes | None = None,
+        version: int | None = None,
+        timeout_s: Duration | None = None,
+    ) -> bool:
+        """Wait until a row, or any row with a prefix, changes. Returns False if nothing has within `timeout_s`."""
+        return self._client.wait(key, prefix=prefix, version=version, table=self.name, timeout_s=timeout_s)
+
+    def watch(
+        self,
+        prefix: Bound | None = None,
+        *,
+        keep_s: Duration = KEEP_S,
+        after: str | None = None,
+        timeout_s: Duration | None = None,
+    ) -> TableWatch[Bound, T]:
+        """Iterate over the changes of the table, or of a prefix. Keys are str, unless the prefix is bytes."""
+        changes = self._client.watch(prefix, table=self.name, keep_s=keep_s, after=after, timeout_s=timeout_s)
+        return TableWatch(changes, RowCodec[Bound, T](self._codec, prefix))

@@ -1,0 +1,97 @@
+"""What a table handle does to the keys and values of a client's calls."""
+
+from collections.abc import Iterable, Mapping
+from typing import Generic, NamedTuple, TypeVar, cast
+
+from zkv.core.client.changefeeds.changefeed import Change
+from zkv.core.client.codecs import AnyCodec, ValueCodec
+from zkv.core.client.operations import Bytes, VersionedValue, key_bytes
+from zkv.errors import CodecError, InvalidRequest
+
+T = TypeVar("T")
+K = TypeVar("K", bound=Bytes)
+R = TypeVar("R")
+
+
+class TableEntry(NamedTuple, Generic[T]):
+    """A decoded `value` with its `version`. `ttl_s`: the remaining time; None without a TTL, or with `r="any"`."""
+
+    value: T
+    version: int
+    ttl_s: float | None
+
+
+class TableChange(Generic[K, T]):
+    """A change of one row: its `key`, `value` and `version`. `is_deleted`: it was deleted, or has expired."""
+
+    __slots__ = ("_change", "is_deleted", "key", "value", "version")
+
+    def __init__(self, key: K, value: T | None, change: Change) -> None:
+        self.key = key
+        self.value = value
+        self.version: int = change.version
+        self.is_deleted = change.value is None
+        self._change = change
+
+    @property
+    def cursor(self) -> str:
+        """Pass it as `after` to continue after this change."""
+        return self._change.cursor
+
+
+class TableCodec(ValueCodec[T]):
+    """Converts the arguments and results of the calls on one table."""
+
+    def __init__(self, table: str, codec: AnyCodec) -> None:
+        super().__init__(table, codec)
+        self.name = table
+
+    def value(self, key: Bytes, data: bytes | None, default: R) -> T | R:
+        """The result of `get`."""
+        return default if data is None else self.decode(key, data)
+
+    def entry(self, key: Bytes, entry: VersionedValue | None) -> TableEntry[T] | None:
+        """The result of `get_entry`."""
+        return None if entry is None else TableEntry(self.decode(key, entry.value), entry.version, entry.ttl_s)
+
+    def encode_all(self, rows: Mapping[K, T]) -> dict[K, bytes]:
+        """The argument of `mput`."""
+        if not isinstance(rows, Mapping):
+            raise InvalidRequest(f"rows must be a mapping of keys to values, not {type(rows).__name__}")
+        return {key: self.encode(key, value) for key, value in rows.items()}
+
+    def values(self, keys: Iterable[K], found: Mapping[bytes, bytes | None]) -> dict[K, T]:
+        """The result of `mget`: only the keys that have a row."""
+        return {key: self.decode(key, data) for key, data in as_given(keys, found).items() if data is not None}
+
+
+class RowCodec(Generic[K, T]):
+    """Converts the rows of one scan or changefeed. Keys are str, unless one of the bounds is bytes."""
+
+    def __init__(self, codec: TableCodec[T], *bounds: K | None) -> None:
+        self._codec = codec
+        self._is_text = all(isinstance(bound, str | None) for bound in bounds)
+
+    def row(self, key: bytes, data: bytes) -> tuple[K, T]:
+        """The key and the value. Raises CodecError."""
+        given = self._key(key)
+        return given, self._codec.decode(given, data)
+
+    def change(self, change: Change) -> TableChange[K, T]:
+        """The change with its key and value. Raises CodecError."""
+        key = self._key(change.key)
+        return TableChange(key, self._codec.value(key, change.value, None), change)
+
+    def _key(self, key: bytes) -> K:
+        try:
+            return cast(K, key.decode() if self._is_text else key)
+        except UnicodeDecodeError as error:
+            table = self._codec.name
+            advice = 'give a bound as bytes, such as prefix=b"", to get the keys as bytes'
+            what = f"the key {key!r} in table {table} is not UTF-8"
+            raise CodecError(what, table=table, key=key, advice=advice) from error
+
+
+def as_given(keys: Iterable[K], results: Mapping[bytes, R]) -> dict[K, R]:
+    """The results of a batch under the caller's keys."""
+    return {key: results[key_bytes(key)] for key in keys}

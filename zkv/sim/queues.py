@@ -70,8 +70,9 @@ class QueueLoad:
 
     def _next(self) -> None:
         if self._client.alive and self.running < _OUTSTANDING:
-            script = self._rng.choices([self._put, self._work, self._requeue, self._reshard], [10, 12, 1, 1])[0]
-            steps = _without_errors(script(self._rng.choices(self._queues, [4, 1])[0]))
+            script = self._rng.choices([self._put, self._work, self._requeue, self._reshard], [10, 16, 1, 1])[0]
+            shares = [4, 1] if script == self._put else [1, 1]  # the first queue has a backlog, the second idle workers
+            steps = _without_errors(script(self._rng.choices(self._queues, shares)[0]))
             deadline_ms = partial(self._rng.choice, _DEADLINES_MS)
             self._operations.append(SimOperation(self._world, self._client, steps, deadline_ms, self._stall_ms))
 
@@ -104,7 +105,7 @@ class QueueLoad:
 
     def _work(self, queue: WorkQueue[str]) -> Steps[None]:
         rng = self._rng
-        job = yield from queue.claim(rng.choice([0, 0.3, 2]))
+        job = yield from queue.claim(rng.choice([0, 0.3, 0.3, 2]))
         if job is None:
             return
         name, attempt = self.claimed(queue, job)

@@ -16,10 +16,12 @@ from zkv.errors import (
     CodecError,
     ConditionFailed,
     Conflict,
+    Forked,
     HistoryGone,
     InvalidRequest,
     LeaseLost,
     NoSuchTable,
+    NotPossible,
     Overloaded,
     ProtocolError,
     SnapshotGone,
@@ -37,51 +39,100 @@ if sys.platform == "win32":
 
 if TYPE_CHECKING:
     from zkv.client.aio import AsyncClient, connect_async
+    from zkv.client.async_documents import AsyncCollection, AsyncDatabase, AsyncDocumentCursor, AsyncFoundDocuments
+    from zkv.client.async_locks import AsyncLock
     from zkv.client.async_queues import AsyncJob, AsyncQueue
     from zkv.client.async_tables import AsyncTable, AsyncTableScan, AsyncTableTransaction, AsyncTableWatch
+    from zkv.client.async_transaction import AsyncTransaction
     from zkv.client.client import Client, connect
+    from zkv.client.documents import Collection, Database, DocumentCursor, FoundDocuments
+    from zkv.client.future import ResultFuture
+    from zkv.client.iterators import AsyncChangeIterator, ChangeIterator
+    from zkv.client.leases import AsyncLease, Lease
+    from zkv.client.locks import Lock
+    from zkv.client.pipeline import Pipeline
     from zkv.client.queues import Job, Queue
+    from zkv.client.scan_iterators import AsyncScanIterator, ScanIterator
+    from zkv.client.snapshots import AsyncSnapshot, Snapshot
     from zkv.client.tables import Table, TableScan, TableTransaction, TableWatch
     from zkv.client.transaction import Transaction
+    from zkv.core.access.rules import AccessRules
     from zkv.core.client import operations as requests
+    from zkv.core.client.changefeeds.changefeed import Change
     from zkv.core.client.codecs import Codec
     from zkv.core.client.operations import Receipt
     from zkv.core.client.operations import VersionedValue as Entry
     from zkv.core.client.queues.queue import DeadLetter, QueueCounts
+    from zkv.core.client.scan import VersionedRow
     from zkv.core.client.spread import spread, spread_splits
     from zkv.core.client.tables import TableChange, TableEntry
-    from zkv.documents.errors import DocumentError
+    from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
+    from zkv.core.client.transactions.transaction import Appended
+    from zkv.core.shardmap.messages import MapSnapshot
+    from zkv.documents.errors import DocumentError, UnsupportedArgument
+    from zkv.documents.methods import DeleteResult, InsertManyResult, InsertOneResult, UpdateResult
 
 __version__ = "0.3.0"
 
 __all__ = [
     "AccessDeniedError",
+    "AccessRules",
+    "Appended",
+    "AsyncChangeIterator",
     "AsyncClient",
+    "AsyncCollection",
+    "AsyncDatabase",
+    "AsyncDocumentCursor",
+    "AsyncFoundDocuments",
     "AsyncJob",
+    "AsyncLease",
+    "AsyncLock",
     "AsyncQueue",
+    "AsyncScanIterator",
+    "AsyncSnapshot",
     "AsyncTable",
     "AsyncTableScan",
     "AsyncTableTransaction",
     "AsyncTableWatch",
+    "AsyncTransaction",
+    "Change",
+    "ChangeIterator",
     "Client",
     "ClusterReplaced",
     "Codec",
     "CodecError",
+    "Collection",
     "ConditionFailed",
     "Conflict",
+    "Database",
     "DeadLetter",
+    "DeleteResult",
+    "DocumentCursor",
     "DocumentError",
     "Entry",
+    "Forked",
+    "FoundDocuments",
     "HistoryGone",
+    "InsertManyResult",
+    "InsertOneResult",
     "InvalidRequest",
     "Job",
+    "Lease",
     "LeaseLost",
+    "Lock",
+    "MapSnapshot",
     "NoSuchTable",
+    "NotPossible",
     "Overloaded",
+    "Pipeline",
     "ProtocolError",
     "Queue",
     "QueueCounts",
     "Receipt",
+    "ResultFuture",
+    "ScanIterator",
+    "Snapshot",
+    "SnapshotEntry",
     "SnapshotGone",
     "StartError",
     "StorageError",
@@ -96,6 +147,9 @@ __all__ = [
     "TooLarge",
     "Transaction",
     "Unavailable",
+    "UnsupportedArgument",
+    "UpdateResult",
+    "VersionedRow",
     "ZkvError",
     "__version__",
     "connect",
@@ -106,37 +160,41 @@ __all__ = [
 ]
 
 _OPERATIONS: Final = "zkv.core.client.operations"
-_SPREAD: Final = "zkv.core.client.spread"
-_LAZY: Final = {  # module and name in it; "" stands for the module itself
-    "AsyncClient": ("zkv.client.aio", "AsyncClient"),
-    "Client": ("zkv.client.client", "Client"),
-    "DocumentError": ("zkv.documents.errors", "DocumentError"),
-    "Entry": (_OPERATIONS, "VersionedValue"),
-    "Table": ("zkv.client.tables", "Table"),
-    "TableScan": ("zkv.client.tables", "TableScan"),
-    "TableTransaction": ("zkv.client.tables", "TableTransaction"),
-    "TableWatch": ("zkv.client.tables", "TableWatch"),
-    "AsyncTable": ("zkv.client.async_tables", "AsyncTable"),
-    "AsyncTableScan": ("zkv.client.async_tables", "AsyncTableScan"),
-    "AsyncTableTransaction": ("zkv.client.async_tables", "AsyncTableTransaction"),
-    "AsyncTableWatch": ("zkv.client.async_tables", "AsyncTableWatch"),
-    "Job": ("zkv.client.queues", "Job"),
-    "Queue": ("zkv.client.queues", "Queue"),
-    "AsyncJob": ("zkv.client.async_queues", "AsyncJob"),
-    "AsyncQueue": ("zkv.client.async_queues", "AsyncQueue"),
-    "Codec": ("zkv.core.client.codecs", "Codec"),
-    "TableChange": ("zkv.core.client.tables", "TableChange"),
-    "TableEntry": ("zkv.core.client.tables", "TableEntry"),
-    "DeadLetter": ("zkv.core.client.queues.queue", "DeadLetter"),
-    "QueueCounts": ("zkv.core.client.queues.queue", "QueueCounts"),
-    "Transaction": ("zkv.client.transaction", "Transaction"),
-    "Receipt": (_OPERATIONS, "Receipt"),
-    "connect": ("zkv.client.client", "connect"),
-    "connect_async": ("zkv.client.aio", "connect_async"),
-    "requests": (_OPERATIONS, ""),
-    "spread": (_SPREAD, "spread"),
-    "spread_splits": (_SPREAD, "spread_splits"),
+_NAMES: Final = {
+    "zkv.client.aio": ("AsyncClient", "connect_async"),
+    "zkv.client.async_documents": ("AsyncCollection", "AsyncDatabase", "AsyncDocumentCursor", "AsyncFoundDocuments"),
+    "zkv.client.async_locks": ("AsyncLock",),
+    "zkv.client.async_queues": ("AsyncJob", "AsyncQueue"),
+    "zkv.client.async_tables": ("AsyncTable", "AsyncTableScan", "AsyncTableTransaction", "AsyncTableWatch"),
+    "zkv.client.async_transaction": ("AsyncTransaction",),
+    "zkv.client.client": ("Client", "connect"),
+    "zkv.client.documents": ("Collection", "Database", "DocumentCursor", "FoundDocuments"),
+    "zkv.client.future": ("ResultFuture",),
+    "zkv.client.iterators": ("AsyncChangeIterator", "ChangeIterator"),
+    "zkv.client.leases": ("AsyncLease", "Lease"),
+    "zkv.client.locks": ("Lock",),
+    "zkv.client.pipeline": ("Pipeline",),
+    "zkv.client.queues": ("Job", "Queue"),
+    "zkv.client.scan_iterators": ("AsyncScanIterator", "ScanIterator"),
+    "zkv.client.snapshots": ("AsyncSnapshot", "Snapshot"),
+    "zkv.client.tables": ("Table", "TableScan", "TableTransaction", "TableWatch"),
+    "zkv.client.transaction": ("Transaction",),
+    "zkv.core.access.rules": ("AccessRules",),
+    "zkv.core.client.changefeeds.changefeed": ("Change",),
+    "zkv.core.client.codecs": ("Codec",),
+    "zkv.core.client.operations": ("Receipt",),
+    "zkv.core.client.queues.queue": ("DeadLetter", "QueueCounts"),
+    "zkv.core.client.scan": ("VersionedRow",),
+    "zkv.core.client.spread": ("spread", "spread_splits"),
+    "zkv.core.client.tables": ("TableChange", "TableEntry"),
+    "zkv.core.client.transactions.snapshot_requests": ("SnapshotEntry",),
+    "zkv.core.client.transactions.transaction": ("Appended",),
+    "zkv.core.shardmap.messages": ("MapSnapshot",),
+    "zkv.documents.errors": ("DocumentError", "UnsupportedArgument"),
+    "zkv.documents.methods": ("DeleteResult", "InsertManyResult", "InsertOneResult", "UpdateResult"),
 }
+_LAZY: Final = {name: (module, name) for module, names in _NAMES.items() for name in names}
+_LAZY.update(Entry=(_OPERATIONS, "VersionedValue"), requests=(_OPERATIONS, ""))  # "" stands for the module itself
 
 
 def __getattr__(name: str) -> object:

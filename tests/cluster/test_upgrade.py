@@ -127,6 +127,11 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
         for name in ("node1", "gateway1", "coordinator", "node2", "node3", "gateway2"):
             if name in running:
                 running[name].stop()
+            if name.startswith("node"):
+                limited = client.ask(zkv.requests.increment("rate", ttl_s=600), timeout_s=2)
+                assert client.put("rate", "0", ttl_s=600), "it delays no other write"
+                with pytest.raises(zkv.Unavailable, match="has not stated protocol 4"):
+                    limited.result()
             cluster.upgrade(name)
             if name in running:
                 loads.append(gateway_load(cluster, name, stack))
@@ -139,6 +144,7 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
             load.stop()
             assert load.errors == []
         assert versions[-1] > versions[-2] > max(versions[:-2]), "from the upgrade of the last node on"
+        assert client.increment("rate", ttl_s=600) == 1
         calls = sum(load.done for load in loads)
         assert (int(database.get("count")), database.llen("list"), counts.find_one()["count"]) == (calls, calls, calls)
         assert database.info()["zkv_version"] == zkv.__version__

@@ -9,7 +9,15 @@ from tests.core.shard.test_atomic_batch import apply, batch, value
 from tests.core.shard.test_state_machine import Shard
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion, ExtendTtl, PutWithTtl, RaiseVersion
+from zkv.core.shard.atomic_batch import (
+    AtomicOperation,
+    CheckRange,
+    CheckVersion,
+    ExtendTtl,
+    IncrementWithTtl,
+    PutWithTtl,
+    RaiseVersion,
+)
 from zkv.core.shard.commands import ConditionError, Delete, Failed, Increment, Incremented, Put, PutIf, Result
 from zkv.core.shard.expiry import expirations
 from zkv.core.shard.expiry.records import (
@@ -173,6 +181,9 @@ def test_raised_version_counter_changes_no_row_and_no_ttl() -> None:
     [
         ([Increment(b"a", 1)], 1_000),
         ([Increment(b"a", 1), Increment(b"a", 1)], 1_000),
+        ([IncrementWithTtl(b"a", 1, 50)], 1_000),
+        ([Put(b"a", b"0"), IncrementWithTtl(b"a", 1, 50)], None),
+        ([Delete(b"a"), IncrementWithTtl(b"a", 1, 50), IncrementWithTtl(b"a", 1, 70)], 50),
         ([CheckVersion(b"a", 1)], 1_000),
         ([PutIf(b"a", b"2", 1)], None),
         ([Put(b"a", b"2"), Increment(b"a", 1)], None),

@@ -61,7 +61,7 @@ class WakeupChain:
 
 
 class ResultFuture(Generic[T_co]):
-    """The result of a call in progress. Any thread may read it, repeatedly."""
+    """The result of a call in progress, from `client.ask` or a pipeline. Any thread may read it, repeatedly."""
 
     __slots__ = ("_chain", "_deadline_ms", "_has_waiter", "_is_write", "_lock", "_outcome", "retrieved")
 

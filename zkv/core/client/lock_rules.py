@@ -1,6 +1,6 @@
 """The rules of locks, and when locks and leases are renewed.
 
-A lock is an entry with a TTL. Its version is the fencing token.
+A lock is a row with a TTL. Its version is the fencing token.
 """
 
 from collections.abc import Callable
@@ -164,14 +164,14 @@ class LockState(Renewable):
             raise lost_lock(self.name, error.version) from error
 
     def owned(self) -> Steps[bool]:
-        """Whether the entry has the version `token` now."""
+        """Whether the row has the version `token` now."""
         if self.token is None:
             return False
         entry = yield from result_of(ops.get_entry(self.name, table=self._table))
         return entry is not None and entry.version == self.token
 
     def _take(self, owner: bytes, *, may_hold: bool) -> Steps[int | None]:
-        """One attempt. Returns None if the lock is held now, else the version of its entry; 0: there may be none."""
+        """One attempt. Returns None if the lock is held now, else the version of its row; 0: there may be none."""
         began_ms, ttl_s = self._clock(), self.ttl_ms / 1_000
         try:
             token = yield from result_of(ops.put(self.name, owner, table=self._table, if_absent=True, ttl_s=ttl_s))
@@ -215,7 +215,7 @@ def lock_timeout(name: bytes, wait_s: float) -> Timeout:
 
 
 def lost_lock(name: bytes, version: int | None = None) -> ConditionFailed:
-    """The error of a lock that was lost before its release. `version`: that of its entry now."""
+    """The error of a lock that was lost before its release. `version`: that of its row now."""
     what = f"the lock {name.decode(errors='replace')} was lost: it expired, or another client changed its entry"
     error = ConditionFailed(what, version=version)
     error.advice = "another client may have worked at the same time: check its work, and use a longer ttl_s"

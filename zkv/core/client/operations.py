@@ -1,6 +1,6 @@
-"""Constructors of requests on keys. They check the arguments against the limits and define the type of the result.
+"""Constructors of requests on keys, for `client.ask` and `client.receipt`. Each request can be submitted once.
 
-A key or value is bytes or str (encoded as UTF-8). Each constructor returns a `Request` for a client, or raises
+The arguments are those of the client's methods of the same names. Each constructor returns a `Request`, or raises
 InvalidRequest or TooLarge. It has no other effect.
 """
 
@@ -75,7 +75,7 @@ _CONDITION_MESSAGES: Final = {
 class Receipt(NamedTuple, Generic[T]):
     """A result with details of the reply.
 
-    `version`: 0 if the reply preceded the commit (`w` below majority), or if there is no entry. `holders`: the replicas
+    `version`: 0 if the reply preceded the commit (`w` below majority), or if there is no row. `holders`: the replicas
     that are known to have the write on disk. `stale_ms`: the maximum age of the result; -1: linearizable.
     """
 
@@ -115,7 +115,7 @@ def put(
 ) -> KeyRequest[int]:
     """Store `value`. The result is the new version, or ConditionFailed if a condition does not hold.
 
-    `ttl_s`: the entry is deleted after this time.
+    `ttl_s`: the row is deleted after this time.
     """
     if type(key) is not bytes or not 0 < len(key) <= limits.KEY_BYTES_MAX:
         key = key_bytes(key)
@@ -138,7 +138,7 @@ def put(
 def expire(
     key: Bytes, ttl_s: Duration | None, *, table: str = "default", if_version: int | None = None
 ) -> KeyRequest[bool]:
-    """Delete the entry after `ttl_s`; None: never. Its value and version stay. The result: whether there is one."""
+    """Delete the row after `ttl_s`; None: never. Its value and version stay. The result: whether there is one."""
     key = key_bytes(key)
     version = ANY_VERSION if if_version is None else _expected(if_version, least=1)
     operation = ExtendTtl(key, 0 if ttl_s is None else ttl_ms(ttl_s), version)
@@ -161,7 +161,7 @@ def ttl_ms(ttl_s: Duration) -> int:
 def delete(
     key: Bytes, *, table: str = "default", if_version: int | None = None, w: Level = "majority"
 ) -> KeyRequest[bool]:
-    """Remove the entry. The result: whether there was one; also False if that is unknown (`w` below majority)."""
+    """Remove the row. The result: whether there was one; also False if that is unknown (`w` below majority)."""
     key = key_bytes(key)
     operation = Delete(key) if if_version is None else Delete(key, _expected(if_version, least=1))
     return KeyRequest(WRITE, table, copies_of(w), (operation,), _existed, len(key) + OPERATION_BYTES)
@@ -170,7 +170,7 @@ def delete(
 def increment(
     key: Bytes, by: int = 1, *, table: str = "default", w: Level = "majority", ttl_s: Duration | None = None
 ) -> KeyRequest[int]:
-    """Add `by` to the decimal integer under the key (0 if there is no entry). The result is the sum.
+    """Add `by` to the decimal integer under the key (0 if there is no row). The result is the sum.
 
     `ttl_s`: if this creates the row, it expires after this time. An existing row keeps its TTL, or has none.
     """
@@ -202,7 +202,7 @@ def append(prefix: Bytes, value: Value, *, table: str = "default") -> KeyRequest
 
 
 def get(key: Bytes, *, table: str = "default", r: str = "linearizable") -> KeyRequest[bytes | None]:
-    """Read the value. The result is None if there is no entry."""
+    """Read the value. The result is None if there is no row."""
     if type(key) is not bytes or not 0 < len(key) <= limits.KEY_BYTES_MAX:
         key = key_bytes(key)
     level = LINEARIZABLE if r == "linearizable" else read_level(r)
@@ -210,7 +210,7 @@ def get(key: Bytes, *, table: str = "default", r: str = "linearizable") -> KeyRe
 
 
 def get_entry(key: Bytes, *, table: str = "default", r: str = "linearizable") -> KeyRequest[VersionedValue | None]:
-    """Read the value with its version and receipt. The result is None if there is no entry."""
+    """Read the value with its version and receipt. The result is None if there is no row."""
     key = key_bytes(key)
     level = read_level(r) or WITH_TTL
     return KeyRequest(READ, table, level, (key,), _entry, len(key) + OPERATION_BYTES)

@@ -6,6 +6,7 @@ from zkv.core.client.attempts import Attempt, SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.changefeeds.polls import change_page
 from zkv.core.client.endpoints import FOREIGN
+from zkv.core.client.read_views.read_views import ReadViews
 from zkv.core.client.request import READ, SCAN, WAIT, WATCH, WRITE, AtomicRequest, ReplyInfo
 from zkv.core.client.retry_policy import (
     REDIRECTS_MAX,
@@ -19,7 +20,6 @@ from zkv.core.client.retry_policy import (
 from zkv.core.client.scan import ScanWindow, page_of
 from zkv.core.client.shard_lookup import restart
 from zkv.core.client.state import ClientState
-from zkv.core.client.transactions.snapshots import Snapshots
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.commands import (
@@ -46,8 +46,8 @@ _DIVIDED_PARTS_MAX: Final = 16  # a refused group with more reads probably has m
 class ReplyHandler:
     """Handles the replies for one router. `unexpected` counts those that match no attempt and no snapshot."""
 
-    def __init__(self, state: ClientState, snapshots: Snapshots) -> None:
-        self._snapshots = snapshots
+    def __init__(self, state: ClientState, read_views: ReadViews) -> None:
+        self._read_views = read_views
         self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
         self._in_flight, self._backoff = state.in_flight, state.backoff
         self._results, self._sessions = state.results, state.sessions
@@ -60,7 +60,7 @@ class ReplyHandler:
         sent_ms = now_ms
         for reply in message.replies:
             attempt = attempts.get(reply.id)
-            if attempt is None and self._snapshots.receive(reply, now_ms):
+            if attempt is None and self._read_views.receive(reply, now_ms):
                 continue
             if (
                 attempt is None

@@ -12,6 +12,7 @@ from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.changefeeds.polls import ChangefeedPolls
 from zkv.core.client.endpoints import FOREIGN, Endpoint
+from zkv.core.client.read_views.read_views import ReadViews
 from zkv.core.client.replies import ReplyHandler
 from zkv.core.client.request import AdminRequest, CommitRequest, KeyRequest, Request
 from zkv.core.client.results import Finished
@@ -19,7 +20,6 @@ from zkv.core.client.sending.batcher import Batcher
 from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import TimeoutHandler
 from zkv.core.client.transactions.commits import Commits
-from zkv.core.client.transactions.snapshots import Snapshots
 from zkv.core.client.users.session import UserSession
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
@@ -63,8 +63,8 @@ class Router:
         self.map_cache, self.endpoints, self.sessions = state.map_cache, state.endpoints, state.sessions
         self._routing, self._results, self._outbox = state.routing, state.results, state.outbox
         self._batcher = Batcher(state)
-        self._snapshots = Snapshots(state)
-        self._replies = ReplyHandler(state, self._snapshots)
+        self._read_views = ReadViews(state)
+        self._replies = ReplyHandler(state, self._read_views)
         self._timeouts = TimeoutHandler(state)
         self._admin = AdminCalls(state)
         self._commits = Commits(state)
@@ -87,7 +87,7 @@ class Router:
         elif isinstance(request, AdminRequest):
             self._admin.submit(request, now_ms)
         elif not isinstance(request, KeyRequest):
-            self._snapshots.submit(request, now_ms)
+            self._read_views.submit(request, now_ms)
         elif request.items:
             request.submitted_ms = now_ms
             self._routing.place(SubRequest(request, request.items, request.size), now_ms)
@@ -215,7 +215,7 @@ class Router:
         """Handle what is due: timeouts, pauses, deadlines, and requests for the map."""
         self._timeouts.tick(now_ms)
         self._commits.advance(now_ms)
-        self._snapshots.tick(now_ms)
+        self._read_views.tick(now_ms)
         self._changefeeds.advance(now_ms)
         self._admin.tick(now_ms)
         self.endpoints.tick(now_ms)
@@ -226,7 +226,7 @@ class Router:
 
     def next_ms(self) -> int:
         """When the next `tick` is due; NEVER if nothing is."""
-        parts = (self._timeouts, self._admin, self._batcher, self._commits, self._snapshots, self._changefeeds)
+        parts = (self._timeouts, self._admin, self._batcher, self._commits, self._read_views, self._changefeeds)
         soonest = min([part.next_ms() for part in parts])
         map_ms = self.map_cache.next_ms() if self._can_request_map else self._login_ms()
         for moment in (map_ms, self.endpoints.next_ms()):

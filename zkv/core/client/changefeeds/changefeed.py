@@ -19,7 +19,7 @@ KEEP_S: Final = 3_600.0
 
 
 class Change:
-    """A change of one row. `value` None: the row was deleted, or has ended.
+    """A change of one row. `value` None: the row was deleted, or has expired.
 
     `cursor` continues a changefeed after this change. It is computed when it is read.
     """

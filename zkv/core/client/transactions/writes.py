@@ -39,7 +39,7 @@ class TransactionWrites:
         self._buffer.write(table, ops.operation_of(request))
 
     def delete(self, key: Bytes, *, table: str = "default", if_version: int | None = None) -> None:
-        """Remove the entry at the commit."""
+        """Remove the row at the commit. `if_version`: only this version, else the commit raises ConditionFailed."""
         self._buffer.write(table, ops.operation_of(ops.delete(key, table=table, if_version=if_version)))
 
     def increment(self, key: Bytes, by: int = 1, *, table: str = "default", ttl_s: Duration | None = None) -> None:
@@ -72,5 +72,5 @@ class TransactionWrites:
         return self._buffer.may_have_effect
 
     def cancel(self) -> None:
-        """Discard the writes."""
+        """Discard the writes. Later writes and `commit` raise InvalidRequest."""
         self._buffer.is_finished = True

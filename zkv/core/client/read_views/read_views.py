@@ -82,7 +82,7 @@ class _Kept:
         self.renew_ms = renew_ms
 
 
-class Snapshots:
+class ReadViews:
     """The snapshots of one client."""
 
     def __init__(self, state: ClientState) -> None:

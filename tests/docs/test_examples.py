@@ -29,9 +29,6 @@ NOT_YET_RUN = {
     "docs/guides/changefeeds.md",
     "docs/guides/transactions.md",
     #
-    "docs/guides/documents.md",
-    "docs/operate/gateways.md",
-    #
     "docs/start/tour.es.md",
     "docs/start/tour.md",
 }

@@ -29,8 +29,6 @@ NOT_YET_RUN = {
     "docs/guides/changefeeds.md",
     "docs/guides/transactions.md",
     #
-    "docs/start/tour.es.md",
-    "docs/start/tour.md",
 }
 CHECKED = [page for page in PAGES if name_of(page) not in NOT_YET_RUN]
 _PAGE_S_MAX = 150

@@ -24,13 +24,6 @@ from zkv.local.process_reaper import ProcessReaper
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 
-# Pages whose examples do not follow the rules yet.
-NOT_YET_RUN = {
-    "docs/guides/changefeeds.md",
-    "docs/guides/transactions.md",
-    #
-}
-CHECKED = [page for page in PAGES if name_of(page) not in NOT_YET_RUN]
 _PAGE_S_MAX = 150
 _GATEWAY_PORTS = {"6379", "27017", "7480", "5001", "5002", "5003"}
 
@@ -75,7 +68,7 @@ def start_cluster(stack: ExitStack, directory: Path, wanted: set[str]) -> dict[s
     "page",
     [
         pytest.param(page, id=name_of(page), marks=() if is_for_programmers(page) else pytest.mark.release)
-        for page in CHECKED
+        for page in PAGES
         if running_code(page, "python", "sh", "console")
     ],
 )
@@ -109,7 +102,7 @@ def test_examples_run(page: Path, tmp_path: Path) -> None:
 
 @pytest.mark.release
 @pytest.mark.parametrize(
-    "page", [page for page in CHECKED if is_for_programmers(page) and running_code(page, "python")], ids=name_of
+    "page", [page for page in PAGES if is_for_programmers(page) and running_code(page, "python")], ids=name_of
 )
 def test_examples_have_right_types(page: Path, tmp_path: Path) -> None:
     source = "import zkv; client: zkv.Client"
@@ -149,7 +142,7 @@ def unknown_words(code: str) -> Iterator[str]:
                 break
 
 
-@pytest.mark.parametrize("page", [page for page in CHECKED if blocks_of(page)], ids=name_of)
+@pytest.mark.parametrize("page", [page for page in PAGES if blocks_of(page)], ids=name_of)
 def test_blocks_follow_the_rules(page: Path) -> None:
     assert refusals(page) == []
     for block in blocks_of(page):

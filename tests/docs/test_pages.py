@@ -4,8 +4,6 @@ import functools
 import re
 from pathlib import Path
 
-import pytest
-
 from tests.docs.pages import ALL_PAGES, PAGES, ROOT, name_of, prose_of
 
 WORDS_MAX = 26_000
@@ -13,7 +11,6 @@ PAGE_WORDS_MAX = 2_000
 LONG_PAGES = {"docs/internals/invariants.md", "docs/internals/protocol.md"}
 
 
-@pytest.mark.xfail(strict=False, reason="the pages are being shortened")
 def test_the_manual_is_short() -> None:
     words = {name_of(page): len(page.read_text().split()) for page in PAGES}
     assert {name: count for name, count in words.items() if count > PAGE_WORDS_MAX and name not in LONG_PAGES} == {}

@@ -74,16 +74,15 @@ def _row(parameter: Any) -> tuple[str, str]:
     if is_flag:
         default = (parameter.opts if default else parameter.secondary_opts)[0] if parameter.secondary_opts else None
         default = None if parameter.default is None else default
-    has_default = (
-        default not in (None, "") and not callable(default) and "default" not in (parameter.help or "").lower()
-    )
+    help_text = (parameter.help or "").lower()
+    has_default = default not in (None, "") and not callable(default) and "default" not in help_text
     notes = [
         prose(" ".join((parameter.help or "").split())),
         f"One of {names(map(str, choices))}." if choices else "",
         f"Default: `{getattr(default, 'value', default)}`." if has_default else "",
         "Required." if parameter.required and is_option else "",
         "Optional." if not parameter.required and not is_option and default is None else "",
-        "Can be repeated." if parameter.multiple else "",
+        "Can be repeated." if parameter.multiple and "repeated" not in help_text else "",
         f"Variable: `{parameter.envvar}`." if parameter.envvar else "",
     ]
     return name, " ".join(filter(None, notes))

@@ -22,6 +22,7 @@ SECTIONS = {
 _FIRST_INTERNAL = "FRAME_BYTES_MAX"  # of the cluster; it and the later ones end the page
 _BYTES = (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10))
 _MILLISECONDS = (("years", 365 * 86_400_000), ("days", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000))
+_SINGULAR = {"years": "year", "days": "day", "bytes": "byte"}
 
 
 class Limit(NamedTuple):
@@ -58,7 +59,8 @@ def shown(limit: Limit) -> str:
 
 def _in_units(value: float, units: tuple[tuple[str, int], ...], smallest: str) -> str:
     unit, size = next(((unit, size) for unit, size in units if value % size == 0), (smallest, 1))
-    return f"{int(value // size):,} {unit}"
+    count = int(value // size)
+    return f"{count:,} {_SINGULAR.get(unit, unit) if count == 1 else unit}"
 
 
 def paragraphs() -> Iterator[str]:

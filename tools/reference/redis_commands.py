@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from tools.reference.markdown import link, names, sentence, table
+from zkv.core.access.rules import CLUSTER
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.needs import WRITE_ALL, Need
 from zkv.gateway.redis.commands.registry import COMMANDS, Command
@@ -59,4 +60,5 @@ def _right(need: Need) -> str:
         return need.right.name.lower()
     if not need.tables:
         return "a login" if need.needs_login else "none"
-    return f"{need.right.name.lower()} on {'all databases' if need is WRITE_ALL else names(need.tables)}"
+    tables = names("*" if name == CLUSTER else name for name in need.tables)
+    return f"{need.right.name.lower()} on {'all databases' if need is WRITE_ALL else tables}"

@@ -51,6 +51,13 @@ def lock(
     SIGHUP and SIGQUIT are passed on to it. If the lock is lost or cannot be renewed, COMMAND and its children get
     SIGTERM and then SIGKILL, and the exit code is 75. It is 4 if the lock is not free in time.
 
+    SIGKILL follows after a fifth of the TTL, 10 s at most. With a TTL of 10 s, SIGTERM comes 7 s after the last
+    renewal. If another client deletes or overwrites the row, only the token protects until COMMAND is ended.
+
+    COMMAND keeps the terminal and open files, and finds NAME in ZKV_LOCK_NAME. Its children continue after it exits,
+    unless a signal was passed on. They can also continue if the supervisor process is killed, if they run as another
+    user, or on macOS if their parent has exited. A SIGTERM or SIGHUP to the process group reaches COMMAND twice.
+
     Example: zkv lock jobs/nightly -- ./nightly.sh --full
     """
     ttl_s, wait_s = o.duration_s(ttl), o.duration_s(wait)

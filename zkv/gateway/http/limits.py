@@ -19,6 +19,7 @@ IDLE_S_MAX = 75.0
 HALF_CLOSED_S_MAX = 5.0
 
 # Replies
+
 # The rows in the reply of a batch, a transaction or a page of a list. Above it, further reads of a batch get 413, a
 # transaction gets 413 and has no effect, and a page ends with a cursor.
 REPLY_BYTES_MAX = 16 * 1024 * 1024
@@ -40,6 +41,7 @@ DASHBOARD_WARNINGS_MAX = 20  # problems that the dashboard shows; `zkv status` l
 DASHBOARD_OPERATORS_MAX = 100  # changes in progress that the dashboard shows; further ones are left out
 
 # The course's routes
+
 # The rows of a table whose keys `/status` counts exactly. Above it, the answer has the last count of the node.
 COURSE_COUNTED_ROWS_MAX = 1_000
 # The values of a table whose keys `/status` counts exactly. Above it, the answer has the last count of the node.

@@ -16,6 +16,7 @@ from zkv.client.io_thread import IoThread
 from zkv.client.socket_loop import SocketLoop
 from zkv.net import sockets
 from zkv.net.poller import Socket
+from zkv.testing.ports import ClaimedPorts
 
 _MOST = 64
 _LINK = 3  # sockets: a connection, and the two ends of its monitor
@@ -45,6 +46,12 @@ class Shortage:
 def server() -> Iterator[FakeServer]:
     with FakeServer() as server:
         yield server
+
+
+@pytest.fixture
+def unused_address() -> Iterator[str]:
+    with ClaimedPorts(1) as claimed:
+        yield f"127.0.0.1:{claimed.ports[0]}"
 
 
 @pytest.fixture(params=[_LINK, _LINK + 1, _LINK + 2, _LINK * _LINKS])
@@ -80,35 +87,35 @@ def test_async_client_recovers_from_socket_shortage(server: FakeServer, shortage
     asyncio.run(asyncio.wait_for(work(), _DEADLINE_S))
 
 
-@pytest.mark.parametrize(("room", "address"), [(1, "127.0.0.1:7400"), (2, "127.0.0.1:7400"), (3, "no address")])
-def test_partly_created_connection_is_closed(room: int, address: str) -> None:
+@pytest.mark.parametrize(("room", "address"), [(1, None), (2, None), (3, "no address")])
+def test_partly_created_connection_is_closed(room: int, address: str | None, unused_address: str) -> None:
     context: zmq.Context[Socket] = zmq.Context()
     context.set(zmq.MAX_SOCKETS, room)
     with pytest.raises(zkv.StartError):
-        sockets.monitored_dealer(context, address, zmq.EVENT_ALL)
+        sockets.monitored_dealer(context, address or unused_address, zmq.EVENT_ALL)
     end = Thread(target=context.term, daemon=True)  # waits until every socket is closed
     end.start()
     end.join(_DEADLINE_S)
     assert not end.is_alive()
 
 
-def test_connect_without_file_descriptors_raises_start_error() -> None:
+def test_connect_without_file_descriptors_raises_start_error(unused_address: str) -> None:
     """Otherwise libzmq aborts the process."""
     connect = zkv.connect  # import it now: later there is no file descriptor for that
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (3, hard))
     try:
         with pytest.raises(zkv.StartError, match="descriptors"):
-            connect("127.0.0.1:7400")
+            connect(unused_address)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_failed_thread_start_raises_start_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_thread_start_raises_start_error(unused_address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(thread: Thread) -> None:
         raise RuntimeError("can't start new thread")
 
-    half = SocketLoop(("127.0.0.1:7400",), direct=True)
+    half = SocketLoop((unused_address,), direct=True)
     monkeypatch.setattr(Thread, "start", fail)
     with pytest.raises(zkv.StartError, match="thread"):
         IoThread(half)

@@ -2,11 +2,14 @@
 
 from zkv.client.socket_loop import SocketLoop
 from zkv.net.clock import now_ms
+from zkv.testing.ports import ClaimedPorts
 
 
 def test_invalid_address_in_map_is_ignored() -> None:
-    turns = SocketLoop(("127.0.0.1:1",), direct=True)
-    turns.router.endpoints.learn((), (" 10.0.0.4:1",), ("tcp://10.0.0.4:2",), now_ms())
-    turns.send(now_ms())
-    assert turns.wait(most_ms=0) == set()
-    turns.close()
+    with ClaimedPorts(3) as claimed:
+        seed, coordinator, publisher = [f"127.0.0.1:{port}" for port in claimed.ports]
+        turns = SocketLoop((seed,), direct=True)
+        turns.router.endpoints.learn((), (f" {coordinator}",), (f"tcp://{publisher}",), now_ms())
+        turns.send(now_ms())
+        assert turns.wait(most_ms=0) == set()
+        turns.close()

@@ -6,7 +6,7 @@ from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import Ask, AsyncAsk, run_async, run_to_end
 from zkv.client.twins import keep_import_paths, twin_of
 from zkv.core.client.durations import Duration
-from zkv.core.client.operations import Bytes, Value
+from zkv.core.client.operations import Bytes, Value, value_bytes
 from zkv.core.client.transactions.leases import LeaseKeys
 from zkv.net.clock import now_ms
 
@@ -80,9 +80,8 @@ class AsyncLease(_LeaseAttributes, AsyncRenewed):
         if_absent: bool = False,
         timeout_s: Duration | None = None,
     ) -> int:
-        return await run_to_end(
-            self._ask, self._keys.put(key, value, table, if_version, if_absent=if_absent), timeout_s
-        )
+        data = value_bytes(value)  # the steps begin in a new task, and a buffer can change until then
+        return await run_to_end(self._ask, self._keys.put(key, data, table, if_version, if_absent=if_absent), timeout_s)
 
     async def renew(self, *, timeout_s: Duration | None = None) -> None:
         await run_async(self._ask, self._keys.renew(), timeout_s)

@@ -10,9 +10,11 @@ import time
 import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 import zkv
 from tests.client.fake_server import FakeServer
@@ -20,6 +22,7 @@ from tests.core.client.fake_shards import REPLY_LOST
 from zkv.client.future import ResultFuture
 from zkv.core.client import operations as ops
 from zkv.core.client.request import READ, KeyRequest
+from zkv.core.protocol.messages import MapAnswer, Welcome
 from zkv.core.shard.commands import ReadGroup, WriteGroup
 from zkv.net import sockets
 from zkv.testing.ports import ClaimedPorts
@@ -157,6 +160,30 @@ def test_forked_child_can_leave_inherited_pipeline(server: FakeServer, client: z
     assert "fork" in raised_in_a_child(leave)
     assert raised_in_a_child(lambda: leave(7)) == "SystemExit: 7"
     assert not put.is_done, "the put must still be in progress"
+
+
+def test_forked_child_stays_with_the_cluster_of_its_parent(
+    server: FakeServer, client: zkv.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reply_to = server.reply_to
+
+    def reply_of_another_cluster(address: str, message: Any) -> object:
+        reply = reply_to(address, message)
+        if isinstance(reply, MapAnswer):
+            return replace(reply, map=replace(reply.map, cluster=78))
+        return replace(reply, cluster=78) if isinstance(reply, Welcome) else reply
+
+    def until_connected(call: Callable[..., object], *args: str) -> object:
+        while True:
+            with suppress(zkv.Unavailable, zkv.Timeout):
+                return call(*args, timeout_s=0.1)
+
+    assert raised_in_a_child(lambda: client.get("k")) == ""
+    monkeypatch.setattr(server, "reply_to", reply_of_another_cluster)
+    assert raised_in_a_child(lambda: until_connected(client.put, "k", "v")).startswith("ClusterReplaced")
+    assert raised_in_a_child(lambda: until_connected(client.create_table, "new")).startswith("ClusterReplaced")
+    assert not server.effects
+    assert len(server.tables) == 1
 
 
 def test_malformed_request_fails_alone(client: zkv.Client) -> None:

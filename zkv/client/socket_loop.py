@@ -83,7 +83,9 @@ class SocketLoop:
         endpoints, keys = self.router.endpoints, sockets.keys_of(self._open.context)
         coordinators = [one.address for one in [*endpoints.by_address.values()] if one.role == "coordinator"]
         addresses = tuple(dict.fromkeys([*endpoints.seed_addresses, *(coordinators if endpoints.direct else ())]))
-        return SocketLoop(addresses, direct=endpoints.direct, keys=keys, credentials=self._credentials)
+        reopened = SocketLoop(addresses, direct=endpoints.direct, keys=keys, credentials=self._credentials)
+        reopened.router.endpoints.expected_cluster = endpoints.cluster or endpoints.expected_cluster
+        return reopened
 
     def next_ms(self) -> int:
         """When the next turn is due; NEVER if nothing is."""

@@ -88,6 +88,7 @@ class Endpoints:
         self.seed_addresses = given
         self.direct = direct
         self.cluster = 0  # of the first map, for the life of the client
+        self.expected_cluster = 0  # that the first map must have; 0: any
         self.by_address: dict[str, Endpoint] = {address: Endpoint(address, now_ms) for address in given}
         self.publishers: tuple[str, ...] = ()
         self.coordinators = CoordinatorSelector(given)
@@ -139,7 +140,7 @@ class Endpoints:
 
     def is_foreign(self, endpoint: Endpoint) -> bool:
         """Whether the process has stated another cluster than the client's."""
-        return bool(endpoint.cluster) and not self.is_own(endpoint)
+        return bool(endpoint.cluster) and (self.cluster or self.expected_cluster) not in (0, endpoint.cluster)
 
     def greetings(self, now_ms: int) -> list[tuple[str, Hello]]:
         """A Hello for each process that may have joined a cluster since it was asked, or whose reply was lost."""

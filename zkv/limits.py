@@ -28,6 +28,7 @@ KEPT_CHANGES_STEPS = 16  # a sixteenth of them is dropped at a time
 QUEUE_NAME_CHARACTERS_MAX = 200  # of the name of a queue; a longer one is refused
 QUEUE_DELAY_MS_MAX = 10 * 365 * 86_400_000  # of the delay or the lease of a job; a longer one is refused
 QUEUE_BACKOFF_MS_MAX = 3_600_000  # the delay between the attempts of a job doubles up to this
+QUEUE_FREE_INTERRUPTS_MAX = 3  # interrupts and cancellations of the blocks of one job; further ones count as attempts
 QUEUE_ERROR_CHARACTERS_MAX = 1_000  # of the error in a dead letter; a longer one is cut
 
 # Frames. libzmq refuses larger ones and closes the connection (MAXMSGSIZE, per frame).

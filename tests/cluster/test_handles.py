@@ -191,9 +191,30 @@ async def test_block_renews_the_lease(client: Any, table: str) -> None:
     queue = client.queue("renewed", table=table, lease_s=1.5)
     await done(queue.put(1))
     async with block(await done(queue.claim())) as job:
-        assert await done(queue.claim(timeout_s=3)) is None
+        other = await done(queue.claim(timeout_s=3))
         await done(job.ack())
-        assert job.remaining_s == 0
+    assert (other, job.remaining_s) == (None, 0)  # the block would handle an AssertionError
+
+
+@pytest.mark.release
+@with_both_clients
+async def test_block_renews_a_lease_that_was_shortened(client: Any, table: str) -> None:
+    queue = client.queue("shortened", table=table, lease_s=60)
+    await done(queue.put(1))
+    async with block(await done(queue.claim())) as job:
+        await done(queue.counts())  # the renewal task begins its pause
+        await done(job.extend(1.5))
+        other = await done(queue.claim(timeout_s=3))
+    assert other is None
+
+
+@with_both_clients
+async def test_handle_has_the_arguments_of_the_client(client: Any, table: str) -> None:
+    numbers = client.table(table, codec=int)
+    async with block(client.transaction()) as txn:
+        numbers.within(txn).increment("e/n", ttl_s=3_600)
+    assert round((await done(numbers.get_entry("e/n"))).ttl_s / 3_600) == 1
+    assert await done(numbers.delete_range("e/", "e0")) == 1
 
 
 @with_both_clients

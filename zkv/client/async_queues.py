@@ -28,7 +28,11 @@ class AsyncJob(JobAttributes[T], AsyncRenewed):
         await run_async(self._ask, self._job.ack(buffer_of(txn)))
 
     async def extend(self, lease_s: Duration | None = None) -> None:
-        await run_async(self._ask, self._job.extend(lease_s))
+        try:
+            await run_async(self._ask, self._job.extend(lease_s))
+        finally:
+            if lease_s is not None:
+                self._restart_renewal()
 
     async def retry(self, *, delay_s: Duration | None = None, error: str = "") -> None:
         await run_async(self._ask, self._job.retry(delay_s, error))

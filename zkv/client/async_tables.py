@@ -227,9 +227,9 @@ class AsyncTable(Generic[T]):
 
     async def delete_range(
         self,
-        *,
         start: Bytes | None = None,
         end: Bytes | None = None,
+        *,
         prefix: Bytes | None = None,
         timeout_s: Duration | None = None,
     ) -> int:

@@ -96,7 +96,11 @@ class Job(JobAttributes[T], Renewed):
 
     def extend(self, lease_s: Duration | None = None) -> None:
         """Let the lease expire `lease_s` from now (default: its present length). Later renewals use this length."""
-        self._run(self._job.extend(lease_s))
+        try:
+            self._run(self._job.extend(lease_s))
+        finally:
+            if lease_s is not None:
+                self._restart_renewal()
 
     def retry(self, *, delay_s: Duration | None = None, error: str = "") -> None:
         """Put the job back after `delay_s` (default: the backoff). After its last attempt, do as `fail` does."""

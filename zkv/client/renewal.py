@@ -38,6 +38,13 @@ class Renewed:
             threading.Thread(target=self._renew, args=(running,), name="zkv-renewal", daemon=True).start()
             self._running.append(running)
 
+    def _restart_renewal(self) -> None:
+        """The TTL changes, so the present pause can be too long."""
+        with self._mutex:
+            if self._running:
+                self._begin_renewal()
+                self._running.pop(-2).release()
+
     def _renew(self, running: LockType) -> None:
         with suppress(ZkvError):  # the client is closed
             while not running.acquire(timeout=self._held.pause_s):
@@ -63,6 +70,11 @@ class AsyncRenewed:
 
     def _begin_renewal(self) -> None:
         self._renewals.append(start(self._renew()))
+
+    def _restart_renewal(self) -> None:
+        if self._renewals:
+            self._renewals.pop().cancel()
+            self._begin_renewal()
 
     async def _renew(self) -> None:
         with suppress(ZkvError):  # the client is closed

@@ -69,10 +69,10 @@ class TableWrites(Generic[T]):
         """Remove the row at the commit."""
         self._writes.delete(key, table=self._codec.name, if_version=if_version)
 
-    def increment(self, key: Bytes, by: int = 1) -> None:
+    def increment(self, key: Bytes, by: int = 1, *, ttl_s: Duration | None = None) -> None:
         """Add `by` to the integer under `key` at the commit. It needs a codec that `Table.increment` accepts."""
         self._codec.require_counters()
-        self._writes.increment(key, by, table=self._codec.name)
+        self._writes.increment(key, by, table=self._codec.name, ttl_s=ttl_s)
 
     def append(self, prefix: Bytes, value: T) -> Appended:
         """Store `value` under a new key below the prefix at the commit, as `Transaction.append` does."""
@@ -275,9 +275,9 @@ class Table(Generic[T]):
 
     def delete_range(
         self,
-        *,
         start: Bytes | None = None,
         end: Bytes | None = None,
+        *,
         prefix: Bytes | None = None,
         timeout_s: Duration | None = None,
     ) -> int:

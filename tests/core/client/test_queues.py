@@ -236,6 +236,32 @@ def test_interrupted_block_does_not_count_as_an_attempt(site: Site) -> None:
     assert site.do(queue.claim(0)).record.attempts == 1
 
 
+def test_job_that_always_interrupts_its_worker_does_not_block_the_queue(site: Site) -> None:
+    queue, attempts = site.queue(attempts=2), list[int]()
+    site.put(queue, range(1))
+    while len(attempts) < 20 and (job := site.do(queue.claim(0))) is not None:
+        attempts.append(job.record.attempts)
+        site.do(job.leave(SystemExit(2)))
+    assert [letter.error for letter in site.do(queue.dead_letters(1, None))] == ["SystemExit: 2"]
+    assert attempts == [1] * limits.QUEUE_FREE_INTERRUPTS_MAX + [1, 2]
+
+
+def test_renewal_ends_when_the_client_is_closed(site: Site) -> None:
+    steps = site.held(site.queue()).keep_alive()
+    next(steps)
+    with pytest.raises(InvalidRequest):
+        steps.throw(InvalidRequest("the client is closed"))
+
+
+def test_failed_extension_does_not_delay_the_renewal(site: Site) -> None:
+    job = site.held(site.queue())
+    steps = job.extend(600)
+    next(steps)
+    with pytest.raises(Timeout):
+        steps.throw(Timeout("no reply", effect="unknown"))
+    assert job.pause_s * 1_000 < job.left_ms
+
+
 def test_block_does_not_acknowledge_a_job_whose_transaction_was_cancelled(site: Site) -> None:
     queue, transaction = site.queue(), TransactionBuffer()
     job = site.held(queue)

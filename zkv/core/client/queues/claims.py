@@ -152,7 +152,8 @@ class Claims:
         if row[0] == held_key and record.attempts >= self._policy.max_attempts:
             yield rows.batch(*unclaimed, dead_letter(rows, record, "the lease of the last attempt expired"))
             return None
-        job = HeldJob(rows, self._policy, self._around, Record(record.id, record.attempts + 1))
+        claimed = Record(record.id, record.attempts + 1, interrupts=record.interrupts)
+        job = HeldJob(rows, self._policy, self._around, claimed)
         hold = (Put(held_key, job.record.encode()), PutWithTtl(job.lease_key, b"", job.ttl_ms))
         claim = rows.batch(*([] if place is None else [Delete(place.key)]), *unclaimed, *hold)
         results, data = yield Together([claim, ops.get(rows.body_key(record.id), table=rows.table)])

@@ -42,6 +42,17 @@ class HeldJob(Renewable):
         """The time until the lease can expire. 0: it has ended, or can have expired."""
         return max(self._expires_ms - self._clock(), 0)
 
+    @property
+    def is_held(self) -> bool:
+        """Whether this worker has not finished the job. The lease may be lost."""
+        return not self._is_finished
+
+    @property
+    def pause_s(self) -> float:
+        """The time until `keep_alive` is due. After a failed `extend`, the lease can be shorter than `ttl_ms`."""
+        left_s = self.left_ms / 1_000
+        return min(super().pause_s, left_s / 2) if left_s else super().pause_s
+
     def renew(self) -> Steps[None]:
         """Begin the lease again. Raises LeaseLost."""
         began_ms, ttl_ms = self._clock(), self.ttl_ms
@@ -85,8 +96,7 @@ class HeldJob(Renewable):
 
     def release(self) -> Steps[None]:
         """End the lease without counting the attempt. The job is claimed before those that are ready."""
-        record = Record(self.record.id, self.record.attempts - 1)
-        return self._finish(Put(self._rows.held_key(record.id), record.encode()))
+        return self._release(self.record.interrupts)
 
     def leave(self, error: BaseException | None) -> Steps[None]:
         """Finish the job after a `with` block, with its exception. Sets `failure` if an error prevents that.
@@ -109,15 +119,20 @@ class HeldJob(Renewable):
         transaction = self._transaction
         if self._is_finished:
             return None
-        if isinstance(error, Exception):
-            return self.retry(None, f"{type(error).__name__}: {error}")
         if error is not None:
-            return self.release()
+            # A job can be the cause of each interrupt, by `sys.exit` or a timeout. It must not block the queue.
+            if isinstance(error, Exception) or self.record.interrupts >= limits.QUEUE_FREE_INTERRUPTS_MAX:
+                return self.retry(None, f"{type(error).__name__}: {error}")
+            return self._release(self.record.interrupts + 1)
         if transaction is None:
             return self.ack()
         if transaction.may_have_effect or not transaction.is_finished:
             return None
         return self.retry(None, "the transaction that acknowledges the job was not committed")
+
+    def _release(self, interrupts: int) -> Steps[None]:
+        record = Record(self.record.id, self.record.attempts - 1, interrupts=interrupts)
+        return self._finish(Put(self._rows.held_key(record.id), record.encode()))
 
     def _finish(self, *operations: AtomicOperation) -> Steps[None]:
         was_uncertain, self._may_be_finished = self._may_be_finished, True  # also if the call is interrupted

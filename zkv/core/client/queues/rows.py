@@ -40,11 +40,15 @@ _TIME_BYTES: Final = 8
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True):
-    """The state of a job. `attempts`: the claims so far. `error`: why it is a dead letter."""
+    """The state of a job. `attempts`: the claims so far. `error`: why it is a dead letter.
+
+    `interrupts`: the claims that an interrupt has ended, and that `attempts` does not include.
+    """
 
     id: str
     attempts: int = 0
     error: str = ""
+    interrupts: int = 0
 
     def encode(self) -> bytes:
         """The value of the row."""

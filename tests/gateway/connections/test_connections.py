@@ -190,6 +190,19 @@ async def test_a_listener_that_does_not_read_is_closed(monkeypatch, listen):
 
 
 @in_loop
+async def test_a_blocked_client_is_seen_to_leave_after_a_long_pipeline():
+    gateway = MemoryGateway()
+    blocked, other = gateway.connect("redis"), gateway.connect("redis")
+    assert await blocked.send(b"BLPOP jobs 0\r\n" + PING["redis"] * 100_000) == b""
+    assert blocked.is_read
+    blocked.connection.eof_received()
+    await other.send(b"RPUSH jobs a\r\n")
+    await until(lambda: blocked.is_closed)
+    await other.send(b"LLEN jobs\r\n")
+    assert (blocked.written, other.written) == (b"", b":1\r\n:1\r\n")
+
+
+@in_loop
 async def test_empty_arguments_count_with_their_objects(monkeypatch):
     monkeypatch.setattr(limits, "CONNECTION_BYTES_MAX", 200_000)
     client = MemoryGateway().connect("redis")

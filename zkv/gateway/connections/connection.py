@@ -53,6 +53,7 @@ class Connection(asyncio.Protocol, ABC):
         self._is_member = False
         self._has_tls = False
         self._is_reading = True
+        self._is_blocked = False
         self._is_advancing = False
         self._is_scheduled = False  # `advance` runs in the next turn of the event loop
         self._has_input = True  # further bytes can arrive, and are used
@@ -288,12 +289,19 @@ class Connection(asyncio.Protocol, ABC):
             if self.is_turn_over(machine.monotonic_s() - began_s):
                 self.advance_later()
 
+    def set_blocked(self, is_blocked: bool) -> None:
+        """While a command is blocked, all input is read, up to the budget: only its end shows that the client left."""
+        self._is_blocked = is_blocked
+        if is_blocked and not self._is_reading:
+            self._control_input()
+
     def _control_input(self) -> None:
         """Stop reading while much input waits. But many clients read no reply until they have sent a whole pipeline."""
         if self._unread and self._wants_input():
             self.advance_later()
         reads_ahead = self._buffered_bytes and self.is_admitted
-        must_read = self._unread_bytes <= (limits.READ_AHEAD_BYTES_MAX if reads_ahead else _UNREAD_BYTES)
+        unread_max = limits.READ_AHEAD_BYTES_MAX if reads_ahead else _UNREAD_BYTES
+        must_read = self._is_blocked or self._unread_bytes <= unread_max
         if must_read == self._is_reading or self._transport.is_closing():
             return
         self._is_reading = must_read

@@ -61,7 +61,7 @@ class RedisConnection(Connection):
         return self._is_waiting or self._task is not None
 
     def _begin(self) -> None:
-        wire = Wire(self._push, self.is_open, self.disconnect, f"{self.host}:{self.port}", self.hold)
+        wire = Wire(self._push, self.is_open, self.disconnect, f"{self.host}:{self.port}", self.hold, self.set_blocked)
         self._session = self._new_session(wire)
 
     def _push(self, message: bytes) -> None:

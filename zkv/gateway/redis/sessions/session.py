@@ -44,6 +44,7 @@ class Wire(NamedTuple):
     close: Callable[[], None]
     address: str
     hold: Callable[[int], bool] = lambda size: True
+    set_blocked: Callable[[bool], None] = lambda is_blocked: None
 
 
 class Sessions:
@@ -321,11 +322,13 @@ class Session:
         limit_s = max(min(left_s, _WAIT_S), 0.001)
         waits = [self.executor.rows.wait(address, version, limit_s) for address, version in versions.items()]
         tasks = [asyncio.ensure_future(one) for one in (*waits, self.input_ended.wait())]
+        self.wire.set_blocked(True)
         try:
             done, _ = await asyncio.wait(tasks, timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
             if [task for task in done if task.exception() is not None]:
                 await asyncio.sleep(min(left_s, 0.05))  # a shard without a leader: do not ask at full speed
         finally:
+            self.wire.set_blocked(False)
             for task in tasks:
                 task.cancel()
 

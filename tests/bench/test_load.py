@@ -14,7 +14,7 @@ from zkv.bench.plan import BATCH, Plan, Shell, Workload
 from zkv.cli.main import run
 from zkv.testing import Cluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.release]  # they test the benchmark, which is run by hand
 
 KEYS, SECONDS = 500, 0.2
 ONCE = Effort(
@@ -112,7 +112,6 @@ def test_bench_json_is_one_object(zkv_cluster: Cluster, capfd: pytest.CaptureFix
     assert found["share"] == round(found["ops_per_s"] / found["ceiling_ops_per_s"], 3)
 
 
-@pytest.mark.release  # the JSON output covers the figures
 def test_bench_prints_usage_and_writes_plot(
     zkv_cluster: Cluster, capfd: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
@@ -130,7 +129,6 @@ def ignore_report(line: str) -> None:
     assert line
 
 
-@pytest.mark.release  # measures the benchmarks of the goals, which are run by hand
 @pytest.mark.parametrize(
     ("measure", "lines"),
     [(goals.growth, 1), (goals.clients, 2), (goals.shards, 1), (goals.sustained, 2)],

@@ -16,6 +16,7 @@ ROOT = Path(__file__).parents[2]
 NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
 
+@pytest.mark.release
 def test_image_has_all_files_that_the_installation_needs(tmp_path: Path) -> None:
     copies = re.findall(r"^COPY (.+) /source/\S*$", (ROOT / "packaging/Containerfile").read_text(), re.MULTILINE)
     for name in " ".join(copies).split():

@@ -4,10 +4,13 @@ import importlib
 import sysconfig
 import zipfile
 
+import pytest
+
 from tools import wheels
 from tools.extensions import compilable
 
 
+@pytest.mark.release
 def test_compiled_modules_override_no_method_of_a_built_in_collection():
     """Compiled code calls the methods of `dict`, `list` and `set` directly. So replicas would differ between builds."""
     names = [name.removesuffix(".py").replace("/", ".") for name in compilable(wheels.TREE, everything=True)]

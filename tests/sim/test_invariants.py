@@ -96,9 +96,16 @@ PLANTED: list[tuple[Plant, str]] = [
 ]
 # The first seed to try. Few seeds detect these bugs.
 FIRST_SEED: dict[Plant, int] = {vote_for_every_candidate: 49, skip_flush: 15, keep_lease_forever: 4, skip_map_deltas: 3}
+SLOW = (lose_results, vote_for_every_candidate, skip_map_deltas)  # they need many seeds
 
 
-@pytest.mark.parametrize(("plant", "expected"), PLANTED, ids=[plant.__name__ for plant, _ in PLANTED])
+@pytest.mark.parametrize(
+    ("plant", "expected"),
+    [
+        pytest.param(plant, expected, id=plant.__name__, marks=[pytest.mark.release] if plant in SLOW else [])
+        for plant, expected in PLANTED
+    ],
+)
 @pytest.mark.interpreted
 def test_planted_bug_violates_invariant(plant: Plant, expected: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)

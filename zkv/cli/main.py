@@ -22,6 +22,7 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.CodecError: FAILED,
     errors.ConditionFailed: FAILED,
     errors.Conflict: FAILED,
+    errors.Forked: FAILED,
     errors.HistoryGone: FAILED,
     errors.InvalidRequest: USAGE,
     errors.LeaseLost: FAILED,

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import gc
 import itertools
 import logging
 
@@ -214,7 +215,19 @@ async def test_empty_arguments_count_with_their_objects(monkeypatch):
 async def test_a_command_of_many_small_documents_counts_with_its_objects(monkeypatch):
     monkeypatch.setattr(limits, "CONNECTION_BYTES_MAX", 1_000_000)
     client = MemoryGateway().connect("mongo")
-    await client.send(command(ping=1, comment=[{}] * 20_000) + PING["mongo"])
+    data = command(ping=1, comment=[{}] * 20_000) + PING["mongo"]
+    garbage = [[{} for _ in range(40_000)]]
+    garbage.append(garbage)
+    parse = mongo_connection.parse_request
+
+    def parse_with_a_collection(frame):
+        if gc.isenabled():
+            gc.collect()
+        return parse(frame)
+
+    monkeypatch.setattr(mongo_connection, "parse_request", parse_with_a_collection)
+    del garbage
+    await client.send(data)
     assert [reply.get("code") for reply in documents(client.written)] == [146, None]
 
 

@@ -1,6 +1,7 @@
 """One connection of a driver: reads frames, runs their commands in order, and writes the replies."""
 
 import asyncio
+import gc
 import sys
 from typing import Final
 
@@ -185,9 +186,8 @@ class Connection(AnyConnection):
         if len(frame) <= _MEASURED_BYTES:
             self._running_bytes = len(frame)
             return parse_request(frame)
-        objects = sys.getallocatedblocks()
-        request = parse_request(frame)
-        size = len(frame) + _OBJECT_BYTES * max(sys.getallocatedblocks() - objects, 0)
+        request, objects = _parse_and_count(frame)
+        size = len(frame) + _OBJECT_BYTES * objects
         if size > limits.CONNECTION_BYTES_MAX:
             what = f"the command needs more than {limits.CONNECTION_BYTES_MAX} bytes of memory; send smaller batches"
             raise InvalidCommand(DocumentError(what, Code.ExceededMemoryLimit))
@@ -217,6 +217,18 @@ class Connection(AnyConnection):
             self.write(encode_legacy_reply(reply, request.id, reply_id=self._replies))
         elif request.wants_reply:
             self.write(encode_reply(reply, request.id, reply_id=self._replies, flags=flags))
+
+
+def _parse_and_count(frame: bytes) -> tuple[Request, int]:
+    """The request and the number of its objects. A garbage collection meanwhile would lower the count."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        objects = sys.getallocatedblocks()
+        return parse_request(frame), max(sys.getallocatedblocks() - objects, 0)
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 def _is_waiting_hello(request: Request) -> bool:

@@ -148,6 +148,7 @@ def test_the_audit_log_has_logins_refusals_and_commands_without_secrets(cluster:
     assert [secret for secret in (PASSWORD, str(verifier.salt), rules.token("ann").hex()) if secret in text] == []
 
 
+@pytest.mark.release
 def test_a_backup_brings_users_and_roles_into_another_cluster(cluster: Cluster, tmp_path: Path) -> None:
     path = str(tmp_path / "backup.zkv")
     assert command(cluster, "backup", path).returncode == 0

@@ -423,3 +423,12 @@ def test_a_status_or_an_error_is_one_line(kind):
 @pytest.mark.parametrize("text", ["x\nid=99", "x\n", "a b", "x" * 100_000], ids=len)
 def test_a_client_cannot_add_lines_or_fields_to_client_list(redis, words, text):
     assert redis("CLIENT", *words, text).startswith("ERR ")
+
+
+def test_a_transaction_that_cannot_run_keeps_no_commands(redis):
+    redis("MULTI")
+    redis("SET", "a", 1)
+    queued = redis.session.queue
+    assert "unknown command" in redis("NOTHING")
+    assert (redis("SET", "b", 1), queued) == (b"QUEUED", [])
+    assert redis("EXEC").startswith("EXECABORT")

@@ -146,6 +146,12 @@ class Session:
         self.watched = {}
         self.release("watch")
 
+    def _drop_queued(self) -> None:
+        """Free the commands that will not run. The traceback of an error can keep their list until a collection."""
+        if self.queue is not None:
+            self.queue.clear()
+            self.release("queue")
+
     def end_transaction(self) -> None:
         """Forget the queued commands and the watched keys."""
         self.queue, self.has_queue_error, self._queued_keys = None, False, 0
@@ -165,6 +171,7 @@ class Session:
         If the new user may not have the subscriptions or MONITOR, the connection is closed after the reply.
         """
         self.has_queue_error = self.queue is not None
+        self._drop_queued()
         self.watched = dict.fromkeys(self.watched, _NO_VERSION)
         if self._listens_without_right():
             self._stop_listening()
@@ -183,6 +190,8 @@ class Session:
         self.close()
         self._replies.set(0)
         self.sessions.remove(self.number)
+        self._drop_queued()
+        self.unwatch()
 
     def review_rights(self) -> None:
         """The users or their roles have changed. Close the connection if its client may not have it any more.
@@ -266,6 +275,7 @@ class Session:
                 return self._enqueue(self.queue, Call(command, arguments, self.database))
         except RedisError:
             self.has_queue_error = self.queue is not None
+            self._drop_queued()
             raise
         if command.run_in_session is not None:
             return limited(await command.run_in_session(self, arguments))
@@ -295,8 +305,9 @@ class Session:
         self._queued_keys += len(call.command.keys(call.arguments))
         if self._queued_keys > limits.KEYS_MAX:
             raise above_limit("the transaction", limits.KEYS_MAX, "keys")
-        self.hold("queue", ITEM_BYTES + sum(map(len, call.arguments)) + _WORD_BYTES * len(call.arguments))
-        queue.append(call)
+        if not self.has_queue_error:
+            self.hold("queue", ITEM_BYTES + sum(map(len, call.arguments)) + _WORD_BYTES * len(call.arguments))
+            queue.append(call)
         return "QUEUED"
 
     async def _execute_until_ready(self, call: Call) -> Reply:

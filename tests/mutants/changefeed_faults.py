@@ -31,8 +31,8 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/shard/state_machine.py",
-                "self.counter += 1\n                    self.history.add(changes, self.counter, key, None)",
-                "self.history.add(changes, self.counter, key, None)",
+                "if self.history.keep_ms:\n                    self.counter += 1",
+                "if False:\n                    self.counter += 1",
             ),
         ),
         seeds=0,

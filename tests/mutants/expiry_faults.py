@@ -13,9 +13,9 @@ FAULTS = (
         "a client gets a lock that its holder has renewed",
         (
             Edit(
-                _EXPIRATIONS,
-                "if type(result) is Failed or",
-                "if type(result) is Failed or type(operation) is ExtendTtl or",
+                "zkv/core/shard/atomic_apply.py",
+                "overlay.add(RowChange(self._partition(operation.key), SAME_ROW, None, operation.ttl_ms))",
+                "pass",
             ),
         ),
         seeds=10,

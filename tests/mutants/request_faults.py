@@ -87,9 +87,9 @@ FAULTS = (
         "two conditional writes in one entry both find the version that they expect",
         (
             Edit(
-                "zkv/core/shard/row_writes.py",
-                "stored = changes[key] if key in changes else read(key)",
-                "stored = read(key)",
+                "zkv/core/shard/shard_rows.py",
+                "turn[engine_key] if engine_key in turn else self.engine.get(engine_key)",
+                "self.engine.get(engine_key)",
             ),
         ),
     ),

@@ -54,7 +54,7 @@ FAULTS = (
         (
             Edit(
                 _APPLY,
-                "        if type(results[0]) is Failed:  # then all are\n            return results\n",
+                "        if type(results[0]) is Failed:  # then all are\n            return results, []\n",
                 "",
             ),
         ),
@@ -120,8 +120,8 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/shard/state_machine.py",
-                "in writes:\n                self.counter += 1\n",
-                "in writes:\n",
+                "in held.writes:\n            self.counter += 1\n",
+                "in held.writes:\n",
             ),
         ),
         seeds=10,

@@ -2,7 +2,7 @@
 
 Each key begins with one letter for its kind and a fixed-width number, so the ranges of different kinds never overlap:
 
-    r + space(8) + partition key   a user's row: version (8 bytes), flags (1 byte, 0), value
+    r + space(8) + partition key   a user's row: version (8 bytes), flags (1 byte), value
     s + space(8) + client(16)      a session, in the space of the rows, so that a snapshot activates both at once.
                                    After a split, the new replica's sessions have their own space, because the two
                                    replicas share the space of the rows
@@ -19,7 +19,7 @@ Each key begins with one letter for its kind and a fixed-width number, so the ra
 """
 
 from collections.abc import Iterator
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 WriteBatch = dict[bytes, bytes | None]  # None: delete the key
 
@@ -27,6 +27,13 @@ SPACE_BYTES = 9  # length of the key prefix before the partition key or the clie
 VERSION_BYTES = 8  # of a user's row, big-endian
 ROW_HEADER_BYTES = 9  # version and flags
 TTL_BYTES = 8  # of a row in the reply to GetWithTtl
+
+# The flags of a row, at FLAGS_AT
+FLAGS_AT: Final = VERSION_BYTES
+HAS_EXPIRY: Final = 1  # an expiry time of TTL_BYTES follows the flags
+LARGE_HEADER: Final = 2  # the header of a large value
+LARGE_PIECE: Final = 4  # a piece of a large value
+_FLAG_BYTES: Final = [bytes([flags]) for flags in range(256)]
 
 
 class Row(NamedTuple):
@@ -36,9 +43,9 @@ class Row(NamedTuple):
     value: bytes
 
 
-def pack_row(version: int, value: bytes) -> bytes:
+def pack_row(version: int, value: bytes, flags: int = 0) -> bytes:
     """Encode a user's row, as it is stored and sent to clients."""
-    return version.to_bytes(VERSION_BYTES, "big") + b"\0" + value
+    return version.to_bytes(VERSION_BYTES, "big") + _FLAG_BYTES[flags] + value
 
 
 def unpack_row(stored: bytes) -> Row:

@@ -1,4 +1,4 @@
-"""Applies one write to one row."""
+"""Decides what one write does to one row."""
 
 from collections.abc import Callable
 
@@ -13,53 +13,44 @@ from zkv.core.shard.commands import (
     Put,
     Result,
 )
-from zkv.core.shard.key_layout import Row, WriteBatch, pack_row, unpack_row
+from zkv.core.shard.key_layout import VERSION_BYTES, Row, unpack_row
+from zkv.core.shard.shard_rows import KEEP_TTL, RowChange
 
-ReadRow = Callable[[bytes], bytes | None]
+ReadRow = Callable[[bytes], bytes | None]  # by partition key
+WriteOutcome = tuple[Result, RowChange | None]
 
 _INT64_MIN, _INT64_MAX = -(2**63), 2**63 - 1
 _INTEGER_BYTES_MAX = 20
 
 
-def apply_write(operation: Operation, version: int, key: bytes, changes: WriteBatch, read: ReadRow) -> Result:
-    """Apply the operation to the row with this engine key. A changed row gets `version`.
-
-    `read`: returns a row that is not in `changes`.
-    """
+def apply_write(operation: Operation, version: int, key: bytes, read: ReadRow) -> WriteOutcome:
+    """The result of the operation on the row with this partition key, and its change. A changed row gets `version`."""
     if type(operation) is Put:
-        changes[key] = pack_row(version, operation.value)
-        return version
-    stored = changes[key] if key in changes else read(key)
-    found = int.from_bytes(stored[:8], "big") if stored else 0
+        return version, RowChange(key, version, operation.value)
+    stored = read(key)
     if isinstance(operation, Increment):
-        outcome = incremented_row(stored, operation.by, version)
-        if isinstance(outcome, Failed):
-            return outcome
-        changes[key] = outcome[0]
-        return outcome[1]
+        return _increment(key, stored, operation.by, version)
+    found = int.from_bytes(stored[:VERSION_BYTES], "big") if stored else 0
     if isinstance(operation, Delete):
         if operation.version not in (-1, found):
-            return Failed(ConditionError.VERSION, found)
-        if stored:
-            changes[key] = None
-        return Deleted(stored is not None, version)
+            return Failed(ConditionError.VERSION, found), None
+        return Deleted(stored is not None, version), RowChange(key, version, None) if stored else None
     assert not isinstance(operation, Put)
     if operation.version != found:
-        return Failed(ConditionError.VERSION, found)
-    changes[key] = pack_row(version, operation.value)
-    return version
+        return Failed(ConditionError.VERSION, found), None
+    return version, RowChange(key, version, operation.value)
 
 
-def incremented_row(stored: bytes | None, by: int, version: int) -> tuple[bytes, Incremented] | Failed:
-    """The new row and the result. No row counts as 0."""
+def _increment(key: bytes, stored: bytes | None, by: int, version: int) -> WriteOutcome:
+    """No row counts as 0. A row keeps its TTL."""
     row = unpack_row(stored) if stored else Row(0, b"0")
     number = _parse_integer(row.value)
     if number is None:
-        return Failed(ConditionError.NOT_AN_INTEGER, row.version)
+        return Failed(ConditionError.NOT_AN_INTEGER, row.version), None
     total = number + by
     if not _INT64_MIN <= total <= _INT64_MAX:
-        return Failed(ConditionError.OVERFLOW, row.version)
-    return pack_row(version, b"%d" % total), Incremented(total, version)
+        return Failed(ConditionError.OVERFLOW, row.version), None
+    return Incremented(total, version), RowChange(key, version, b"%d" % total, KEEP_TTL if stored else 0)
 
 
 def _parse_integer(value: bytes) -> int | None:

@@ -5,6 +5,7 @@ It depends only on the entries and the rows, so it behaves the same on every rep
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import cast
 
 import msgspec
@@ -21,7 +22,6 @@ from zkv.core.shard.commands import (
     EFFECT_NONE,
     EFFECT_UNKNOWN,
     Evict,
-    Failed,
     Operation,
     Put,
     Reason,
@@ -33,16 +33,17 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.expiry.records import decode_advance, rebased
 from zkv.core.shard.groups import WritingGroup
-from zkv.core.shard.key_layout import KvReader, WriteBatch, pack_row, prefixed_key, session_key
+from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key, session_key
 from zkv.core.shard.merge import entries as merge
 from zkv.core.shard.merge.state import MergeResult, MergeStateMachine
 from zkv.core.shard.metadata import ShardMetadata
 from zkv.core.shard.recovery import counter_step
-from zkv.core.shard.row_writes import ReadRow, apply_write
+from zkv.core.shard.row_writes import ReadRow, WriteOutcome, apply_write
 from zkv.core.shard.sessions import Session, Sessions, stored_metadata, stored_sessions
+from zkv.core.shard.shard_rows import KEEP_TTL, ShardRows
 from zkv.core.shard.space_map import SpaceMap, read_rows
 from zkv.core.shard.transactions.locks import LOCKED, TransactionTable
-from zkv.core.shard.transactions.records import decode_resolve
+from zkv.core.shard.transactions.records import PreparedWrites, decode_resolve
 from zkv.core.shard.transactions.resolution import abort_undecided, must_wait
 from zkv.ids import ClientId, ReplicaId
 
@@ -75,7 +76,6 @@ class ShardStateMachine:
         state = records.decode_applied(applied) if applied else records.Applied(0, 0, 0, b"\0" * 6)
         self.replica = replica
         self.descriptor: ShardDescriptor = descriptor.descriptor
-        self.spaces = SpaceMap(descriptor.space, descriptor.more)
         self.session_space = descriptor.sessions or descriptor.space
         self._index, self._term = state.index, state.term
         self.counter = state.counter
@@ -87,10 +87,10 @@ class ShardStateMachine:
             descriptor.merging, lambda space: stored_sessions(space, rows), lambda space: stored_metadata(space, rows)
         )
         self.transactions = TransactionTable(self.metadata, partition)
-        self.expirations = Expirations(self.metadata, partition)
-        self.history = ChangeHistory(self.metadata, rows, partition, self.session_space, descriptor.older)
-        self.atomic = AtomicApplier(rows, partition, self._apply_operation, self.transactions, self.expirations)
-        self._rows = rows
+        self.expirations = Expirations(self.metadata)
+        self.history = ChangeHistory(self.metadata, rows, self.session_space, descriptor.older)
+        self.rows = ShardRows(rows, SpaceMap(descriptor.space, descriptor.more), self.expirations, self.history)
+        self.atomic = AtomicApplier(self.rows, partition, self._write, self.transactions, self.expirations)
         self._changed_sessions: dict[ClientId, Session] = {}
         self._record_changed = False
         self._older = descriptor.older  # as in the record
@@ -101,6 +101,11 @@ class ShardStateMachine:
     def applied(self) -> EntryId:
         """The last applied entry."""
         return EntryId(self._index, self._term)
+
+    @property
+    def spaces(self) -> SpaceMap:
+        """Where the rows are in the engine."""
+        return self.rows.spaces
 
     def apply(
         self, entry: Entry, changes: WriteBatch, groups: tuple[WritingGroup, ...] | None
@@ -176,8 +181,8 @@ class ShardStateMachine:
         partition_keys = [partition(key) for key in keys]
         if min(partition_keys) < self.descriptor.start or (end and max(partition_keys) >= end):
             return None
-        row_key = self.spaces.row_key
-        return read_rows(self._rows, [row_key(key) for key in partition_keys])
+        row_key = self.rows.spaces.row_key
+        return read_rows(self.rows.engine, [row_key(key) for key in partition_keys])
 
     def row_ranges(self) -> list[tuple[bytes, bytes]]:
         """[start, end) of the engine keys of this shard's rows, in order, one for each space."""
@@ -216,7 +221,7 @@ class ShardStateMachine:
             return
         right = split.right_of(self.descriptor, wanted)
         local_replica = split.local_child_replica(self.descriptor, wanted, self.replica)
-        self.spaces, right_spaces = self.spaces.split(wanted.at)
+        self.rows.spaces, right_spaces = self.spaces.split(wanted.at)
         self.history.store()
         self._split_result = split.SplitResult(
             right,
@@ -244,7 +249,7 @@ class ShardStateMachine:
             self.descriptor, copied = self.merging.settle(self.descriptor, merge.decode_finish_merge(entry.payload))
         if copied is None:
             return
-        self.spaces = self.spaces.extended(copied.at, copied.space)
+        self.rows.spaces = self.spaces.extended(copied.at, copied.space)
         changed, deleted = self.sessions.merge(copied.sessions, copied.floor)
         self._changed_sessions.update((client, self.sessions.get(client)) for client in changed)
         self._delete_sessions(deleted, changes)
@@ -261,10 +266,9 @@ class ShardStateMachine:
         """Delete the expired rows. A frozen shard ignores the entry, as in `_resolve`."""
         if self.merging.state.frozen is None:
             for key in self.expirations.advance(clock_ms, self.transactions.is_locked):
-                changes[self.spaces.row_key(key)] = None
                 if self.history.keep_ms:
                     self.counter += 1
-                    self.history.add(changes, self.counter, key, None)
+                self.rows.change(changes, key, self.counter, None)
             self._update_guard()
 
     def _resolve(self, payload: bytes, changes: WriteBatch) -> None:
@@ -274,21 +278,20 @@ class ShardStateMachine:
         entry = decode_resolve(payload)
         for transaction, is_committed in entry.outcomes:
             held = self.transactions.take(transaction)
-            writes, ttls = (held.writes, held.ttls) if held and is_committed else ((), ())
-            last = self.counter + len(writes)
-            for key, value in writes:
-                self.counter += 1
-                changes[self.spaces.row_key(key)] = None if value is None else pack_row(self.counter, value)
-                if self.history.keep_ms:
-                    self.history.add(changes, self.counter, key, value, last=last)
-            for key, ttl_ms in ttls:
-                self.expirations.start(key, ttl_ms)
+            if held is not None and is_committed:
+                self._apply_prepared(held, changes)
         for transaction in entry.aborted:
             if abort_undecided(self.transactions, self.sessions, transaction):
                 client = ClientId(transaction.client)
                 self._changed_sessions[client] = self.sessions.get(client)
         for transaction, participant in entry.released:
             self.transactions.release(transaction, participant)
+
+    def _apply_prepared(self, held: PreparedWrites, changes: WriteBatch) -> None:
+        ttls, last = dict(held.ttls), self.counter + len(held.writes)
+        for key, value in held.writes:
+            self.counter += 1
+            self.rows.change(changes, key, self.counter, value, ttls.get(key, KEEP_TTL), last=last)
 
     def _update_guard(self) -> None:
         """`is_guarded`: the shard is frozen, keeps changes, or has locks or TTLs. Otherwise requests need no check."""
@@ -331,9 +334,6 @@ class ShardStateMachine:
         assert type(group) is WriteGroup
         if first > session.highest:
             results = self._apply_all(group.operations, changes)
-            if self.is_guarded:
-                self.expirations.written(group.operations, results)
-                self.history.written(group.operations, results, changes)
             session.store(first, tuple(results))
             return results
         return self._apply_retry(group, session, changes)
@@ -350,10 +350,9 @@ class ShardStateMachine:
             if not self.is_guarded and not batch.is_part and has_only_puts(operations):
                 found = self._apply_all(cast(tuple[Put, ...], operations), changes)
             else:
-                found = self.atomic.apply(group.client, batch, self.spaces, changes)
-                if batch.commit_shard is None and type(found[0]) is not Failed:
-                    self.expirations.written(operations, found)
-                    self.history.written(operations, found, changes, last=self.counter)
+                found, written = self.atomic.apply(group.client, batch, changes)
+                for change in written:
+                    self.rows.change(changes, *change, last=self.counter)
                 self._update_guard()
             session.store(first, tuple(found))
             results += found
@@ -361,15 +360,15 @@ class ShardStateMachine:
 
     def _apply_all(self, operations: tuple[Operation, ...], changes: WriteBatch) -> list[Result]:
         """Apply operations that were never applied before. A put does not read the old row."""
-        row_key, partition = self.spaces.row_key, self.partition
+        change, partition = self.rows.change, self.partition
         results: list[Result] = []
         for operation in operations:
             if type(operation) is Put:
                 self.counter = version = self.counter + 1
-                changes[row_key(partition(operation.key))] = pack_row(version, operation.value)
+                change(changes, partition(operation.key), version, operation.value)
                 results.append(version)
             else:
-                results.append(self._apply_operation(operation, changes, self._rows.get))
+                results.append(self._apply_operation(operation, changes))
         return results
 
     def _apply_retry(self, group: WriteGroup, session: Session, changes: WriteBatch) -> list[Result]:
@@ -379,18 +378,23 @@ class ShardStateMachine:
         for sequence, operation in enumerate(group.operations, group.first):
             result = known.get(sequence)
             if result is None:
-                result = self._apply_operation(operation, changes, self._rows.get)
-                self.expirations.written((operation,), (result,))
-                self.history.written((operation,), (result,), changes)
+                result = self._apply_operation(operation, changes)
                 session.store(sequence, (result,))
             results.append(result)
         return results
 
-    def _apply_operation(self, operation: SingleWrite, changes: WriteBatch, read: ReadRow) -> Result:
+    def _apply_operation(self, operation: Operation, changes: WriteBatch) -> Result:
+        result, change = self._write(operation, partial(self.rows.get, changes))
+        if change is not None:
+            self.rows.change(changes, *change)
+        return result
+
+    def _write(self, operation: SingleWrite, read: ReadRow) -> WriteOutcome:
+        """Give the write the next version. The caller makes the change."""
         if isinstance(operation, RaiseVersion):
             self.counter = max(self.counter, operation.version)
-            return self.counter
+            return self.counter, None
         self.counter = version = self.counter + 1
         write = Put(appended_key(operation.key, version), operation.value) if type(operation) is Append else operation
         assert not isinstance(write, Append)
-        return apply_write(write, version, self.spaces.row_key(self.partition(write.key)), changes, read)
+        return apply_write(write, version, self.partition(write.key), read)

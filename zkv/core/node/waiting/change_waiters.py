@@ -60,7 +60,7 @@ class ChangeWaiters:
 
     def add(self, machine: ShardStateMachine, route: ReplyRoute, group: WaitForChange, deadline_ms: int) -> bool:
         """Wait for a change. False: a condition does not hold already, so the reply is due now."""
-        if not machine.atomic.holds(group.conditions, machine.spaces):
+        if not machine.atomic.holds(group.conditions):
             return False
         self._count = number = self._count + 1
         waiter = self._waiting[number] = Waiter(route, group, machine)

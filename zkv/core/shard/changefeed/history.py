@@ -6,13 +6,12 @@ Nothing here deletes stored changes. `zkv.core.node.changefeeds.history_cleaner`
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from heapq import merge
 
 from msgspec.structs import replace
 
 from zkv import limits
-from zkv.core.shard.atomic_batch import Append, AtomicOperation, IncrementWithTtl, PutWithTtl, appended_key
 from zkv.core.shard.changefeed.records import (
     RETENTION_RECORD,
     ChangeRetention,
@@ -23,7 +22,6 @@ from zkv.core.shard.changefeed.records import (
     pack_change,
     position_of,
 )
-from zkv.core.shard.commands import Delete, Deleted, Increment, Incremented, Put, PutIf, Result
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES, KvReader, WriteBatch, change_key, numbered_range
 from zkv.core.shard.metadata import ShardMetadata
 
@@ -39,19 +37,11 @@ class ChangeHistory:
     `space` gets the new changes. `older`: spaces with changes from before a split or a merge.
     """
 
-    def __init__(
-        self,
-        metadata: ShardMetadata,
-        rows: KvReader,
-        partition: Callable[[bytes], bytes],
-        space: int,
-        older: Older,
-    ) -> None:
+    def __init__(self, metadata: ShardMetadata, rows: KvReader, space: int, older: Older) -> None:
         self.space = space
         self.older = older
         self._metadata = metadata
         self._rows = rows
-        self._partition = partition
         self._prefix = change_key(space, b"")
         # The latest changes, so that a changefeed without backlog does not scan the engine in each turn.
         self._recent: list[tuple[bytes, bytes]] = []
@@ -78,30 +68,8 @@ class ChangeHistory:
 
     # Writing ---------------------------------------------------------------------------------------------------------
 
-    def written(
-        self, operations: Iterable[AtomicOperation], results: Iterable[Result], changes: WriteBatch, *, last: int = 0
-    ) -> None:
-        """These operations were applied. `last`: the highest version of their atomic batch."""
-        if not self.keep_ms:
-            return
-        for operation, result in zip(operations, results, strict=True):
-            if type(operation) is Put and type(result) is int:  # the usual case, for speed
-                self.add(changes, result, self._partition(operation.key), operation.value, last=last)
-                continue
-            match operation, result:
-                case ((Put() | PutIf() | PutWithTtl()), int()):
-                    self.add(changes, result, self._partition(operation.key), operation.value, last=last)
-                case Append(), int():
-                    self.add(changes, result, appended_key(operation.key, result), operation.value, last=last)
-                case IncrementWithTtl(), int():
-                    self.add(changes, result, self._partition(operation.key), b"%d" % operation.by, last=last)
-                case ((Increment() | IncrementWithTtl()), Incremented()):
-                    self.add(changes, result.version, self._partition(operation.key), b"%d" % result.value, last=last)
-                case Delete(), Deleted(existed=True):
-                    self.add(changes, result.version, self._partition(operation.key), None, last=last)
-
     def add(self, changes: WriteBatch, version: int, key: bytes, value: bytes | None, *, last: int = 0) -> None:
-        """Keep one change. `value` None: the row was deleted. `last`: see `written`."""
+        """Keep one change. `value` None: the row was deleted. `last`: the highest version of its atomic batch."""
         stored = pack_change(value, last - version if last > version else 0)
         engine_key = self._prefix + version.to_bytes(VERSION_BYTES, "big") + key
         changes[engine_key] = stored

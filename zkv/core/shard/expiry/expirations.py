@@ -1,25 +1,12 @@
 """The shard clock and the expiry times of rows. They follow from the log, so they are the same on every replica."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 
-from zkv.core.shard.atomic_batch import (
-    Append,
-    AtomicOperation,
-    CheckRange,
-    CheckVersion,
-    ExtendTtl,
-    IncrementWithTtl,
-    PutWithTtl,
-    RaiseVersion,
-    ReleaseLocks,
-)
-from zkv.core.shard.commands import Failed, Increment, Put, Result
 from zkv.core.shard.expiry.records import CLOCK_RECORD, decode_ms, encode_ms, expirations_of, expiry_key
 from zkv.core.shard.metadata import ShardMetadata
 
 DELETED_ROWS_MAX = 1_000
-_KEEPS_TTL = (CheckVersion, CheckRange, Increment, Append, RaiseVersion, ReleaseLocks)  # these remove no TTL
 _STALE_MIN = 1_000  # outdated places of the heap that are kept
 
 
@@ -29,9 +16,8 @@ class Expirations:
     A row with a TTL is an ordinary row until AdvanceClock deletes it. So no read and no condition looks at the clock.
     """
 
-    def __init__(self, metadata: ShardMetadata, partition: Callable[[bytes], bytes]) -> None:
+    def __init__(self, metadata: ShardMetadata) -> None:
         self._metadata = metadata
-        self._partition = partition
         self.load()
 
     def load(self) -> None:
@@ -39,21 +25,6 @@ class Expirations:
         self.clock_ms = decode_ms(self._metadata.get(CLOCK_RECORD))
         self.by_key = expirations_of(self._metadata.records())
         self._build_heap()
-
-    def written(self, operations: Iterable[AtomicOperation], results: Iterable[Result]) -> None:
-        """These operations were applied, in this order. A put or a deletion removes the TTL; an increment keeps it."""
-        for operation, result in zip(operations, results, strict=True):
-            if type(operation) is Put and not self.by_key:
-                continue
-            if type(result) is Failed or isinstance(operation, _KEEPS_TTL):
-                continue
-            if isinstance(operation, PutWithTtl | ExtendTtl):
-                self.start(self._partition(operation.key), operation.ttl_ms)
-            elif isinstance(operation, IncrementWithTtl):
-                if type(result) is int:  # it has created the row
-                    self.start(self._partition(operation.key), operation.ttl_ms)
-            elif self.by_key:
-                self.remove(self._partition(operation.key))
 
     def remove(self, partition_key: bytes) -> None:
         """Remove the TTL of the row."""

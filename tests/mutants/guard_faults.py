@@ -53,7 +53,7 @@ FAULTS = (
         "change judged by the present name",
         "45",
         "a rename lets a user read the earlier changes of a collection",
-        Edit(_STORE + "change_streams/stream.py", "if change.version < end)", "if change.version < 0)"),
+        Edit(_STORE + "change_streams/names.py", "if span.start <= version < span.end)", "if version < span.end)"),
         _TEST_OPENING,
     ),
     _fault(

@@ -16,6 +16,7 @@ from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, enc
 from zkv.core.client.request import READ, SCAN, KeyRequest
 from zkv.core.shard.changefeed.records import position_after, position_of
 from zkv.documents.errors import Code
+from zkv.documents.store import catalogue
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, parse_token
 from zkv.documents.store.collection import decode_name_row
 from zkv.documents.store.keys import CATALOGUE_NAMES, name_key
@@ -135,6 +136,68 @@ def test_a_rename_does_not_open_earlier_changes(secured: Secured, is_sharded: bo
     events = secured.ok("browser", resumed(token_of(opened), 1))["cursor"]["firstBatch"]
     inserted = [event["documentKey"]["_id"][:6] for event in events if event["operationType"] == "insert"]
     assert inserted == [*["shop.b"] * 3, *["shop.c"] * 3, "shop.d"]
+
+
+def as_release_0_2(secured: Secured, command: Document) -> None:
+    """That release writes no rows with the name of a collection."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(catalogue, "name_rows", lambda *_, **__: [])
+        secured.ok("admin", command)
+
+
+def rename(source: str, target: str) -> Document:
+    return {"renameCollection": source, "to": target, "$db": "admin"}
+
+
+def inserted_ids(reply: Document) -> list[Any]:
+    return [event["documentKey"]["_id"] for event in reply["cursor"]["firstBatch"] if "documentKey" in event]
+
+
+@pytest.mark.parametrize("old_renames", [{0}, {1}, {2}, {0, 1}, {1, 2}, {0, 1, 2}])
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_rename_by_release_0_2_does_not_open_earlier_changes(
+    secured: Secured, old_renames: set[int], is_dropped: bool
+) -> None:
+    opened = secured.ok("browser", pipeline({"$changeStream": {}}, on=1))
+    for number, (name, following) in enumerate(pairwise(["crm.a", "shop.b", "crm.b", "shop.b"])):
+        secured.insert(name, {"_id": f"{name} {number}"})
+        if number in old_renames:
+            as_release_0_2(secured, rename(name, following))
+        else:
+            secured.ok("admin", rename(name, following))
+    secured.insert("shop.b", {"_id": "shop.b 3"})
+    if is_dropped:
+        as_release_0_2(secured, {"drop": "b"})
+    assert inserted_ids(secured.ok("browser", resumed(token_of(opened), 1))) == ["shop.b 1", "shop.b 3"]
+
+
+def test_a_stream_ends_at_a_change_whose_name_is_not_proven(secured: Secured) -> None:
+    """Only the first bucket of a sharded collection has the record of a rename."""
+    secured.ok("admin", {"shardCollection": "crm.a", "key": {"_id": "hashed"}, "$db": "admin"})
+    opened = secured.ok("browser", pipeline({"$changeStream": {}}, on=1))
+    secured.insert("crm.a", *({"_id": number, "text": SECRET} for number in range(20)))
+    as_release_0_2(secured, rename("crm.a", "shop.a"))
+    reply = secured.run("browser", resumed(token_of(opened), 1))
+    assert SECRET not in str(reply)
+    assert reply["code"] == Code.ChangeStreamHistoryLost
+
+
+@pytest.mark.parametrize(("is_sharded", "is_old"), [(False, False), (False, True), (True, False)])
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_stream_is_resumed_before_other_changes_of_its_collection(
+    secured: Secured, is_sharded: bool, is_old: bool, is_dropped: bool
+) -> None:
+    if is_sharded:
+        secured.ok("admin", {"shardCollection": "shop.people", "key": {"_id": "hashed"}, "$db": "admin"})
+    opened = secured.ok("reader", WATCH)
+    index = {"createIndexes": "people", "indexes": [{"key": {"a": 1}, "name": "a"}]}
+    for number, command in enumerate([index, {"drop": "people"} if is_dropped else {"ping": 1}]):
+        secured.insert("shop.people", *({"_id": 5 * number + one} for one in range(5)))
+        if is_old:
+            as_release_0_2(secured, command)
+        else:
+            secured.ok("admin", command)
+    assert sorted(inserted_ids(secured.ok("reader", resumed(token_of(opened))))) == list(range(10))
 
 
 def test_a_cursor_needs_the_rights_to_all_its_collections_again(secured: Secured) -> None:

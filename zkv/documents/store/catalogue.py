@@ -14,7 +14,7 @@ right. Each write needs `find_to_write`, or a method here that changes the colle
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final, cast
+from typing import Any, Final, NamedTuple, cast
 
 from zkv.core.access.rules import Right
 from zkv.core.client.scan import ScanRow
@@ -64,6 +64,14 @@ _DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
 
 
 Requirement = Callable[[Collection | None], None]  # raises DocumentError if the collection is not as a command needs it
+
+
+class NameSpan(NamedTuple):
+    """The name of a collection at the versions [start, end) of one of its buckets."""
+
+    start: int
+    end: int
+    name: Namespace
 
 
 class Catalogue:
@@ -186,7 +194,7 @@ class Catalogue:
                 *_removal(collection),
                 *index_rows(sharded),
             ]
-            if (yield from self._change(namespace, operations)):
+            if (yield from self._change(collection, operations)):
                 return True
 
     def drop(self, namespace: Namespace) -> Steps[Collection | None]:
@@ -200,7 +208,7 @@ class Catalogue:
         """Drop the collection as it was read. See `change_indexes`."""
         # The versions of the index rows show that the collection still has this name.
         operations = [Delete(name_key(*collection.namespace)), *_removal(collection), *also]
-        return (yield from self._change(collection.namespace, operations))
+        return (yield from self._change(collection, operations))
 
     def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:
         """Give the collection another name. `replaces`: a collection that has the name is dropped and returned."""
@@ -221,13 +229,12 @@ class Catalogue:
                 Delete(name_key(*source), collection.name_versions[-1]),
                 PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
                 *_loss_of_name(collection),
-                *_earlier_name_rows(collection),
                 # The new versions show other clients that the collection has another name.
                 *index_rows(collection),
                 Put(collection.prefixes[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
                 *(_removal(other) if other is not None else ()),
             ]
-            if (yield from self._change(source, operations)):
+            if (yield from self._change(collection, operations, renames=True)):
                 self.forget(target)
                 return other
 
@@ -241,7 +248,7 @@ class Catalogue:
     ) -> Steps[bool]:
         """Store other indexes. The result is False if they were changed meanwhile: read the collection again."""
         changed = collection._replace(indexes=tuple(indexes), next_index=next_index or collection.next_index)
-        return (yield from self._change(collection.namespace, [*index_rows(changed), *also]))
+        return (yield from self._change(collection, [*index_rows(changed), *also]))
 
     def change_options(
         self, collection: Collection, changes: Mapping[str, Any], indexes: Sequence[Index]
@@ -266,7 +273,7 @@ class Catalogue:
         # In this order, a collection that is dropped in between is in both lists.
         found = {one.id: one.namespace for one in (yield from _listed(CATALOGUE_NAMES))}
         for key, _, value in (yield from rows_with_prefix(CATALOGUE_DROPPED)):
-            found[key.removeprefix(CATALOGUE_DROPPED)] = Namespace(*value.decode().split("\0"))
+            found[key.removeprefix(CATALOGUE_DROPPED)] = _name_in(value)
         return found
 
     def write(self, operations: Sequence[AtomicOperation]) -> Steps[bool]:
@@ -281,11 +288,14 @@ class Catalogue:
         put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
         return (yield from self.write([put, *index_rows(collection)]))
 
-    def _change(self, namespace: Namespace, operations: Sequence[AtomicOperation]) -> Steps[bool]:
-        """Write a change of the collection. The result: whether its conditions held."""
+    def _change(
+        self, collection: Collection, operations: Sequence[AtomicOperation], *, renames: bool = False
+    ) -> Steps[bool]:
+        """Write a change of the collection and of all its index rows. The result: whether its conditions held."""
+        namespace = collection.namespace
         self.authority.require(Right.WRITE, namespace)
         try:
-            outcome: requests.Outcome = yield requests.write(operations)
+            outcome: requests.Outcome = yield requests.write([*operations, *name_rows(collection, renames=renames)])
         except NoSuchTable:
             return False
         finally:
@@ -374,9 +384,9 @@ def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
     return [PutWithTtl(former_key(*collection.namespace), encode_former(collection), SESSION_TTL_MS)]
 
 
-def _earlier_name_rows(collection: Collection) -> list[AtomicOperation]:
-    """Tell change streams which changes of each bucket were made under this name."""
-    if is_temporary(collection.namespace):
+def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOperation]:
+    """For a write of the index rows: the proof of the name since their last version, for change streams."""
+    if is_temporary(collection.namespace) or not (renames or collection.is_sharded):
         return []
     name = "\0".join(collection.namespace).encode()
     return [
@@ -385,10 +395,20 @@ def _earlier_name_rows(collection: Collection) -> list[AtomicOperation]:
     ]
 
 
-def earlier_names(bucket: bytes) -> Steps[list[tuple[int, Namespace]]]:
-    """The names that the collection of this bucket has had, each with the version of its end, the oldest first."""
+def earlier_names(bucket: bytes) -> Steps[list[NameSpan]]:
+    """What `name_rows` has stored in this bucket."""
     rows = yield from rows_with_prefix(bucket + RENAMED)
-    return sorted((version, Namespace(*value.decode().split("\0"))) for _, version, value in rows)
+    return [NameSpan(int.from_bytes(key[-8:], "big"), version, _name_in(value)) for key, version, value in rows]
+
+
+def dropped_name(collection_id: bytes) -> Steps[Namespace | None]:
+    """The last name of a collection that was dropped lately."""
+    row = yield from _read_row(CATALOGUE_DROPPED + collection_id)
+    return _name_in(row.value) if row is not None else None
+
+
+def _name_in(value: bytes) -> Namespace:
+    return Namespace(*value.decode().split("\0"))
 
 
 def read_rows(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:

@@ -10,7 +10,7 @@ are in one shard, and an atomic batch on them costs one log entry:
     ID [BUCKET] / i INDEX VALUES ENCODED_ID    an entry of an index; the value is the length of VALUES
     ID [BUCKET] / n                        the number of documents
     ID [BUCKET] / o NAME PLACE             a piece of a large document
-    ID [BUCKET] / r VERSION                the name of the collection before the version of this row; it expires
+    ID [BUCKET] / r VERSION                the name of the collection from VERSION to that of this row; it expires
     ID [BUCKET] / s SESSION                the answers of a client session to its last retryable write
     ID [BUCKET] / s SESSION / PLACE        earlier answers to the same write, if it has many
     ID [BUCKET] / u INDEX VALUES           an entry of a unique index; the value is the encoded `_id`

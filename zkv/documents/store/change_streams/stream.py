@@ -18,14 +18,14 @@ from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.authority import ALL_DOCUMENTS
 from zkv.documents.store.bson_codec import Document, decode, encode_result
-from zkv.documents.store.catalogue import earlier_names
+from zkv.documents.store.change_streams.names import ProvenNames
 from zkv.documents.store.change_streams.options import Scope, StreamOptions
 from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.records import DROP_DATABASE, RENAME, SHARD, UPDATE
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.row_events import DROP, Event, RowEvents
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.keys import KEEP_CHANGES_S, SLASH, TABLE, group_of
+from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.keys import KEEP_CHANGES_S, TABLE
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.large_documents import complete_content
 from zkv.documents.store.requests import Steps
@@ -61,8 +61,8 @@ class ChangeStream:
         self._ready_bytes = 0
         self._is_ended = False
         self._events = 0
-        self._readable: set[bytes] = set()  # the collections whose names were checked after the last changes arrived
-        self._earlier: dict[bytes, list[tuple[int, Namespace]]] = {}  # by bucket, read after that check
+        self._readable: dict[bytes, Collection | None] = {}  # as they were read after the last changes arrived
+        self._proven = ProvenNames()
         self._run: Chain = options.stages(Context({}, variables_of(state.environment())))
 
     @property
@@ -77,7 +77,10 @@ class ChangeStream:
             left_ms = until_ms - self._state.environment().now_ms
             if not self._changes and (self._ready or left_ms <= 0):
                 break
-            yield from self._read(left_ms / 1_000)
+            try:
+                yield from self._read(left_ms / 1_000)
+            except HistoryGone as error:
+                raise _history_lost(f"the resume point may no longer be kept: {error.what}") from error
         batch: list[bytes] = []
         size = 0
         while self._ready and len(batch) < count:
@@ -92,15 +95,11 @@ class ChangeStream:
     def _read(self, timeout_s: float) -> Steps[None]:
         """Add the events of some changes. If there are none, wait for the next ones."""
         if not self._changes:
-            try:
-                batch: ChangeBatch = yield TimeLimited(self._feed.next_request(), timeout_s)
-            except HistoryGone as error:
-                what = "Resume of change stream was not possible, as the resume point may no longer be kept"
-                raise DocumentError(f"{what}: {error.what}", Code.ChangeStreamHistoryLost, details=_FINAL) from error
+            batch: ChangeBatch = yield TimeLimited(self._feed.next_request(), timeout_s)
             self._changes.extend(batch.changes)
             self._behind = batch.cursor
             self._readable.clear()
-            self._earlier.clear()
+            self._proven.begin_batch()
         for _ in range(min(limits.CHANGES_AT_ONCE, len(self._changes))):
             yield from self._add_change(self._changes.popleft())
         if self._changes:
@@ -149,22 +148,24 @@ class ChangeStream:
         return token if self._reads_all else token.without_keys()
 
     def _permits(self, event: Event, change: Change) -> Steps[bool]:
-        """Whether the user may read the name that the collection had at the change. Raises AccessDeniedError.
+        """Whether the user may read the name that the collection had at the change.
+
+        Raises AccessDeniedError if it may not read the present one, and DocumentError if that name is not proven.
 
         The name that the stream knows is a hint: a token can make it begin before a rename, or skip its event.
         """
         if not event.key or self._reads_all:
             return True
+        namespace = self._names[event.collection]
         if event.collection not in self._readable:
-            namespace = self._names[event.collection]
-            if not (yield from _is_readable(self._state, event.collection, namespace)):
+            is_readable, present = yield from _present(self._state, event.collection, namespace)
+            if not is_readable:
                 raise AccessDeniedError(f"the collection {namespace} was renamed to a name that the user may not read")
-            self._readable.add(event.collection)
-        bucket = group_of(event.key) + SLASH
-        if bucket not in self._earlier:
-            self._earlier[bucket] = yield from earlier_names(bucket)
-        name = next((name for end, name in self._earlier[bucket] if change.version < end), None)
-        return name is None or self._state.catalogue.authority.may(Right.READ, name)
+            self._readable[event.collection] = present
+        name = yield from self._proven.at(change, self._readable[event.collection])
+        if name is None:
+            raise _history_lost(f"it is not known which name {namespace} had at a change: open a new change stream")
+        return self._state.catalogue.authority.may(Right.READ, name)
 
     def _name(self, collection: bytes) -> Steps[Namespace]:
         if collection not in self._names:
@@ -230,7 +231,7 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
         start = ResumeToken((yield from _begin(state, feed)), prefix, str(scope))
     else:
         is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
-        if is_limited and not (yield from _is_readable(state, start.prefix, scope.namespace)):
+        if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
         feed = Changefeed(TABLE, prefix=start.prefix, keep_s=KEEP_CHANGES_S, after=start.cursor)
     if start.prefix:
@@ -238,13 +239,20 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
     return ChangeStream(state, options, feed, start, names)
 
 
-def _is_readable(state: StoreState, collection: bytes, likely: Namespace) -> Steps[bool]:
-    """Whether the user may read the collection with this id by its present name, or its last one."""
+def _history_lost(reason: str) -> DocumentError:
+    what = f"Resume of change stream was not possible, as {reason}"
+    return DocumentError(what, Code.ChangeStreamHistoryLost, details=_FINAL)
+
+
+def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[tuple[bool, Collection | None]]:
+    """Whether the user may read the collection with this id by its present or last name, and its state, if found."""
     found = yield from state.catalogue.current(likely)
-    if found is not None and found.id == collection:
-        return True
-    namespace = (yield from state.catalogue.all_ids()).get(collection)
-    return namespace is not None and state.catalogue.authority.may(Right.READ, namespace)
+    if found is None or found.id != collection:
+        namespace = (yield from state.catalogue.all_ids()).get(collection)
+        if namespace is None or not state.catalogue.authority.may(Right.READ, namespace):
+            return False, None
+        found = yield from state.catalogue.current(namespace)
+    return True, found if found is not None and found.id == collection else None
 
 
 def _prefix(state: StoreState, scope: Scope) -> Steps[bytes]:

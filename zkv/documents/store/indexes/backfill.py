@@ -14,7 +14,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import DocumentError
 from zkv.documents.store import limits, requests
-from zkv.documents.store.catalogue import check, incomplete, index_rows
+from zkv.documents.store.catalogue import check, incomplete, index_rows, name_rows
 from zkv.documents.store.collection import Collection, Index
 from zkv.documents.store.indexes.entries import entries_of
 from zkv.documents.store.keys import BUILD, COUNT, DOCUMENT, INDEX_NUMBER_BYTES, index_number_bytes
@@ -105,7 +105,8 @@ class Backfill:
 
     def _add_before_writers(self, stored: Stored) -> Steps[None]:
         """Add a document that changes all the time. A new version of the index row delays its writers."""
-        outcome = yield requests.write([index_rows(self.collection)[self._bucket]])
+        name = name_rows(self.collection)[self._bucket : self._bucket + 1]
+        outcome = yield requests.write([index_rows(self.collection)[self._bucket], *name])
         if outcome.failed is not None:
             raise ChangedCollection
         versions = list(self.collection.versions)

@@ -1,0 +1,99 @@
+"""Proves under which name of its collection a change was made.
+
+Each rename, also one of release 0.2.0, gives the index row of each bucket a new version. So the name is the same
+between two versions of that row. These prove which one it was:
+
+- After the last version, it is the present name.
+- A rename, and each change of a sharded collection, leaves a row with the name since the version before.
+- Otherwise the later changes of the bucket show it: they reach a rename, a drop, or a span with a proven name.
+  Only the first bucket records renames, so in the others this does not pass a version of the index row.
+"""
+
+from typing import Final
+
+from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
+from zkv.core.client.steps import TimeLimited
+from zkv.documents.store.catalogue import NameSpan, dropped_name, earlier_names, is_temporary
+from zkv.documents.store.change_streams.records import RENAME, descriptions
+from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.keys import (
+    COLLECTION_ID_BYTES,
+    DESCRIPTION,
+    INDEXES,
+    KEEP_CHANGES_S,
+    SLASH,
+    TABLE,
+    group_of,
+)
+from zkv.documents.store.requests import Steps
+
+_NO_END: Final = 2**64
+_SEARCH_S: Final = 10.0  # without progress
+
+
+class ProvenNames:
+    """The names of collections at the changes of one stream."""
+
+    def __init__(self) -> None:
+        self._stored: dict[bytes, list[NameSpan]] = {}  # by bucket
+        self._searched: dict[bytes, NameSpan] = {}  # by bucket, the last one
+
+    def begin_batch(self) -> None:
+        """Newer changes have arrived: what was read before does not prove their names."""
+        self._stored.clear()
+
+    def at(self, change: Change, present: Collection | None) -> Steps[Namespace | None]:
+        """The name at this change of a document; None: there is no proof. Raises HistoryGone.
+
+        `present`: the collection as it was read after the change had arrived; None: it was not found.
+        """
+        bucket = group_of(change.key) + SLASH
+        spans = []
+        if present is not None and bucket in present.prefixes:
+            spans.append(NameSpan(present.versions[present.prefixes.index(bucket)], _NO_END, present.namespace))
+        if bucket in self._searched:
+            spans.append(self._searched[bucket])
+        found = _span_at(spans, change.version)
+        if found is None:
+            if bucket not in self._stored:
+                self._stored[bucket] = yield from earlier_names(bucket)
+            spans += self._stored[bucket]
+            found = _span_at(spans, change.version)
+        if found is None and (found := (yield from _search(change, bucket, spans))) is not None:
+            self._searched[bucket] = found
+        return found.name if found is not None else None
+
+
+def _span_at(spans: list[NameSpan], version: int) -> NameSpan | None:
+    return next((span for span in spans if span.start <= version < span.end), None)
+
+
+def _search(change: Change, bucket: bytes, spans: list[NameSpan]) -> Steps[NameSpan | None]:
+    """Read the later changes of the bucket until they show the name at this one."""
+    collection, cursor = bucket[:COLLECTION_ID_BYTES], change.cursor
+    records_renames = bucket in (collection + SLASH, collection + b"0" + SLASH)
+    feed = Changefeed(TABLE, prefix=bucket, keep_s=KEEP_CHANGES_S, after=cursor)
+    while True:
+        batch: ChangeBatch = yield TimeLimited(feed.next_request(), _SEARCH_S)
+        if not batch.changes and batch.cursor == cursor:
+            return None
+        cursor = batch.cursor
+        for later in batch.changes:
+            if later.key == bucket + DESCRIPTION and (name := _renamed_from(later.value or b"")) is not None:
+                return NameSpan(change.version, later.version, name)
+            if later.key == bucket + INDEXES and later.value is None:
+                name = yield from dropped_name(collection)
+                return NameSpan(change.version, later.version, name) if name is not None else None
+            if later.key == bucket + INDEXES and not records_renames:
+                return None
+        # A batch has all rows of a write, so no record of a rename is still to come for the index rows in it.
+        if batch.changes and (reached := _span_at(spans, batch.changes[-1].version)) is not None:
+            return NameSpan(change.version, batch.changes[-1].version, reached.name)
+
+
+def _renamed_from(value: bytes) -> Namespace | None:
+    """The name before the rename that the row describes. The results of `$out` count as its target."""
+    for one, _ in descriptions(value):
+        if one["type"] == RENAME:
+            return Namespace(**one["to" if is_temporary(Namespace(**one["ns"])) else "ns"])
+    return None

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zkv.core.protocol.connection_string import Credentials, Target, parse_target
+from zkv.core.protocol.connection_string import Credentials, Target, parse_target, without_passwords
 from zkv.errors import InvalidRequest
 
 
@@ -34,3 +34,18 @@ def test_an_invalid_one_is_refused_without_the_password(text: str) -> None:
 
 def test_the_password_does_not_get_into_logs() -> None:
     assert "secret" not in repr(parse_target("zkv://ann:secret@h:1"))
+
+
+@pytest.mark.parametrize(
+    ("given", "shown"),
+    [
+        ("zkv://ann:secret@h:1", "zkv://ann:...@h:1"),
+        ("zkv://ann:secret", "zkv://ann:..."),
+        ("zkv://ann:12 se,cret/", "zkv://ann:..."),
+        ("zkv://h:7400,g:7400/?keys=k", "zkv://h:7400,g:7400/?keys=k"),
+        ("zkv://[::1]:7400", "zkv://[::1]:7400"),
+    ],
+)
+@pytest.mark.parametrize("form", ["no such command '{}'", "extra argument ({})", "no table {}"])
+def test_message_hides_the_password(given, shown, form):
+    assert without_passwords(form.format(given), [given]) == form.format(shown)

@@ -10,6 +10,7 @@ from zkv.errors import InvalidRequest
 SCHEME: Final = "zkv://"
 FORM: Final = "zkv://USER:PASSWORD@HOST:PORT,HOST:PORT/?keys=FILE"
 _PASSWORD: Final = re.compile(r"(?:[A-Za-z]+://|\A)[^:]*:(?!//)(.+)@", re.DOTALL)
+_PASSWORD_WITHOUT_HOST: Final = re.compile(r"[A-Za-z]+://[^:/\[]*:(?!\d+(?:[,/?]|\Z))([^@]+)\Z")
 
 
 class Credentials(NamedTuple):
@@ -48,8 +49,8 @@ def parse_target(text: str) -> Target:
 
 def without_passwords(text: str, given: Iterable[str]) -> str:
     """A message without the passwords of these connection strings. It can quote parts of them between commas."""
-    for found in filter(None, map(_PASSWORD.search, given)):
+    for found in filter(None, (_PASSWORD.search(one) or _PASSWORD_WITHOUT_HOST.search(one) for one in given)):
         parts = sorted([found[1], *filter(None, found[1].split(","))], key=len, reverse=True)
         quoted = "|".join([re.escape(one) for part in parts for one in (part, repr(part)[1:-1])])
-        text = re.sub(rf"(?<=[:,'\"])(?:{quoted})(?=[@,'\"])", "...", text)
+        text = re.sub(rf"(?<=[:,'\"])(?:{quoted})(?=[@,'\") ]|\Z)", "...", text)
     return text

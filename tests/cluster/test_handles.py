@@ -118,6 +118,7 @@ async def test_table_in_a_transaction(client: Any, table: str) -> None:
         within = numbers.within(txn)
         within.check("d/c", version=0)
         within.put("d/c", await done(within.get("d/a")) + await done(within.get("d/x", 10)))
+        assert (within.version_read("d/a") > 0, within.version_read("d/x")) == (True, 0)
         within.increment("d/a", 5)
         within.delete("d/b")
         appended = within.append("d/log/", 9)
@@ -183,6 +184,42 @@ async def test_job_and_its_effects_are_one_transaction(client: Any, table: str) 
     with pytest.raises(zkv.LeaseLost):
         await done(txn.commit())
     assert await done(client.get(f"{table}/effects")) == b"1"
+
+
+@with_both_clients
+async def test_block_of_a_job_is_refused_inside_a_transaction(client: Any, table: str) -> None:
+    queue = client.queue("inside", table=table)
+    await done(queue.put(1))
+    job = await done(queue.claim())
+
+    async def fail_halfway() -> None:
+        async with block(client.transaction()) as txn, block(job):
+            txn.put(f"{table}/partial", "written")
+            raise OSError("no route")
+
+    with pytest.raises(zkv.InvalidRequest, match="begin the transaction inside"):
+        await fail_halfway()
+    assert await done(client.get(f"{table}/partial")) is None
+    async with block(job):
+        pass
+    assert await done(queue.counts()) == (0, 0, 0, 0)
+
+
+@with_both_clients
+async def test_exception_after_the_commit_leaves_the_job_acknowledged(client: Any, table: str) -> None:
+    queue = client.queue("late", table=table)
+    await done(queue.put(1))
+    async with block(await done(queue.claim())) as job:
+        async with block(client.transaction()) as txn:
+            await done(job.ack(txn))
+        raise OSError("no route")
+    assert (job._job.failure, await done(queue.counts())) == (None, (0, 0, 0, 0))
+
+
+@with_both_clients
+async def test_wait_refuses_a_version_for_a_prefix(client: Any, table: str) -> None:
+    with pytest.raises(zkv.InvalidRequest, match="a prefix has no version"):
+        await done(client.wait(prefix="w/", version=1, table=table, timeout_s=0.01))
 
 
 @pytest.mark.release

@@ -1,10 +1,12 @@
 """Work queues of the asyncio client. The rules are in `zkv.core.client.queues`."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from types import TracebackType
 from typing import Generic, Self, TypeVar
 
 from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.open_blocks import require_no_transaction
 from zkv.client.queues import Job, JobAttributes, Queue, buffer_of, log_outage
 from zkv.client.renewal import AsyncRenewed
 from zkv.client.runners import AsyncAsk, run_async
@@ -44,6 +46,7 @@ class AsyncJob(JobAttributes[T], AsyncRenewed):
         await run_async(self._ask, self._job.release())
 
     async def __aenter__(self) -> Self:
+        require_no_transaction(asyncio.current_task())
         self._begin_renewal()
         return self
 

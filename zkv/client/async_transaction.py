@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Self, TypeVar
 
 from zkv.client import guards
+from zkv.client.open_blocks import TransactionBlock
 from zkv.client.runners import AsyncAsk, run_async
 from zkv.client.transaction import Transaction, attempts_of
 from zkv.client.twins import twin_of
@@ -27,6 +28,7 @@ class AsyncTransaction(TransactionWrites):
         super().__init__()
         self._ask = guards.in_this_process(ask)
         self._timeout_s = timeout_s
+        self._blocks: list[TransactionBlock] = []
 
     async def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
         return await run_async(self._ask, self._buffer.get(table, key, check=check), self._timeout_s)
@@ -53,11 +55,14 @@ class AsyncTransaction(TransactionWrites):
         return await run_async(self._ask, self._buffer.has_conflict(), self._timeout_s)
 
     async def __aenter__(self) -> Self:
+        self._blocks.append(TransactionBlock(asyncio.current_task()))
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if self._blocks:
+            self._blocks.pop().close()
         await run_async(self._ask, self._buffer.leave(error), self._timeout_s)
 
 

@@ -240,7 +240,7 @@ class Collection(CollectionAttributes[Ask]):
 
 
 class DocumentCursor:
-    """Iterates over documents, which it reads in batches. After an error, each later use raises the error again."""
+    """Iterates over documents, which it reads in batches. After a failed batch, each later use raises the error."""
 
     def __init__(self, scope: Scope[Ask], reader: CursorReader) -> None:
         self._scope = scope.in_this_process()

@@ -3,9 +3,11 @@
 import logging
 from collections.abc import Iterator
 from functools import cached_property
+from threading import get_ident
 from types import TracebackType
 from typing import Final, Generic, Self, TypedDict, TypeVar
 
+from zkv.client.open_blocks import require_no_transaction
 from zkv.client.renewal import Renewed
 from zkv.client.runners import Ask, run
 from zkv.client.transaction import Transaction
@@ -80,6 +82,7 @@ class Job(JobAttributes[T], Renewed):
     `with job:` renews the lease while the block runs, and acknowledges the job at its end. After an exception, it
     retries the job, logs the exception as "zkv.queue" and does not raise it. An interrupt releases the job, and is
     raised. If the lease is lost or the cluster does not answer, the block logs that, and the job is claimed again.
+    Inside the block of a transaction, it raises InvalidRequest at its beginning.
     """
 
     def __init__(self, ask: Ask, queue: WorkQueue[T], job: HeldJob) -> None:
@@ -115,6 +118,7 @@ class Job(JobAttributes[T], Renewed):
         self._run(self._job.release())
 
     def __enter__(self) -> Self:
+        require_no_transaction(get_ident())
         self._begin_renewal()
         return self
 

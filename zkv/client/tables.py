@@ -82,6 +82,10 @@ class TableWrites(Generic[T]):
         """Require this version of a row at the commit; 0: no row; None: a row of any version."""
         self._writes.check(key, table=self._codec.name, version=version)
 
+    def version_read(self, key: Bytes) -> int:
+        """The version with which the transaction has read a row, as `Transaction.version_read` returns it."""
+        return self._writes.version_read(key, table=self._codec.name)
+
 
 class TableTransaction(TableWrites[T]):
     """A table in a transaction. `Table.within` returns it. Reads return the transaction's own writes."""

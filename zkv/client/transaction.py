@@ -3,10 +3,12 @@
 import inspect
 import time
 from collections.abc import Callable, Iterable
+from threading import get_ident
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from zkv.client import guards
+from zkv.client.open_blocks import TransactionBlock
 from zkv.client.runners import Ask, run
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
@@ -30,6 +32,7 @@ class Transaction(TransactionWrites):
         super().__init__()
         self._ask = guards.in_this_process(ask)
         self._timeout_s = timeout_s
+        self._blocks: list[TransactionBlock] = []
 
     def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
         """Return the value, or None. `check` False: the commit does not depend on this row."""
@@ -65,11 +68,14 @@ class Transaction(TransactionWrites):
         return run(self._ask, self._buffer.has_conflict(), self._timeout_s)
 
     def __enter__(self) -> Self:
+        self._blocks.append(TransactionBlock(get_ident()))
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if self._blocks:
+            self._blocks.pop().close()
         run(self._ask, self._buffer.leave(error), self._timeout_s)
 
 

@@ -111,9 +111,13 @@ class HeldJob(Renewable):
                 if not (is_interrupt or isinstance(failure, LeaseLost) or is_temporary(failure)):
                     raise
                 if is_interrupt or not self.left_ms:
-                    self.failure = failure
+                    self.failure = None if self._is_acknowledged(failure) else failure
                     return
                 yield Pause(_REPEAT_S)
+
+    def _is_acknowledged(self, failure: ZkvError) -> bool:
+        """Whether the job's own transaction explains the lost lease."""
+        return isinstance(failure, LeaseLost) and self._transaction is not None and self._transaction.may_have_effect
 
     def _ending(self, error: BaseException | None) -> Steps[None] | None:
         transaction = self._transaction

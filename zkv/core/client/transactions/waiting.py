@@ -16,6 +16,8 @@ def wait(key: Bytes | None, prefix: Bytes | None, version: int | None, table: st
     if (key is None) == (prefix is None):
         raise InvalidRequest("wait needs either a key or a prefix")
     if key is None:
+        if version is not None:
+            raise InvalidRequest("a prefix has no version", advice="wait for a key, or leave out `version`")
         pages = yield from Scan(table, prefix=prefix).pages()
         rows = [VersionedRow(row[0], row[2], row[1]) for page in pages for row in page.rows]
         return (yield from result_of(wait_for_range(table, *scan_range(None, None, prefix), rows)))

@@ -179,17 +179,30 @@ def test_range_table_split_and_merge_keep_rows(zkv_command: Zkv) -> None:
     assert zkv_command("get", "eel", "--table", "words")[1] == "EEL\n"
     explained = zkv_command("explain", "shard", str(row["right"]))[1]
     assert "it splits above 67108864 bytes" in explained
-    refused = zkv_command("table", "split", "default", "--at", "cow")
-    assert (refused[0], "table default is hash-partitioned" in refused[2]) == (1, True)
+    assert "has no slots" in zkv_command("table", "split", "words", "--slot", "5")[2]
     assert "there is no table 'nothing'" in zkv_command("table", "split", "nothing", "--at", "cow")[2]
     merged = zkv_command("table", "merge", "words", "--at", "cow", "--json")
     assert (merged[0], json.loads(merged[1])) == (0, {"table": "words", "at": "cow", "shard": row["left"]})
     output = f"shard {row['left']} has the keys on both sides of 'cow'\n"
     assert zkv_command("table", "merge", "words", "--at", "cow") == (0, output, "")
     assert zkv_command("scan", "--table", "words")[1].split()[::2] == list(words)
-    refused = zkv_command("table", "merge", "default", "--at", "cow")
-    assert (refused[0], "table default is hash-partitioned" in refused[2]) == (1, True)
     assert zkv_command("table", "drop", "words", "--yes")[0] == 0
+
+
+def test_hash_table_splits_and_merges_at_a_slot(zkv_command: Zkv) -> None:
+    zkv_command("table", "create", "pets", "--shards", "2")
+    zkv_command("put", "cow", "moo", "--table", "pets")
+    slot = json.loads(zkv_command("locate", "cow", "--table", "pets", "--json")[1])["hash"]
+    row = json.loads(zkv_command("table", "split", "pets", "--at", "cow", "--json")[1])
+    located = json.loads(zkv_command("locate", "cow", "--table", "pets", "--json")[1])
+    assert (row["at"], row["right"], located["range"].split("-")[0]) == (slot, located["shard"], f"slots {slot}")
+    assert "it splits above 67108864 bytes" in zkv_command("explain", "shard", str(row["right"]))[1]
+    output = f"shard {row['left']} has the keys on both sides of slot {slot}\n"
+    assert zkv_command("table", "merge", "pets", "--slot", str(slot)) == (0, output, "")
+    assert zkv_command("get", "cow", "--table", "pets")[1] == "moo\n"
+    refused = zkv_command("table", "merge", "pets", "--slot", "32768")
+    assert (refused[0], "keeps the borders that it was created with" in refused[2]) == (1, True)
+    assert zkv_command("table", "drop", "pets", "--yes")[0] == 0
 
 
 def test_table_with_delimiter_keeps_group_in_one_shard(zkv_command: Zkv) -> None:

@@ -292,7 +292,7 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/coordinator/schedulers/splits.py",
-                "key = split_key_between_groups(at, info.start, info.end, changeset.delimiter_of(info))",
+                "key = nearest_split_key(info, at, changeset.delimiter_of(info))",
                 "key = at",
             ),
         ),

@@ -14,23 +14,24 @@ from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.recovery import COUNTER_STEP
 from zkv.core.shardmap.messages import Partitioner, TableInfo
-from zkv.core.shardmap.partitioner import partition_key
+from zkv.core.shardmap.slots import key_at
 
 _VERSIONS_PER_S = 100_000  # more than one shard gives
+_SHARDS_MAX = 4_096  # of a table in a backup: older releases read no more
 
 
 def archived_table(info: TableInfo, pins: Sequence[ShardPin]) -> ArchivedTable:
-    """Describe a table with its present shards."""
+    """Describe a table with its present shards, or with fewer if a new table cannot have them all."""
     is_range = info.partitioner == Partitioner.RANGE
     splits = tuple([pin.info.start for pin in pins[1:]]) if is_range else ()
-    while sum(map(len, splits)) > limits.SPLIT_POINTS_BYTES_MAX:
+    while sum(map(len, splits)) > limits.SPLIT_POINTS_BYTES_MAX or len(splits) >= _SHARDS_MAX:
         splits = splits[1::2]
     return ArchivedTable(
         info.name,
         info.partitioner,
         0 if info.replicas_grow else info.replicas,
         info.delimiter,
-        0 if is_range else len(pins),
+        0 if is_range else min(len(pins), _SHARDS_MAX),
         splits,
     )
 
@@ -65,24 +66,10 @@ def raise_versions(client: zkv.Client, name: str, newest: int, timeout_s: float)
         shards = _shards(client, name)
         if done == {info.shard: info.range_version for info in shards}:
             return
-        requests = [_raise(name, key, newest) for key in keys_in(shards)]
+        requests = [_raise(name, key_at(info), newest) for info in shards]
         for future in [client.ask(request, timeout_s=timeout_s) for request in requests]:
             future.result()
         done = {info.shard: info.range_version for info in shards}
-
-
-def keys_in(shards: Sequence[ShardDescriptor]) -> list[bytes]:
-    """A key of each shard of a table."""
-    if shards[0].partitioner == Partitioner.RANGE:
-        return [info.start or b"\0" for info in shards]
-    found: dict[int, bytes] = {}
-    number = 0
-    while len(found) < len(shards):
-        key = b"%d" % number
-        place = partition_key(Partitioner.HASH, key)
-        found.setdefault(next(info.shard for info in shards if info.owns(place)), key)
-        number += 1
-    return list(found.values())
 
 
 def _shards(client: zkv.Client, name: str) -> list[ShardDescriptor]:

@@ -1,17 +1,27 @@
 """Commands that list and change tables: tables, table create|drop|split|merge|show."""
 
-from typing import Annotated, Literal
+from collections.abc import Sequence
+from typing import Annotated, Literal, NamedTuple
 
 import typer
 
+import zkv
 from zkv.cli import options as o
 from zkv.cli.render import print_json, show_rows
 from zkv.cli.status import load_cluster_view, show_shards, table_named
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.partitioner import HASH_SLOTS, hash_slot
+from zkv.core.shardmap.shard_map import ShardMap
+from zkv.core.shardmap.slots import border_at, key_in_slot
 from zkv.monitoring.cluster_view import Row
 
 app = typer.Typer(help="Create, drop, split, merge and show tables.", no_args_is_help=True)
 
 NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="Name of the table.")]
+SlotOption = Annotated[
+    int | None, typer.Option(min=0, max=HASH_SLOTS - 1, help="Slot of a hash table, in place of --at.")
+]
 
 
 def tables(
@@ -89,62 +99,85 @@ def drop(
 @app.command()
 def split(
     name: NameArgument,
-    at: Annotated[str, typer.Option(metavar="KEY", help="First key of the new shard.")],
+    at: Annotated[str | None, typer.Option(metavar="KEY", help="First key of the new shard.")] = None,
+    slot: SlotOption = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
 ) -> None:
-    """Split a shard of a range table at KEY.
+    """Split a shard at KEY; in a hash table, at the slot of KEY.
 
-    The new shard starts at KEY and has the same nodes. No data is copied, and the shard keeps serving. If a shard
-    already starts at KEY, nothing changes.
+    The new shard starts there and has the same nodes. No data is copied, and the shard keeps serving. If a shard
+    already starts there, nothing changes.
 
     Example: zkv table split events --at m
     """
-    key = o.argument_bytes(at)
     with o.connected(address, timeout) as client:
-        client.split_table(name, key)
-        view = load_cluster_view(client)
-    shards = view.map.shards_of(table_named(view.map, name).table)
-    position = next(number for number, info in enumerate(shards) if info.owns(key))
-    text = key.decode(errors="backslashreplace")
-    row: dict[str, object] = {
-        "table": name,
-        "at": text,
-        "left": shards[position - 1].shard,
-        "right": shards[position].shard,
-    }
+        border = _border(client, name, at, slot)
+        client.split_table(name, border.key)
+        shards, position = _shards_around(client, name, border)
+    left, right = shards[position - 1].shard if position else None, shards[position].shard
     if as_json:
-        print_json(row)
+        print_json({"table": name, "at": border.name, "left": left, "right": right})
     else:
-        print(f"shard {row['left']} ends and shard {row['right']} starts at {text!r}")
+        print(f"{f'shard {left} ends and ' if position else ''}shard {right} starts at {border.text}")
 
 
 @app.command()
 def merge(
     name: NameArgument,
-    at: Annotated[str, typer.Option(metavar="KEY", help="First key of the right shard.")],
+    at: Annotated[str | None, typer.Option(metavar="KEY", help="First key of the right shard.")] = None,
+    slot: SlotOption = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
 ) -> None:
-    """Merge the two shards of a range table at KEY.
+    """Merge the two shards that meet at KEY; in a hash table, at the slot of KEY.
 
-    The shard that ends at KEY copies the rows of the shard that starts at KEY, which must be small. Requests to that
-    shard wait for some tenths of a second. If no shard starts at KEY, nothing changes.
+    The left shard copies the rows of the right one, which must be small. Requests to that shard wait for some tenths of
+    a second. If no shard starts there, nothing changes.
 
     Example: zkv table merge events --at m
     """
-    key = o.argument_bytes(at)
     with o.connected(address, timeout) as client:
-        client.merge_shards(name, key)
-        view = load_cluster_view(client)
-    info = next(info for info in view.map.shards_of(table_named(view.map, name).table) if info.owns(key))
-    text = key.decode(errors="backslashreplace")
+        border = _border(client, name, at, slot)
+        client.merge_shards(name, border.key)
+        shards, position = _shards_around(client, name, border)
     if as_json:
-        print_json({"table": name, "at": text, "shard": info.shard})
+        print_json({"table": name, "at": border.name, "shard": shards[position].shard})
     else:
-        print(f"shard {info.shard} has the keys on both sides of {text!r}")
+        print(f"shard {shards[position].shard} has the keys on both sides of {border.text}")
+
+
+class _Border(NamedTuple):
+    """Where to split or merge: the key for the request, its partition key, and the key or slot for the output."""
+
+    key: bytes
+    partition_key: bytes
+    name: str | int
+
+    @property
+    def text(self) -> str:
+        return f"slot {self.name}" if isinstance(self.name, int) else repr(self.name)
+
+
+def _border(client: zkv.Client, name: str, at: str | None, slot: int | None) -> _Border:
+    if (at is None) == (slot is None):
+        raise typer.BadParameter("give either --at or --slot")
+    key = o.argument_bytes(at or "") if slot is None else key_in_slot(slot)
+    partitioner = table_named(ShardMap(client.shard_map()), name).partitioner
+    if partitioner == Partitioner.HASH:
+        return _Border(key, border_at(partitioner, key), hash_slot(key))
+    if slot is not None:
+        raise typer.BadParameter(f"table {name} is a range table and has no slots: use --at")
+    return _Border(key, key, key.decode(errors="backslashreplace"))
+
+
+def _shards_around(client: zkv.Client, name: str, border: _Border) -> tuple[Sequence[ShardDescriptor], int]:
+    """Return the shards of the table, and the position of the one that has the border's key."""
+    shard_map = ShardMap(client.shard_map())
+    shards = shard_map.shards_of(table_named(shard_map, name).table)
+    return shards, next(position for position, info in enumerate(shards) if info.owns(border.partition_key))
 
 
 @app.command()

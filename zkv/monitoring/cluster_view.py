@@ -9,8 +9,9 @@ import msgspec
 
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeInfo, Partitioner, TableInfo
-from zkv.core.shardmap.partitioner import HASH_SLOTS, SLOT_BYTES
+from zkv.core.shardmap.partitioner import HASH_SLOTS
 from zkv.core.shardmap.shard_map import ShardMap
+from zkv.core.shardmap.slots import slots_of
 from zkv.core.slow_nodes import NodeSpeed, Slowness, find_slow_nodes
 from zkv.ids import NodeId, ShardId
 from zkv.monitoring.live_nodes import LiveNodes
@@ -267,8 +268,8 @@ def heartbeat_ages(coordinators: Iterable[CoordinatorStatus], nodes: Iterable[No
 def range_text(partitioner: Partitioner, shard: ShardDescriptor) -> str:
     """Return the range of the shard as text: slots of a hash table, or keys of a range table without the end key."""
     if partitioner == Partitioner.HASH:
-        last = _slot(shard.end) - 1 if shard.end else HASH_SLOTS - 1
-        return f"slots {_slot(shard.start)}-{last}"
+        slots = slots_of(shard)
+        return f"slots {slots.start}-{slots.stop - 1}"
     return f"{_bound(shard.start)} .. {_bound(shard.end)}"
 
 
@@ -281,7 +282,7 @@ def ring_share(partitioner: Partitioner, shard: ShardDescriptor) -> float | None
     """Return the part of the hash slots that the shard owns, or None for a shard of a range table."""
     if partitioner != Partitioner.HASH:
         return None
-    return ((_slot(shard.end) if shard.end else HASH_SLOTS) - _slot(shard.start)) / HASH_SLOTS
+    return len(slots_of(shard)) / HASH_SLOTS
 
 
 def _speed(status: NodeStatus) -> NodeSpeed:
@@ -289,10 +290,6 @@ def _speed(status: NodeStatus) -> NodeSpeed:
     latest = {name: latencies.latest_p50_ms for name, latencies in status.latencies.items()}
     trips = [trips.latest_p50_ms for trips in status.round_trips.values() if trips.latest_p50_ms is not None]
     return NodeSpeed(latest.get("loop_delay"), latest.get("flush"), min(trips, default=None))
-
-
-def _slot(partition_key: bytes) -> int:
-    return int.from_bytes(partition_key[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0"), "big")
 
 
 def _bound(key: bytes) -> str:

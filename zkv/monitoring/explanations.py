@@ -50,7 +50,7 @@ class Explanations:
         lines += [
             self._lost_replica(info, voter.node) for voter in info.membership.voters if not is_live(self._map, voter)
         ]
-        lines += [*self._groups(table, info), *self._size(table, info), *self._requests(table, info)]
+        lines += [*self._groups(table, info), *self._size(table, info), *self._requests(info)]
         rows = [row for row in self._view.operator_rows() if row["shard"] == number]
         return lines + self._operators(rows, "no operator is running for this shard")
 
@@ -92,7 +92,7 @@ class Explanations:
         if load is not None and self._map.tuning.balance:
             lines.append(_load_text("bytes in range tables", load.bytes, load.bytes_in_shares, load.bytes_off))
             requests = load.requests, load.requests_in_shares, load.requests_off
-            lines.append(_load_text("requests/s as leader of range tables", *requests))
+            lines.append(_load_text("requests/s as leader", *requests))
         if not self._map.tuning.balance:
             lines.append("the balancer is off (`zkv tune --balance on`)")
         return lines
@@ -120,18 +120,20 @@ class Explanations:
 
     def _size(self, table: TableInfo, info: ShardDescriptor) -> list[str]:
         threshold, size = self._view.threshold("split_bytes"), self._view.shard_bytes(info.shard)
-        if table.partitioner != Partitioner.RANGE or threshold is None:
+        if threshold is None:
             return []
         text = "size not counted yet" if size is None else f"size {size} bytes"
         text += f"; it splits above {threshold} bytes" if threshold else "; automatic splits by size are off"
         merged_max = bytes_together_max(self._view.threshold("merge_bytes") or 0, threshold)
         cold_s = (self._view.threshold("cold_ms") or 0) / 1_000
         merge = f"it merges with a neighbour if both are cold for {cold_s:g} s and have at most {merged_max} bytes"
+        if table.partitioner == Partitioner.HASH:
+            merge += ", except at the borders of the table's creation and those that its nodes need"
         return [text, merge if merged_max else "automatic merges are off"]
 
-    def _requests(self, table: TableInfo, info: ShardDescriptor) -> list[str]:
+    def _requests(self, info: ShardDescriptor) -> list[str]:
         load = self._view.shard_load(info.shard)
-        if table.partitioner != Partitioner.RANGE or load is None:
+        if load is None:
             return []
         text = f"{load.requests:.0f} requests/s, long-term average {load.steady:.0f}{self._hot(info)}"
         if not self._map.tuning.balance:

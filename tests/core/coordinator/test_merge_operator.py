@@ -1,6 +1,5 @@
 """Merges in the coordinator: plans, commands and the map."""
 
-import pytest
 from msgspec import structs
 
 from tests.core.coordinator.fake_cluster import FakeCluster, status_of
@@ -61,20 +60,10 @@ def test_merge_without_border_changes_nothing() -> None:
     assert ranges(cluster) == HALVES
 
 
-@pytest.mark.parametrize(
-    ("table", "error", "what"),
-    [
-        ("nothing", "NoSuchTable", "there is no table 'nothing'"),
-        ("default", "NotPossible", "table default is hash-partitioned"),
-    ],
-)
-def test_impossible_merge_is_refused_at_once(table: str, error: str, what: str) -> None:
+def test_merge_of_unknown_table_is_refused_at_once() -> None:
     cluster = with_two_shards()
-    border = cluster.shards_of("default")[1].start
-    cluster.ask(m.MergeTable(6, table, border))
-    answer = cluster.answer_to(6)
-    assert isinstance(answer, m.AdminError)
-    assert (answer.error, what in answer.what, answer.effect) == (error, True, EFFECT_NONE)
+    cluster.ask(m.MergeTable(6, "nothing", b"m"))
+    assert cluster.answer_to(6) == m.AdminError(6, "NoSuchTable", "there is no table 'nothing'", EFFECT_NONE)
 
 
 def test_merge_plan_survives_coordinator_restart() -> None:

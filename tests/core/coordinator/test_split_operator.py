@@ -79,19 +79,10 @@ def test_both_halves_appear_in_one_map_version() -> None:
     assert cluster.state.splits == {}
 
 
-@pytest.mark.parametrize(
-    ("table", "at", "error", "what"),
-    [
-        ("nothing", b"m", "NoSuchTable", "there is no table 'nothing'"),
-        ("default", b"m", "NotPossible", "table default is hash-partitioned"),
-    ],
-)
-def test_impossible_split_is_refused_at_once(table: str, at: bytes, error: str, what: str) -> None:
+def test_split_of_unknown_table_is_refused_at_once() -> None:
     cluster = with_range_table()
-    cluster.ask(m.SplitTable(5, table, at))
-    answer = cluster.answer_to(5)
-    assert isinstance(answer, m.AdminError)
-    assert (answer.error, what in answer.what, answer.effect) == (error, True, EFFECT_NONE)
+    cluster.ask(m.SplitTable(5, "nothing", b"m"))
+    assert cluster.answer_to(5) == m.AdminError(5, "NoSuchTable", "there is no table 'nothing'", EFFECT_NONE)
 
 
 def test_table_has_maximum_shard_count(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,8 +7,11 @@ import pytest
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.node.stats.key_sampler import ENOUGH, FRESH_MAX, KEPT, KEY_BYTES_MAX, KeySampler, median_key
 from zkv.core.node.stats.request_sampler import SAMPLE_INTERVAL, RequestSampler
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.partitioner import partition_of
 from zkv.ids import ShardId
 
 LED = {SHARD: 1}
@@ -147,6 +150,20 @@ def test_writes_and_scans_are_sampled(machine: ShardStateMachine) -> None:
     asked.take(WriteGroup(1, SHARD, 1, 1_000, b"c" * 16, 1, 1, MAJORITY, False, (Put(b"w", b"v"),)), machine)
     asked.take(ScanGroup(1, SHARD, 1, 1_000, False, b"s", b"", b"", 10, False), machine)
     assert noted(asked) == [b"w", b"s"]
+
+
+def test_atomic_batches_are_sampled_by_partition_key(machine: ShardStateMachine) -> None:
+    machine.partition = partition = partition_of(Partitioner.HASH)
+    grown: list[tuple[bytes, bool]] = []
+    asked = RequestSampler(lambda shard, key, size: grown.append((key, size > 1_000)))
+    asked.every = 1
+    asked.samples.look(LED)
+    first = AtomicBatch(1, (CheckVersion(b"c", 0), CheckRange(b"r", b"s", 0, 0)))
+    second = AtomicBatch(3, (PutWithTtl(b"t", bytes(1_000), 5_000),))
+    asked.take(AtomicGroup(1, SHARD, 1, 1_000, b"c" * 16, 1, MAJORITY, False, (first, second)), machine)
+    asked.take(reads(b"g"), machine)
+    assert noted(asked) == [partition(b"c"), b"r", partition(b"t"), partition(b"g")]
+    assert grown == [(partition(b"t"), True)]
 
 
 def test_sampled_split_key_with_delimiter_begins_group() -> None:

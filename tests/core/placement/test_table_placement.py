@@ -6,8 +6,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.core.coordinator.builders import node
+from zkv.core.placement.shard_counts import DEFAULT_SHARDS
 from zkv.core.placement.table_placement import (
-    DEFAULT_SHARDS,
     Owners,
     Placement,
     ReplicaCounts,

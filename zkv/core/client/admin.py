@@ -77,7 +77,7 @@ def drop_table(name: str) -> AdminRequest[None]:
 
 
 def split_table(name: str, at: Bytes) -> AdminRequest[None]:
-    """Split the shard that owns the key `at` of a range table; the new shard begins there.
+    """Split the shard that owns the key `at`. The new shard begins there; in a hash table, at the key's slot.
 
     It ends when the map shows the new shard. If a shard already begins at `at`, nothing changes.
     """
@@ -85,7 +85,7 @@ def split_table(name: str, at: Bytes) -> AdminRequest[None]:
 
 
 def merge_shards(name: str, at: Bytes) -> AdminRequest[None]:
-    """Merge the two shards of a range table that meet at the key `at`.
+    """Merge the two shards that meet at the key `at`; in a hash table, at the key's slot.
 
     It ends when the map shows one shard. If no shard begins at `at`, nothing changes.
     """

@@ -141,15 +141,18 @@ def drop_table(name: str, *, timeout_s: Duration | None = None) -> Call[None]:
 
 
 def merge_shards(name: str, at: Bytes, *, timeout_s: Duration | None = None) -> Call[None]:
-    """Merge the two shards of the range table `name` that meet at the key `at`.
+    """Merge the two shards of the table `name` that meet at the key `at`; in a hash table, at the slot of this key.
 
-    Requests to the right one wait for a moment. If no shard begins at `at`, nothing changes.
+    Requests to the right one wait for a moment. If no shard begins there, nothing changes.
     """
     return admin.merge_shards(name, at), timeout_s
 
 
 def split_table(name: str, at: Bytes, *, timeout_s: Duration | None = None) -> Call[None]:
-    """Split the shard of the range table `name` that owns the key `at`. The new shard begins at this key."""
+    """Split the shard of the table `name` that owns the key `at`.
+
+    The new shard begins at this key; in a hash table, at the slot of this key.
+    """
     return admin.split_table(name, at), timeout_s
 
 

@@ -7,12 +7,10 @@ from typing import Final, NamedTuple
 
 from zkv.core.placement.hash_ring import TOKENS, Ring, RingNode, token_of, zone_of
 from zkv.core.shardmap.messages import NodeInfo, Partitioner
-from zkv.core.shardmap.partitioner import HASH_SLOTS, SLOT_BYTES, KeyRange
+from zkv.core.shardmap.partitioner import HASH_SLOTS, KeyRange
+from zkv.core.shardmap.slots import slot_of
 from zkv.ids import NodeId, TableId
 
-DEFAULT_SHARDS: Final = (
-    6  # of a hash table: even over 1, 2, 3 and 6 nodes; each further one costs CPU (docs/operate/performance.md)
-)
 _SLOT_TOKENS: Final = TOKENS // HASH_SLOTS
 
 Owners = tuple[NodeId, ...]
@@ -37,8 +35,7 @@ def ring_node(node: NodeInfo) -> RingNode:
 
 def shard_token(table: TableId, start: bytes) -> int:
     """Return the position of a hash table's shard on the ring: its first slot, offset by a hash of the table id."""
-    slot = int.from_bytes(start[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0"), "big")
-    return (slot * _SLOT_TOKENS + token_of(b"table %d" % table)) % TOKENS
+    return (slot_of(start) * _SLOT_TOKENS + token_of(b"table %d" % table)) % TOKENS
 
 
 class Placement(NamedTuple):

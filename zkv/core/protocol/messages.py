@@ -191,7 +191,7 @@ class ChangeSettings(Message, tag=53, frozen=True, gc=False):
 
 
 class SplitTable(Message, tag=57, frozen=True, gc=False):
-    """Client to coordinator: split the shard that holds the key `at`, at that key."""
+    """Client to coordinator: split the shard that holds the key `at`, at that key; in a hash table at its slot."""
 
     id: int
     name: Name
@@ -199,7 +199,7 @@ class SplitTable(Message, tag=57, frozen=True, gc=False):
 
 
 class MergeTable(Message, tag=86, frozen=True, gc=False):
-    """Client to coordinator: merge the shard that begins at the key `at` into the one that ends there."""
+    """Client to coordinator: merge the shard that begins at the key `at`, or its slot, into the one before it."""
 
     id: int
     name: Name
@@ -348,7 +348,7 @@ class ShardStats(Message, frozen=True, gc=False):
 
 
 class ShardStatsReport(Message, tag=58, frozen=True, gc=False):
-    """Node to coordinator, periodically: the shards of range tables that it leads. Protocol version 2."""
+    """Node to coordinator, periodically: the shards that it leads. Protocol version 2."""
 
     node: NodeId
     sizes: tuple[ShardStats, ...]

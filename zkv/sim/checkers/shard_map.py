@@ -8,8 +8,9 @@ merges that are not yet published. It never knows less, and its map never goes b
 from dataclasses import dataclass, field
 
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.messages import NodeInfo, TableInfo
+from zkv.core.shardmap.messages import NodeInfo, Partitioner, TableInfo
 from zkv.core.shardmap.shard_map import DescriptorEpoch, ShardMap, descriptor_epoch
+from zkv.core.shardmap.slots import slot_of, slot_start
 from zkv.ids import NodeId, ShardId, TableId
 from zkv.sim.environment.world import InvariantViolation
 
@@ -93,7 +94,7 @@ class MapChecker:
 
 
 def _check_ranges(shard_map: ShardMap) -> None:
-    """Check that each key of a table is in exactly one of its shards."""
+    """Check that each key of a table is in exactly one of its shards, and so is each slot of a hash table."""
     for table in shard_map.tables.values():
         shards = shard_map.shards_of(table.table)
         ends = [info.end for info in shards]
@@ -102,6 +103,8 @@ def _check_ranges(shard_map: ShardMap) -> None:
             raise InvariantViolation(
                 f"version {shard_map.version}: the shards of table {table.name} overlap or leave gaps: {ranges}"
             )
+        if table.partitioner == Partitioner.HASH and any(end != slot_start(slot_of(end)) for end in ends):
+            raise InvariantViolation(f"version {shard_map.version}: a slot of table {table.name} is split: {ends}")
 
 
 def _published_map(shard_map: ShardMap) -> _PublishedMap:

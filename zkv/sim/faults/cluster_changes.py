@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from zkv.core.client.admin import cancel_operator, change_node, change_settings, merge_shards, split_table
 from zkv.core.coordinator.schedulers.replicas import cancel_reject_reason
 from zkv.core.shardmap.messages import ClusterSettings, NodeAdminState
+from zkv.core.shardmap.slots import border_at, key_at
 from zkv.core.snapshot.resume import last_stored_key
 from zkv.sim.environment.world import MS, SECOND
 from zkv.sim.faults.swarm import CONDITIONS, Swarm
@@ -22,6 +23,8 @@ from zkv.sim.processes.process import Process
 
 _KILL_IN_SNAPSHOT = "kill amid a snapshot"
 _CANCEL_CHANGE = "call off a split or merge"
+_SPLIT_HASH = "split hash shard"
+_MERGE_HASH = "merge hash shards"
 CLUSTER_CHANGE_FAULTS = (
     "grow",
     "drain",
@@ -35,6 +38,8 @@ CLUSTER_CHANGE_FAULTS = (
     "split shard",
     "merge shards",
     _CANCEL_CHANGE,
+    _SPLIT_HASH,
+    _MERGE_HASH,
 )
 _NODES_MAX = 6
 _NODES_MIN = 4  # serving nodes that must exist before one of them is drained or removed
@@ -48,13 +53,15 @@ _EVERY_S = {
     "split shard": 1.0,
     "merge shards": 1.0,
     _CANCEL_CHANGE: 1.0,
+    _SPLIT_HASH: 1.0,
+    _MERGE_HASH: 1.0,
 }  # mean seconds between faults of each kind
 _DEFAULT_EVERY_S = 4.0
 _FAST_BALANCING = 0.7  # of the seeds balance range tables every half second, with short load averages
 _HOT_SHARDS = 0.8  # of the seeds split shards for load
 _SINGLE_NODE = 0.1  # of the seeds start with one node
 _SINGLE_NODE_MS = 5_000
-_SPLIT_TABLE = "ordered"
+_HASH_TABLE, _RANGE_TABLE = "scattered", "ordered"
 _SPLIT_KEYS = (b"c1", b"c2", b"e", b"eclient2", b"eclient4", b"r", b"r1", b"r2", b"r4", b"z")
 _SHARDS_MAX = 8
 _SLOW_BYTES_PER_S = 1_500
@@ -113,7 +120,7 @@ def draw_single_node_ms(rng: Random, without: tuple[str, ...]) -> int:
 
 
 class HotShardSettings(NamedTuple):
-    """When a shard of a range table is hot: above `requests` a second for `ms`."""
+    """When a shard is hot: above `requests` a second for `ms`."""
 
     requests: int
     ms: int
@@ -155,6 +162,8 @@ class ClusterChangeFaults:
             "split shard": self._split_shard,
             "merge shards": self._merge_shards,
             _CANCEL_CHANGE: self._cancel_change,
+            _SPLIT_HASH: lambda: self._split_shard(_HASH_TABLE),
+            _MERGE_HASH: lambda: self._merge_shards(_HASH_TABLE),
         }
 
     def inject(self, kind: str, rng: Random) -> str:
@@ -309,33 +318,33 @@ class ClusterChangeFaults:
             self._cluster.kill(victim, power=rng.random() < 0.5)
             self._later(back_ms * MS, lambda: self._cluster.restart(victim))
 
-    def _split_shard(self) -> str:
+    def _split_shard(self, name: str = _RANGE_TABLE) -> str:
         """Split at a key that clients use. In half of the cases, also kill a node that takes part."""
         state = self._cluster.coordinator.core.state
-        table = state.map.table(_SPLIT_TABLE)
+        table = state.map.table(name)
         if table is None or len(state.map.shards_of(table.table)) >= _SHARDS_MAX:
             return ""
         at = self._rng.choice(_SPLIT_KEYS)
-        self._order(split_table(_SPLIT_TABLE, at))
-        info = state.map.locate(table.table, at)
+        self._order(split_table(name, at))
+        info = state.map.locate(table.table, border_at(table.partitioner, at))
         if self._rng.random() < 0.5 or info is None:
-            return f"{_SPLIT_TABLE} at {at!r}"
-        return f"{_SPLIT_TABLE} at {at!r} and {self._kill_soon([voter.node for voter in info.membership.voters])}"
+            return f"{name} at {at!r}"
+        return f"{name} at {at!r} and {self._kill_soon([voter.node for voter in info.membership.voters])}"
 
-    def _merge_shards(self) -> str:
+    def _merge_shards(self, name: str = _RANGE_TABLE) -> str:
         """Merge two adjacent shards. In half of the cases, also kill a node that takes part."""
         state = self._cluster.coordinator.core.state
-        table = state.map.table(_SPLIT_TABLE)
+        table = state.map.table(name)
         shards = state.map.shards_of(table.table) if table is not None else ()
         if len(shards) < 2:
             return ""
         index = self._rng.randrange(1, len(shards))
         left, right = shards[index - 1], shards[index]
-        self._order(merge_shards(_SPLIT_TABLE, right.start))
+        self._order(merge_shards(name, key_at(right)))
         if self._rng.random() < 0.5:
-            return f"{_SPLIT_TABLE} at {right.start!r}"
+            return f"{name} at {right.start!r}"
         nodes = sorted({voter.node for info in (left, right) for voter in info.membership.voters})
-        return f"{_SPLIT_TABLE} at {right.start!r} and {self._kill_soon(nodes)}"
+        return f"{name} at {right.start!r} and {self._kill_soon(nodes)}"
 
     def _kill_soon(self, nodes: Collection[str]) -> str:
         delay_ms = self._rng.choice([1, 5, 20, 60, 150, 400])

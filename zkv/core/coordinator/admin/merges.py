@@ -5,16 +5,19 @@ from typing import Final
 from zkv import limits
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.operators.merge import plan_merge
+from zkv.core.coordinator.schedulers.hash_borders import HashBorders, serving_nodes
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.state import SplitMergeThresholds
+from zkv.core.coordinator.state.state import CoordinatorState, SplitMergeThresholds
 from zkv.core.protocol.messages import AdminError, AdminOk, MergeTable, SetMergeThresholds
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import Partitioner, TableInfo
-from zkv.core.shardmap.shard_map import ShardMap
+from zkv.core.shardmap.slots import border_at
 from zkv.ids import TableId
 
 MERGE_WAIT_MS: Final = 20_000  # then the reply is Timeout; a planned merge continues
+
+_Pair = tuple[ShardDescriptor, ShardDescriptor]
 
 
 class MergeRequests(PendingRequests[MergeTable | SetMergeThresholds]):
@@ -31,10 +34,10 @@ class MergeRequests(PendingRequests[MergeTable | SetMergeThresholds]):
                 changeset.put_bounds(_new_thresholds(changeset.bounds, request))
                 continue
             table = self._state.map.table(request.name)
-            if table is None or pending.plan or _reject_reason(self._state.map, table):
+            if table is None or pending.plan:
                 continue
-            pair = neighbours(changeset.shards(), table.table, request.at)
-            if pair is None:
+            pair = neighbours(changeset.shards(), table.table, border_at(table.partitioner, request.at))
+            if pair is None or _reject_reason(self._state, table, pair):
                 continue
             existing = next((plan for plan in changeset.merges() if plan.merge.source == pair[1].shard), None)
             plan = existing or plan_merge(changeset, *pair, "requested by an administrator", self._state.map.version)
@@ -48,8 +51,9 @@ class MergeRequests(PendingRequests[MergeTable | SetMergeThresholds]):
         table = shard_map.table(request.name)
         if table is None:
             return AdminError(request.id, "NoSuchTable", f"there is no table {request.name!r}", EFFECT_NONE)
-        reason = _reject_reason(shard_map, table)
-        if not reason and neighbours(list(shard_map.shards_of(table.table)), table.table, request.at) is None:
+        pair = neighbours(list(shard_map.shards_of(table.table)), table.table, border_at(table.partitioner, request.at))
+        reason = _reject_reason(self._state, table, None if pending.plan else pair)
+        if not reason and pair is None:
             return AdminOk(request.id, shard_map.version)
         reason = reason or self._abort_reason(pending.plan)
         if reason:
@@ -77,9 +81,7 @@ def _new_thresholds(bounds: SplitMergeThresholds, request: SetMergeThresholds) -
     return bounds._replace(merge_bytes=merge_bytes, cold_ms=bounds.cold_ms if request.cold_ms < 0 else request.cold_ms)
 
 
-def neighbours(
-    shards: list[ShardDescriptor], table: TableId, at: bytes
-) -> tuple[ShardDescriptor, ShardDescriptor] | None:
+def neighbours(shards: list[ShardDescriptor], table: TableId, at: bytes) -> _Pair | None:
     """Return the two shards of the table with a border at this partition key. None: there is no border."""
     by_start = {info.start: info for info in shards if info.table == table}
     right = by_start.get(at)
@@ -87,10 +89,11 @@ def neighbours(
     return (left, right) if at and left is not None and right is not None else None
 
 
-def _reject_reason(shard_map: ShardMap, table: TableInfo) -> str:
-    """Return why no shards of the table can be merged. Empty: some can."""
-    if table.partitioner != Partitioner.RANGE:
-        return f"table {table.name} is hash-partitioned: its shard count is fixed"
-    if any(info.state == ShardState.DROPPING for info in shard_map.shards_of(table.table)):
+def _reject_reason(state: CoordinatorState, table: TableInfo, pair: _Pair | None) -> str:
+    """Return why no merge of the table is possible, or no merge of these two shards. Empty: it is."""
+    if any(info.state == ShardState.DROPPING for info in state.map.shards_of(table.table)):
         return f"table {table.name} is being dropped"
-    return ""
+    if table.partitioner != Partitioner.HASH or pair is None:
+        return ""
+    reason = HashBorders.of(state, table.table, serving_nodes(state.map.nodes.values())).reason_to_keep(*pair)
+    return reason and f"shards {pair[0].shard} and {pair[1].shard} of table {table.name} cannot be merged: {reason}"

@@ -12,8 +12,9 @@ from zkv.core.protocol.messages import AdminError, AdminOk, SetSplitThresholds, 
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.key_groups import group_start, key_text, split_key_between_groups
-from zkv.core.shardmap.messages import Partitioner, TableInfo
+from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
+from zkv.core.shardmap.slots import border_at
 
 SPLIT_WAIT_MS: Final = 10_000  # then the reply is Timeout; a planned split continues
 
@@ -33,13 +34,16 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
                     changeset.put_bounds(_new_thresholds(changeset.bounds, request))
                 continue
             table = self._state.map.table(request.name)
-            if table is None or pending.plan or _reject_reason(self._state.map, table, request.at):
+            if table is None or pending.plan:
                 continue
-            shards = [info for info in changeset.shards() if info.table == table.table and info.owns(request.at)]
+            at = border_at(table.partitioner, request.at)
+            if _reject_reason(self._state.map, table, at):
+                continue
+            shards = [info for info in changeset.shards() if info.table == table.table and info.owns(at)]
             busy = {plan.shard for plan in changeset.splits() if not plan.is_applied}
             busy |= shards_in_merge(changeset.merges())
-            if shards and shards[0].start != request.at and shards[0].shard not in busy:
-                plan = plan_split(changeset, shards[0], request.at, "requested by an administrator")
+            if shards and shards[0].start != at and shards[0].shard not in busy:
+                plan = plan_split(changeset, shards[0], at, "requested by an administrator")
                 pending.plan = plan.id if plan is not None else 0
 
     def _threshold_result(self, request: SetSplitThresholds) -> AdminReply | None:
@@ -56,10 +60,11 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
         table = shard_map.table(request.name)
         if table is None:
             return AdminError(request.id, "NoSuchTable", f"there is no table {request.name!r}", EFFECT_NONE)
-        info = shard_map.locate(table.table, request.at)
-        if info is not None and info.start == request.at:
+        at = border_at(table.partitioner, request.at)
+        info = shard_map.locate(table.table, at)
+        if info is not None and info.start == at:
             return AdminOk(request.id, shard_map.version)
-        reason = _reject_reason(shard_map, table, request.at)
+        reason = _reject_reason(shard_map, table, at)
         if reason:
             return AdminError(request.id, "NotPossible", reason, EFFECT_NONE)
         if self._was_aborted(pending.plan):
@@ -92,8 +97,6 @@ def _size_reject_reason(size: int) -> str:
 def _reject_reason(shard_map: ShardMap, table: TableInfo, at: bytes) -> str:
     """Return why the table cannot be split at this key. Empty: it can."""
     shards = shard_map.shards_of(table.table)
-    if table.partitioner != Partitioner.RANGE:
-        return f"table {table.name} is hash-partitioned: its shard count is fixed"
     if len(shards) >= limits.SHARDS_PER_TABLE_MAX:
         return f"table {table.name} has {len(shards)} shards, which is the maximum"
     if any(info.state == ShardState.DROPPING for info in shards):

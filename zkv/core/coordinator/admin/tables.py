@@ -11,7 +11,8 @@ from zkv.core.coordinator.admin.table_options import is_supported, unsupported_r
 from zkv.core.coordinator.operators.drop import TableDrops
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, CoordinatorState, TableSettings
-from zkv.core.placement.table_placement import DEFAULT_SHARDS, Placement, ReplicaCounts, place_table
+from zkv.core.placement.shard_counts import DEFAULT_SHARDS
+from zkv.core.placement.table_placement import Placement, ReplicaCounts, place_table
 from zkv.core.protocol.messages import AdminError, AdminOk, CreateTable, DropTable, DropTableById
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN

@@ -1,8 +1,8 @@
-"""Merges neighbouring shards of range tables that have been small and idle for a long time.
+"""Merges neighbouring shards that have been small and idle for a long time.
 
 To avoid alternating splits and merges, both shards together must be far below the split thresholds for `cold_ms`, an
-hour by default. Split points from the creation of a table are kept. One merge runs at a time. The statistics are not
-replicated, so a new leader waits for the whole time again.
+hour by default. Borders from the creation of a table are kept, and so are those that a hash table needs for its nodes.
+One merge runs at a time. The statistics are not replicated, so a new leader waits for the whole time again.
 """
 
 from collections.abc import Callable, Mapping
@@ -10,6 +10,7 @@ from itertools import pairwise
 from typing import Final
 
 from zkv.core.coordinator.operators.merge import plan_merge
+from zkv.core.coordinator.schedulers.hash_borders import HashBorders, serving_nodes
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import ShardStats
@@ -77,13 +78,17 @@ class MergeScheduler:
 
 
 def _neighbours(state: CoordinatorState) -> list[tuple[ShardDescriptor, ShardDescriptor]]:
-    """Return the neighbours in range tables, except those at a split point from the table's creation."""
+    """Return the neighbours, except those at a border that their table keeps."""
+    nodes = serving_nodes(state.map.nodes.values())
     found: list[tuple[ShardDescriptor, ShardDescriptor]] = []
     for table in state.map.tables.values():
-        if table.partitioner == Partitioner.RANGE:
+        pairs = pairwise(state.map.shards_of(table.table))
+        if table.partitioner == Partitioner.HASH:
+            borders = HashBorders.of(state, table.table, nodes)
+            found += [pair for pair in pairs if not borders.reason_to_keep(*pair)]
+        else:
             settings = state.settings.get(table.table)
             wanted = settings.splits if settings is not None else ()
-            pairs = pairwise(state.map.shards_of(table.table))
             found += [(left, right) for left, right in pairs if right.start not in wanted]
     return found
 

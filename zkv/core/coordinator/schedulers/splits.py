@@ -1,10 +1,11 @@
-"""Splits shards of range tables that are too large or get too many requests.
+"""Splits shards that are too large or get too many requests.
 
 A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE of the average rate of a node. It must be
 hot in every report of its leader for `hot_ms`, so a short burst causes no split. An evenly loaded table is split until
 each node can lead its fair share of the load, and no further.
 
 In a table with a delimiter, the split key moves to the beginning of a key group. A shard with one group is not split.
+The same holds for the slots of a hash table.
 
 A hot shard is not split if one key gets most of its requests, if there is one node, or if balancing is off.
 
@@ -23,9 +24,9 @@ from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.key_groups import split_key_between_groups
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import ShardMap
+from zkv.core.shardmap.slots import nearest_split_key
 from zkv.ids import ShardId
 
 CONCURRENT_SPLITS_MAX: Final = 4  # size and load splits that run at a time in the whole cluster
@@ -94,7 +95,7 @@ class SplitScheduler:
         counts.update(shards[plan.shard].table for plan in plans if not plan.is_applied and plan.shard in shards)
         for size, at, why, most in wanted:
             info = shards[size.shard]
-            key = split_key_between_groups(at, info.start, info.end, changeset.delimiter_of(info))
+            key = nearest_split_key(info, at, changeset.delimiter_of(info))
             is_free = room > 0 and size.shard not in busy and counts[info.table] < most
             is_ready = is_free and _is_group_up(changeset, info) and is_valid_split_key(info, size, key)
             if is_ready and plan_split(changeset, info, key, why) is not None:

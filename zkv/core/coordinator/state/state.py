@@ -36,7 +36,7 @@ IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recov
 
 
 class SplitMergeThresholds(NamedTuple):
-    """Thresholds of automatic splits and merges in range tables.
+    """Thresholds of automatic splits and merges.
 
     `split_bytes`, `split_requests` (a second): a shard above either is split; 0: off. `merge_bytes`: a larger shard is
     not merged into its neighbour; 0: no automatic merges. `cold_ms`: neighbours are merged after being small and idle

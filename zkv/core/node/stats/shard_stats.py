@@ -9,10 +9,10 @@ from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.node.stats.size_histogram import SizeHistogram
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.replica import Role
+from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.ids import ShardId
+from zkv.core.shardmap.slots import nearest_split_key
 
 _NOTHING = SizeHistogram()
 
@@ -23,7 +23,7 @@ def shard_figures(host: MultiRaft[ShardStateMachine], census: RowCounter) -> dic
 
 
 class ShardStatsCollector:
-    """Collects size, request rate and split keys of the led shards of range tables."""
+    """Collects size, request rate and split keys of the led shards."""
 
     def __init__(
         self,
@@ -40,31 +40,38 @@ class ShardStatsCollector:
 
     def __call__(self) -> tuple[ShardStats, ...]:
         """The present statistics. A size from before the last change of the range is not included."""
-        led: dict[ShardId, int] = {}
-        for shard, hosted in self._host.hosted.items():
-            info = hosted.machine.descriptor if hosted.machine is not None else None
-            if info is not None and info.partitioner == Partitioner.RANGE and hosted.replica.role is Role.LEADER:
-                led[shard] = info.range_version
+        shards = [
+            hosted.machine.descriptor
+            for hosted in self._host.hosted.values()
+            if hosted.machine is not None and hosted.replica.role is Role.LEADER
+        ]
+        led = {info.shard: info.range_version for info in shards}
         self.rates.look(self._asked.counts, led, self._host.now_ms)
         self._asked.samples.look(led)
         found: list[ShardStats] = []
-        for shard, range_version in led.items():
+        for info in shards:
+            shard, range_version = info.shard, info.range_version
             version, spread = self._census.spreads.get(shard, (-1, _NOTHING))
             requests = self.rates.of(shard)
-            delimiter = self._delimiter(shard)
-            asked = (requests, *self._asked.samples.of(shard, delimiter))
+            delimiter = self._delimiter(info)
+            sampled, by_load = self._asked.samples.of(shard, delimiter)
+            asked = (requests, sampled, _rounded(info, by_load))
             if version == range_version:
-                found.append(ShardStats(shard, version, spread.middle(delimiter), self._census.bytes_of(shard), *asked))
+                by_size = _rounded(info, spread.middle(delimiter))
+                found.append(ShardStats(shard, version, by_size, self._census.bytes_of(shard), *asked))
             elif requests >= 0:
                 found.append(ShardStats(shard, range_version, b"", -1, *asked))
         return tuple(found)
 
-    def _delimiter(self, shard: ShardId) -> bytes:
-        shard_map, machine = self._shard_map(), self._host.hosted[shard].machine
-        table = (
-            shard_map.tables.get(machine.descriptor.table) if shard_map is not None and machine is not None else None
-        )
+    def _delimiter(self, info: ShardDescriptor) -> bytes:
+        shard_map = self._shard_map()
+        table = shard_map.tables.get(info.table) if shard_map is not None else None
         return table.delimiter if table is not None else b""
+
+
+def _rounded(info: ShardDescriptor, at: bytes) -> bytes:
+    """The split key at the beginning of a slot, in a hash table. A coordinator of protocol 3 would not round it."""
+    return nearest_split_key(info, at, b"")
 
 
 def _figures(hosted: LocalReplica[ShardStateMachine], census: RowCounter, now_ms: int) -> dict[str, object]:

@@ -1,0 +1,90 @@
+"""Hash tables split and merge between slots: on request, by size, by load and for their nodes."""
+
+from tests.core.coordinator.fake_cluster import FakeCluster, create
+from zkv import limits
+from zkv.core.coordinator.schedulers.merges import CHECK_MS
+from zkv.core.protocol import messages as m
+from zkv.core.shard.commands import EFFECT_NONE
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shardmap.partitioner import HASH_SLOTS
+from zkv.core.shardmap.slots import key_in_slot, slot_start, slots_of
+from zkv.ids import NodeId
+
+
+class HashCluster(FakeCluster):
+    """A cluster with the single hash table t. Its `bytes` and `requests` are even over the slots."""
+
+    def __init__(self, shards: int, nodes: int = 3) -> None:
+        super().__init__(*(f"n{number}" for number in range(1, nodes + 1)))
+        self.bytes = self.requests = 0
+        self.run_until(lambda: self.serves("default"))
+        self.ask(m.DropTable(1, "default"))
+        self.ask(create(2, "t", shards=shards))
+        self.run_until(lambda: self.serves("t") and len(self.map.tables) == 1)
+
+    def turn(self, ms: int = 250) -> None:
+        super().turn(ms)
+        if self.now_ms % 2_000 < ms:
+            for info in self.shards_of("t"):
+                self._report_stats(self.groups[info.shard].info)
+
+    def _report_stats(self, info: ShardDescriptor) -> None:
+        leader, slots = info.leader_member(), slots_of(info)
+        if leader is not None:
+            middle, part = slot_start(slots[len(slots) // 2]) + b"key", len(slots) / HASH_SLOTS
+            size, requests = int(self.bytes * part), int(self.requests * part)
+            stats = m.ShardStats(info.shard, info.range_version, middle, size, requests, 100, middle)
+            self.coordinator.receive(self.nodes[leader.node].source, m.ShardStatsReport(NodeId(leader.node), (stats,)))
+
+    @property
+    def starts(self) -> list[int]:
+        return [slots_of(info).start for info in self.shards_of("t")]
+
+    def advance(self, ms: int) -> None:
+        for _ in range(ms // 500):
+            self.turn(500)
+
+    def change(self, kind: type[m.SplitTable | m.MergeTable], slot: int) -> object:
+        """Split or merge at a key of this slot, and return the reply."""
+        number = self.now_ms
+        self.ask(kind(number, "t", key_in_slot(slot)))
+        self.run_until(lambda: any(getattr(answer, "id", 0) == number for answer in self.answers))
+        answer = self.answer_to(number)
+        self.advance(1_000)
+        return answer
+
+
+def test_requested_split_and_merge_are_at_the_slot_of_the_key() -> None:
+    cluster = HashCluster(shards=2)
+    for slot in (500, 500, 0):
+        assert isinstance(cluster.change(m.SplitTable, slot), m.AdminOk)
+        assert cluster.starts == [0, 500, 32_768]
+    for slot in (500, 500, 0):
+        assert isinstance(cluster.change(m.MergeTable, slot), m.AdminOk)
+        assert cluster.starts == [0, 32_768]
+
+
+def test_merge_at_border_from_creation_is_refused() -> None:
+    answer = HashCluster(shards=2).change(m.MergeTable, 32_768)
+    assert isinstance(answer, m.AdminError)
+    assert (answer.error, answer.effect) == ("NotPossible", EFFECT_NONE)
+    assert answer.what.endswith("a hash table keeps the borders that it was created with")
+
+
+def test_large_shards_split_between_slots_and_merge_when_empty() -> None:
+    cluster = HashCluster(shards=2)
+    cluster.ask(m.SetMergeThresholds(3, -1, CHECK_MS))
+    cluster.bytes = 3 * limits.SPLIT_BYTES
+    cluster.advance(10_000)
+    assert [info.start for info in cluster.shards_of("t")] == [b"", b"\x40\0", b"\x80\0", b"\xc0\0"]
+    cluster.bytes = 0
+    cluster.advance(7 * CHECK_MS)
+    assert cluster.starts == [0, 32_768]
+
+
+def test_hot_shard_splits_until_each_node_can_lead_its_share() -> None:
+    cluster = HashCluster(shards=1)
+    cluster.ask(m.SetSplitThresholds(3, -1, -1, 2_000))
+    cluster.requests = 24_000
+    cluster.advance(30_000)
+    assert cluster.starts == list(range(0, HASH_SLOTS, HASH_SLOTS // 8))

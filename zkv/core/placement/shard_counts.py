@@ -1,0 +1,32 @@
+"""How many shards a hash table needs for the number of nodes.
+
+With SHARDS_PER_NODE shards for each node, every node can lead. With three replicas, a shard is then at most a sixth of
+a node's fair share, so whole shards come close to it. A table that was created with fewer than DEFAULT_SHARDS shards is
+meant to be small: only size and load split it.
+"""
+
+from math import ceil
+from typing import Final
+
+from zkv.core.shardmap.partitioner import HASH_SLOTS
+
+DEFAULT_SHARDS: Final = 6  # even over 1, 2, 3 and 6 nodes; each further one costs CPU (docs/operate/performance.md)
+SHARDS_PER_NODE: Final = 2
+NODE_SHARDS_MAX: Final = 384  # each table costs so many shards in a large cluster; size and load split it further
+
+
+def default_shards(nodes: int) -> int:
+    """Return the shard count of a new table: DEFAULT_SHARDS, doubled until there are enough for the nodes."""
+    shards = DEFAULT_SHARDS
+    while shards < _shards_min(nodes):
+        shards *= 2
+    return shards
+
+
+def slots_max(created: int, nodes: int) -> int:
+    """Return the most slots that a shard may have in a table that was created with so many shards."""
+    return ceil(HASH_SLOTS / _shards_min(nodes)) if created >= DEFAULT_SHARDS else HASH_SLOTS
+
+
+def _shards_min(nodes: int) -> int:
+    return min(max(SHARDS_PER_NODE * nodes, 1), NODE_SHARDS_MAX)

@@ -19,6 +19,12 @@ SECTIONS = {
     "zkv/documents/limits.py": "Queries and pipelines",
     "zkv/documents/store/limits.py": "Stored documents",
 }
+# Limits that stand beside the format or the rule that they belong to: section, path, names.
+OTHERS = (
+    ("All gateways", "zkv/core/access/failed_logins.py", ("FAILURES_MAX",)),
+    ("Redis", "zkv/gateway/redis/data/rows.py", ("KEY_BYTES_MAX",)),
+    ("Stored documents", "zkv/documents/values/keys.py", ("EXACT_BYTES_MAX",)),
+)
 _FIRST_INTERNAL = "FRAME_BYTES_MAX"  # of the cluster; it and the later ones end the page
 _BYTES = (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10))
 _MILLISECONDS = (("years", 365 * 86_400_000), ("days", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000))
@@ -31,6 +37,7 @@ class Limit(NamedTuple):
     name: str
     value: float
     meaning: str
+    path: str = ""  # if it is not that of its section
 
 
 def limits_of(path: str) -> Iterator[Limit]:
@@ -66,6 +73,8 @@ def _in_units(value: float, units: tuple[tuple[str, int], ...], smallest: str) -
 def paragraphs() -> Iterator[str]:
     """See `pages`."""
     sections = {title: (path, [*limits_of(path)]) for path, title in SECTIONS.items()}
+    for title, other, names in OTHERS:
+        sections[title][1].extend(one._replace(path=other) for one in limits_of(other) if one.name in names)
     path, cluster = sections["Cluster"]
     internal = [one.name for one in cluster].index(_FIRST_INTERNAL)
     sections |= {"Cluster": (path, cluster[:internal]), "Inside the cluster": (path, cluster[internal:])}
@@ -73,5 +82,8 @@ def paragraphs() -> Iterator[str]:
     yield "The limits of the cluster hold for all interfaces. Those of a gateway hold for each gateway process."
     for title, (path, limits) in sections.items():
         yield f"## {title}"
-        rows = [(f"`{one.name}`", shown(one), sentence(one.meaning)) for one in limits]
+        rows = [
+            (f"`{one.name}`" + (f" in `{one.path}`" if one.path else ""), shown(one), sentence(one.meaning))
+            for one in limits
+        ]
         yield table((f"name in `{path}`", "value", "meaning"), rows)

@@ -137,7 +137,7 @@ def test_a_document_that_moves_in_the_index_comes_once() -> None:
 
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_sorted_results_stay_in_order_beside_writes(monkeypatch: pytest.MonkeyPatch, *, is_sharded: bool) -> None:
-    for name, value in (("MOMENT_ATTEMPTS", 1), ("SNAPSHOT_ROWS", 0), ("SNAPSHOT_FACTOR", 0)):
+    for name, value in (("MOMENT_ATTEMPTS", 1), ("SNAPSHOT_ROWS_MAX", 0), ("SNAPSHOT_FACTOR", 0)):
         monkeypatch.setattr(limits, name, value)
     make = partial(filled, is_sharded=is_sharded)
     for shop, running in at_each_step(make, lambda shop: all_of(shop.client.find(USERS, sort={"place": 1}))):

@@ -110,7 +110,7 @@ def test_a_snapshot_has_the_pieces_of_large_documents(monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_a_scan_keeps_little_of_a_snapshot(monkeypatch: pytest.MonkeyPatch, *, is_sharded: bool) -> None:
-    monkeypatch.setattr(limits, "SNAPSHOT_BYTES", 60_000)
+    monkeypatch.setattr(limits, "SNAPSHOT_BYTES_MAX", 60_000)
     bank = Bank(is_sharded=is_sharded, text="a" * 10_000)
     assert bank.beside(bank.transfer, total(bank.client.aggregate(USERS, [SUM]))) == TOTAL
 
@@ -139,7 +139,7 @@ def test_a_read_begins_again_after_its_snapshot_is_lost() -> None:
     assert lost
 
 
-@pytest.mark.parametrize("limit", ["SNAPSHOT_ROWS", "SNAPSHOT_BYTES"])
+@pytest.mark.parametrize("limit", ["SNAPSHOT_ROWS_MAX", "SNAPSHOT_BYTES_MAX"])
 def test_a_read_above_the_limits_of_a_snapshot_is_a_cursor(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, limit, 1)
     monkeypatch.setattr(limits, "SNAPSHOT_FACTOR", 0)

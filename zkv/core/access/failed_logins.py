@@ -8,7 +8,9 @@ import ipaddress
 from collections.abc import Callable, Hashable
 from typing import Final
 
-FAILURES_MAX: Final = 20  # of one user at an address, in a row
+# The failed logins of one user at an address, in a row. After them, one attempt is accepted every 3 s. An address has
+# ten times as many.
+FAILURES_MAX: Final = 20
 FORGIVEN_S: Final = 3.0  # after each of these times, one failure is forgotten
 ADDRESS_SHARE: Final = 10  # an address has as many times the limit, and forgets as many times as fast
 KEPT_MAX: Final = 10_000  # users at addresses, and addresses

@@ -43,9 +43,11 @@ SAMPLE_ROWS = 100  # from which the size of a collection is estimated
 MOMENT_ROWS = 900  # a read that needs more documents or index entries is large: see `at_one_moment`
 MOMENT_BYTES = 16 * 1024 * 1024  # the same for their size
 MOMENT_ATTEMPTS = 16  # of a small read, before it takes a snapshot; at least 1
-SNAPSHOT_ROWS = 100_000  # that a read may take from a snapshot, with those that it skips
-SNAPSHOT_FACTOR = 20  # or so many times the rows that the read needs without a snapshot
-SNAPSHOT_BYTES = 100 * 1024 * 1024  # of the rows of a snapshot in memory
+# The rows that a large read takes from a snapshot, with those that it skips, or 20 times the rows that it needs. Above
+# it, the read shows no single moment.
+SNAPSHOT_ROWS_MAX = 100_000
+SNAPSHOT_FACTOR = 20
+SNAPSHOT_BYTES_MAX = 100 * 1024 * 1024  # of the rows of a snapshot in memory; above it, the read shows no single moment
 CHANGES_AT_ONCE = 25  # of a change stream; between these, other operations of the process go on
 
 # Writing. A log entry also has conditions, counts and the rows of sessions.

@@ -55,7 +55,7 @@ def at_one_moment(
         if record.is_large or not left:
             break
         record = _Record(state, opened, record.new_answers)
-    cost_max = max(limits.SNAPSHOT_ROWS, limits.SNAPSHOT_FACTOR * record.cost)
+    cost_max = max(limits.SNAPSHOT_ROWS_MAX, limits.SNAPSHOT_FACTOR * record.cost)
     if kinds is None or (yield from _documents_in(opened)) > cost_max:
         return result
     with suppress(TooCostly):

@@ -99,7 +99,7 @@ class SnapshotRows:
     def _load(self, shard: _Shard) -> Steps[None]:
         request = shard.reader.next_request()
         assert request is not None
-        if self._cost_left <= 0 or self._bytes > limits.SNAPSHOT_BYTES:
+        if self._cost_left <= 0 or self._bytes > limits.SNAPSHOT_BYTES_MAX:
             raise TooCostly
         page: EntryPage = yield request
         shard.reader.add_page(page)

@@ -3,6 +3,7 @@
 import json
 import socket
 import struct
+import uuid
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
@@ -235,6 +236,15 @@ def mongodb_costly_patterns(m: Misuser) -> None:
     _with_one_document(m)
     for pattern in (r"(a+)+\d", r"^(a|aa)*\1\d", r"a*a*a*a*\d", r"(?=a*$)\d"):
         m.ask(m.gateway.mongo_port, message({"find": "one", "filter": {"text": {"$regex": pattern}}, "maxTimeMS": 999}))
+
+
+@misuse
+def mongodb_long_patterns(m: Misuser) -> None:
+    _with_one_document(m)
+    for _ in range(3):
+        pattern = "|".join([uuid.uuid4().hex[:6] for _ in range(4_500)])  # a new one, which is in no cache
+        query = {"find": "one", "filter": {"text": {"$regex": pattern, "$options": "i"}}, "maxTimeMS": 999}
+        m.ask(m.gateway.mongo_port, message(query), connections=4)
 
 
 @misuse

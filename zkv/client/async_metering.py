@@ -2,7 +2,7 @@
 
 The code between two requests of an operation runs in a greenlet. When the meter finds that its slice is used up, the
 greenlet switches back to the loop. Paused computations continue one at a time, with turns of the loop between them, so
-their number does not matter to other clients. There is no thread, and the simulator runs this code as it is.
+their number does not matter to other clients. Only `run_long` uses a thread. The simulator runs this code as it is.
 """
 
 import asyncio
@@ -23,6 +23,7 @@ from zkv.net import machine
 
 T = TypeVar("T")
 _LOOP_TURNS: Final = 4  # between two slices; a request of another client needs several
+_CHECK_S: Final = 0.05  # between two checks of an operation that waits for a thread
 
 
 async def run_metered(
@@ -58,6 +59,7 @@ class _LoopMeter(Meter):
     request: Request[Any] | None = None
     slices = 0  # that ended with a pause
     _worker: greenlet | None = None  # while it is paused
+    _long: "asyncio.Task[Any] | None" = None  # the call of `run_long` for which it is paused
 
     def __init__(self, steps: Steps[Any]) -> None:
         self._steps = steps
@@ -84,9 +86,12 @@ class _LoopMeter(Meter):
 
     async def run_in_turns(self, check: Callable[[], object]) -> None:
         """Run slices until the step has ended."""
-        turns = _TURNS.setdefault(asyncio.get_running_loop(), _Turns())
+        turns = _turns()
         while True:
             try:
+                while self._long is not None and not self._long.done():
+                    check()
+                    await asyncio.wait([self._long], timeout=_CHECK_S)
                 await turns.wait(self.slices)
                 if self._worker is not None:
                     check()
@@ -120,6 +125,18 @@ class _LoopMeter(Meter):
         if self.error is not None:
             raise self._take_error()
 
+    def run_long(self, function: Callable[[], T]) -> T:
+        """In the greenlet: pause until a thread has called the function."""
+        if self.is_brief:
+            raise NotBrief
+        self._long = call = asyncio.ensure_future(_turns().in_thread(function))
+        try:
+            self.pause()
+            return call.result()
+        finally:
+            self._long = None
+            call.cancel()
+
     def _take_error(self) -> BaseException:
         error, self.error = self.error, None
         assert error is not None
@@ -148,6 +165,21 @@ class _Turns:
         self._waiting: dict[asyncio.Future[None], int] = {}
         self._is_scheduled = False
         self._is_for_shortest = False
+        self._thread_call: asyncio.Future[Any] | None = None
+
+    async def in_thread(self, function: Callable[[], T]) -> T:
+        """Call one function at a time, also after a cancellation: each thread competes with the loop for the GIL."""
+        while self._thread_call is not None and not self._thread_call.done():
+            await asyncio.wait([self._thread_call])
+        self._thread_call = call = asyncio.get_running_loop().run_in_executor(None, function)
+        try:
+            return await asyncio.shield(call)
+        finally:
+            call.add_done_callback(self._forget)
+
+    def _forget(self, call: "asyncio.Future[Any]") -> None:
+        if self._thread_call is call:
+            self._thread_call = None
 
     async def wait(self, slices: int) -> None:
         """Return when the caller may run one slice. `slices`: how many it has had."""
@@ -174,6 +206,10 @@ class _Turns:
             if not turn.done():
                 turn.set_result(None)
         loop.call_soon(self._give, loop, delay - 1 if delay else _LOOP_TURNS)
+
+
+def _turns() -> _Turns:
+    return _TURNS.setdefault(asyncio.get_running_loop(), _Turns())
 
 
 class _Idle(threading.local):

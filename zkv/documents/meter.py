@@ -44,6 +44,10 @@ class Meter:
     def pause(self) -> None:
         """Let others run, and begin a new slice. Raises ZkvError if the operation must end."""
 
+    def run_long(self, function: Callable[[], T]) -> T:
+        """Call a pure function that takes a bounded but long time, and cannot tick. Others can run meanwhile."""
+        return function()
+
     def grow(self, size: int) -> None:
         """Count bytes that the evaluation allocates. Raises DocumentError."""
         self.used += size

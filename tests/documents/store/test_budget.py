@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -13,6 +14,7 @@ from zkv.client.async_metering import run_metered
 from zkv.documents import limits
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import held_bytes, ordered
+from zkv.documents.regex import pattern
 from zkv.documents.store.requests import Steps
 from zkv.errors import Timeout
 from zkv.net import machine
@@ -158,6 +160,31 @@ def test_short_operations_end_beside_many_endless_ones(shop: Shop) -> None:
     before = held_bytes()
     asyncio.run(scene())
     assert held_bytes() <= before
+
+
+def test_others_run_while_a_long_pattern_is_compiled(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    began, may_end, cost_of = threading.Event(), threading.Event(), pattern.cost_of
+
+    def held_cost(node: Any) -> Any:
+        began.set()
+        assert may_end.wait(30)
+        return cost_of(node)
+
+    def long(word: str) -> Operation:
+        return find(filter={"name": {"$regex": f"{word}|" + "x" * 1_000}}, projection={"_id": 1})
+
+    async def scene() -> None:
+        first = asyncio.create_task(run(shop, long("ada")))
+        assert await asyncio.to_thread(began.wait, 30)
+        with pytest.raises(Timeout):
+            await run(shop, long("grace"), slices=8)
+        assert await run(shop, update({"$inc": {"n": 1}})) == {"n": 1, "nModified": 1}
+        may_end.set()
+        assert await first == [{"_id": 2}]
+
+    shop.insert({"_id": 2, "name": "ada"})
+    monkeypatch.setattr(pattern, "cost_of", held_cost)
+    asyncio.run(scene())
 
 
 def test_paused_update_does_not_overwrite_a_write_in_its_pause(shop: Shop) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.meter import each, tick, ticking
+from zkv.documents.meter import CURRENT, each, tick, ticking
 from zkv.documents.regex.automaton import Automaton, IrregularError
 from zkv.documents.regex.character_sets import invalid
 from zkv.documents.regex.cost import cost_of, length_of, repeated_sets, required_text
@@ -20,6 +20,7 @@ from zkv.documents.regex.parser import parse
 _LINEAR_STEPS_MAX = 1_000_000  # of `re` in one text, if the automaton is no faster; it can pause
 _SHORT_STEPS_MAX = 20_000  # if there is another way, since a query can have thousands of texts
 _DEGREE_MAX = 30  # a higher power of 2 is above each limit
+_SHORT_CHARACTERS = 1_000  # of an expression, which `re` compiles within a few ms
 OPTIONS = "imsxu"  # u has no effect
 
 
@@ -28,6 +29,12 @@ class Pattern:
 
     def __init__(self, pattern: str, options: str) -> None:
         self._node = parse(pattern, options)
+        if len(pattern) > _SHORT_CHARACTERS or len(python_source(self._node)) > _SHORT_CHARACTERS:
+            CURRENT.get().run_long(self._prepare)
+        else:
+            self._prepare()
+
+    def _prepare(self) -> None:
         try:
             self._expression = re.compile(python_source(self._node))
         except (re.error, OverflowError) as error:

@@ -14,6 +14,7 @@ from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge
 from zkv.documents.store.bson_codec import Document, decode
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.exact_bson import as_decoded
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.errors import Effect, InvalidRequest, ZkvError
@@ -158,7 +159,7 @@ class CollectionMethods:
         _require_fields("filter", filter)
         command = {"query": filter, "sort": sort_fields(sort), **command}
         found: Document | None = (yield from self._store.find_and_modify(self._namespace, command))["value"]
-        return found
+        return as_decoded(found)
 
     def find(
         self, filter: Spec | None, projection: Any, sort: SortSpec | None, *, limit: int = 0, **options: Any
@@ -200,7 +201,7 @@ class CollectionMethods:
         _require_fields("filter", filter or {})
         if not isinstance(key, str):
             raise DocumentError(f"the key must be a str, not {type(key).__name__}", Code.TypeMismatch)
-        return (yield from self._store.distinct(self._namespace, key, filter or {}))
+        return as_decoded((yield from self._store.distinct(self._namespace, key, filter or {})))
 
     def aggregate(self, pipeline: Sequence[Spec]) -> Steps[Cursor]:
         """Begin a pipeline."""

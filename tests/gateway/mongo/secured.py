@@ -11,6 +11,7 @@ from bson import Binary
 from tests.documents.store.memory import MemoryStore
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from zkv.core.access.rules import AccessPolicy, AccessRules, Grant, Right, Role, User
+from zkv.documents.store.bson_codec import encode
 from zkv.gateway.mongo.call import Gateway, Peer
 from zkv.gateway.mongo.dispatch import reply_to
 from zkv.gateway.mongo.fail_points import FailPoints
@@ -78,9 +79,12 @@ class Secured:
 
     async def send(self, user: str, message: bytes, gateway: int = 0) -> Document:
         """The reply to a frame."""
+        return bson.decode(await self.reply_bytes(user, message, gateway), OPTIONS)
+
+    async def reply_bytes(self, user: str, message: bytes, gateway: int) -> bytes:
         peer = Peer(1, "a:1", "client:1", login=login_of(user, self.access.rules) if user else None)
         reply = await reply_to(self.gateways[gateway], peer, parse_request(message))
-        return bson.decode(bson.encode(reply), OPTIONS)
+        return encode(reply)
 
     def run(self, user: str, command: Mapping[str, Any], *, gateway: int = 0) -> Document:
         """The reply to a command. The default database is `shop`."""

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from bson import Binary, Int64
 from bson.raw_bson import RawBSONDocument
 
 from tests.documents.store.test_exact_bson import FIELDS, ID, document, element
@@ -64,3 +65,20 @@ def test_pushed_value_can_be_pulled(secured: Secured, name: str) -> None:
 def test_repeated_operator_is_not_dropped(secured: Secured) -> None:
     reply = send(secured, "sequence", ONE, raw(element("$set", {"a": 1}), element("$set", {"b": 1})))
     assert (reply["writeErrors"][0]["code"], stored(secured)) == (Code.NotImplemented, [])
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_pipeline_stores_the_bytes_of_its_literals(secured: Secured, name: str) -> None:
+    stages = [{"$documents": [{"$literal": raw(ID, FIELDS[name])}]}, {"$match": raw(b"\x0a_\0")}, {"$out": "people"}]
+    secured.ok("admin", {"aggregate": 1, "pipeline": stages, "cursor": {}})
+    assert stored(secured) == [document(ID, FIELDS[name])]
+
+
+@pytest.mark.parametrize("name", FIELDS)
+def test_find_and_modify_replies_with_the_bytes_also_to_a_retry(secured: Secured, name: str) -> None:
+    content = document(ID, FIELDS[name])
+    secured.ok("admin", {"insert": "people", "documents": [raw(ID, FIELDS[name])]})
+    retry = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1)}
+    message = frame({"findAndModify": "people", "query": ONE, "remove": True, **retry, "$db": "shop"})
+    for gateway in range(2):
+        assert content in secured.loop.run_until_complete(secured.reply_bytes("admin", message, gateway))

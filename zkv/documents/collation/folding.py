@@ -8,10 +8,12 @@ from bson import Regex
 from zkv.documents.collation.keys import collation_key
 from zkv.documents.collation.options import Collation
 from zkv.documents.meter import each
+from zkv.documents.values.order import unwrapped
 
 
 def fold(value: Any, collation: Collation) -> Any:
     """Return the value with a key in place of each string. The names of fields stay."""
+    value = unwrapped(value)
     if isinstance(value, str):
         return collation_key(value, collation)
     if isinstance(value, dict):

@@ -9,7 +9,8 @@ from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
 from bson import Binary, Decimal128, Int64, ObjectId, Timestamp, encode
-from bson.errors import InvalidId
+from bson.codec_options import CodecOptions, TypeRegistry
+from bson.errors import InvalidDocument, InvalidId
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions.evaluation import (
@@ -30,7 +31,7 @@ from zkv.documents.scalars.dates import date_ms, is_date, to_date
 from zkv.documents.scalars.numbers import INT_MAX, INT_MIN, LONG_MAX, LONG_MIN, is_number
 from zkv.documents.scalars.sizes import check_result, produced
 from zkv.documents.scalars.types import TYPE_NUMBERS, shown, type_name
-from zkv.documents.values.order import decimal_of, is_string
+from zkv.documents.values.order import Verbatim, decimal_of, is_string, unwrapped
 from zkv.documents.values.paths import as_document
 
 CONVERSION_FAILURE = 241
@@ -42,6 +43,7 @@ _DOUBLE = re.compile(
 
 def to_text(value: Any) -> str:
     """Return the value as `$toString` writes it."""
+    value = unwrapped(value)
     if is_string(value):
         return value
     if isinstance(value, bool):
@@ -287,7 +289,12 @@ def _document_size(value: Any) -> Any:
     document = as_document(value)
     if document is None:
         raise DocumentError(f"$bsonSize requires a document input, found: {type_name(value)}", 31393)
-    return len(encode(check_result(document)))
+    try:
+        return len(encode(check_result(document)))
+    except InvalidDocument:
+        kept: list[Verbatim] = []  # each is encoded as null, which has no bytes
+        options: CodecOptions[Any] = CodecOptions(type_registry=TypeRegistry(fallback_encoder=kept.append))
+        return len(encode(document, codec_options=options)) + sum(len(one.content) for one in kept)
 
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {

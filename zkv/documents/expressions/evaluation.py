@@ -14,7 +14,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import type_name
 from zkv.documents.values import MISSING
-from zkv.documents.values.order import decimal_of
+from zkv.documents.values.order import UNDEFINED_TYPE, Verbatim, decimal_of
 
 Variables = Mapping[str, Any]
 Evaluate = Callable[[Any, Variables], Any]  # of `$$CURRENT` and the variables; MISSING if there is no value
@@ -30,16 +30,16 @@ def variables_of(environment: Environment, named: Variables | None = None) -> di
 
 def is_true(value: Any) -> bool:
     """Return the value as a condition: false, null, a missing value and 0 are false, all others are true."""
-    if value is None or value is MISSING:
-        return False
     if isinstance(value, bool | int | float):
         return bool(value)
+    if is_null(value):
+        return False
     return not (isinstance(value, Decimal128) and decimal_of(value) == 0)
 
 
 def is_null(value: Any) -> bool:
-    """Return whether the value is null or missing."""
-    return value is None or value is MISSING
+    """Return whether the value is null, missing or undefined."""
+    return value is None or value is MISSING or (type(value) is Verbatim and value.kind == UNDEFINED_TYPE)
 
 
 class Constant:

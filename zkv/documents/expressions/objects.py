@@ -21,7 +21,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
-from zkv.documents.values.order import is_string
+from zkv.documents.values.order import is_string, is_undefined
 from zkv.documents.values.paths import as_document
 
 
@@ -116,7 +116,7 @@ def _get_field(name: Any, value: Any) -> Any:
         raise DocumentError(message, 3041704)
     document = as_document(value)
     if document is None:
-        return None if value is None else MISSING
+        return None if value is None or is_undefined(value) else MISSING
     return document.get(name, MISSING)
 
 

@@ -14,7 +14,7 @@ from zkv.documents.scalars.sizes import (
     VALUE_BYTES,
 )
 from zkv.documents.values import MISSING
-from zkv.documents.values.order import is_string
+from zkv.documents.values.order import is_string, unwrapped
 
 _PARAMETERS: Final = {"input": 31022, "regex": 31023, "options": 0}
 _FLAGS: Final = {"i": re.I, "m": re.M, "s": re.S, "x": re.X, "u": re.U}
@@ -22,6 +22,7 @@ _FLAGS: Final = {"i": re.I, "m": re.M, "s": re.S, "x": re.X, "u": re.U}
 
 def _pattern(name: str, regex: Any, options: Any) -> Pattern | None:
     """Return the pattern, or None if it is null."""
+    regex = unwrapped(regex)
     letters = "" if options is MISSING or options is None else options
     if not is_string(letters):
         raise DocumentError(f"{name} needs 'options' to be of type string", 51106)
@@ -47,6 +48,7 @@ def _compile(name: str, pattern: str, options: str) -> Pattern:
 
 
 def _text(name: str, value: Any) -> str | None:
+    value = unwrapped(value)
     if is_null(value):
         return None
     if not is_string(value):

@@ -18,7 +18,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
-from zkv.documents.values.order import is_string
+from zkv.documents.values.order import is_string, unwrapped
 
 _WHITESPACE = "\0 \t\n\v\f\r\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a"
 _SHORT = 256  # characters or parts; more need ticks
@@ -30,7 +30,7 @@ def _as_text(value: Any) -> str:
         return ""
     if isinstance(value, float):
         return f"{value:g}"
-    if isinstance(value, str | Timestamp) or is_number(value) or is_date(value):
+    if isinstance(unwrapped(value), str | Timestamp) or is_number(value) or is_date(value):
         return to_text(value)
     raise DocumentError(f"can't convert from BSON type {type_name(value)} to String", 16007)
 

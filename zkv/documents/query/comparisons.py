@@ -16,7 +16,7 @@ from zkv.documents.meter import each
 from zkv.documents.query.path_search import Predicate
 from zkv.documents.query.patterns import pattern_matches
 from zkv.documents.values import MISSING, sort_key
-from zkv.documents.values.order import DATE, MAX_KEY, MIN_KEY, NAN, NULL, NUMBER
+from zkv.documents.values.order import DATE, MAX_KEY, MIN_KEY, NAN, NULL, NUMBER, Verbatim
 
 Compare = Callable[[Any, Any], bool]
 
@@ -60,7 +60,7 @@ def in_range(name: str, operand: object) -> Predicate:
     if limit is NAN:
         return equal_to(operand) if is_inclusive else _never
     if type(operand) is str:
-        return lambda value: type(value) is str and compare(value, operand)
+        return lambda value: compare(value, operand) if type(value) is str else _compare_symbol(compare, value, operand)
     if rank == NUMBER:
         return partial(_compare_number, compare, limit)
     if rank == DATE and isinstance(operand, datetime.datetime) and operand.tzinfo is None:
@@ -94,6 +94,10 @@ def _compare_number(compare: Compare, limit: Any, value: object) -> bool:
     return number is not NAN and compare(number, limit)
 
 
+def _compare_symbol(compare: Compare, value: object, operand: str) -> bool:
+    return type(value) is Verbatim and type(value.decoded) is str and compare(value.decoded, operand)
+
+
 def _never(_: object) -> bool:
     return False
 
@@ -111,6 +115,8 @@ def one_of(operands: Iterable[object]) -> Predicate:
             return value in strings or (bool(patterns) and any(matches(value) for matches in each(patterns)))
         if value is MISSING:
             return finds_missing
+        if type(value) is Verbatim and type(value.decoded) is str:
+            return holds(value.decoded)
         return sort_key(value) in keys
 
     return holds

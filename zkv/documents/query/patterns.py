@@ -10,7 +10,7 @@ from bson import Regex
 from zkv.documents.query.path_search import Predicate
 from zkv.documents.regex import compile_pattern
 from zkv.documents.values import sort_key
-from zkv.documents.values.order import is_string
+from zkv.documents.values.order import Verbatim, is_string
 
 _LITERALS = re.compile(r"(?:[^\\^$.|?*+()\[\]{}]|\\[^a-zA-Z0-9])*")
 _OPTIONAL = ("*", "?", "{", "(?#", "\\Q", "\\E")  # the character before can be left out, or a quantifier can follow
@@ -32,6 +32,8 @@ def pattern_matches(regex: Regex[Any]) -> Predicate:
     def holds(value: object) -> bool:
         if type(value) is str:
             return matches(value)
+        if type(value) is Verbatim:
+            return holds(value.decoded)
         return type(value) is Regex and sort_key(value) == key
 
     return holds

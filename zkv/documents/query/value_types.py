@@ -4,11 +4,10 @@ from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query.path_search import Predicate
-from zkv.documents.scalars.types import TYPE_NUMBERS, type_name
+from zkv.documents.scalars.types import TYPE_NAMES, TYPE_NUMBERS, type_name
 from zkv.documents.values.order import is_string
 
 _NUMBERS = frozenset(("double", "int", "long", "decimal"))
-_NAMES = {number: name for name, number in TYPE_NUMBERS.items()}
 
 
 def has_type(path: str, operand: object) -> Predicate:
@@ -31,6 +30,6 @@ def _names(operand: Any) -> frozenset[str]:
         raise DocumentError("type must be represented as a number or a string", Code.TypeMismatch)
     if operand == 0:
         raise DocumentError("Invalid numerical type code: 0. Instead use {$exists:false}.")
-    if operand not in _NAMES:
+    if operand not in TYPE_NAMES:
         raise DocumentError(f"Invalid numerical type code: {operand}")
-    return frozenset((_NAMES[int(operand)],))
+    return frozenset((TYPE_NAMES[int(operand)],))

@@ -9,6 +9,7 @@ from typing import Any, Final
 from bson import Binary, Code, DatetimeMS, DBRef, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
 
 from zkv.documents.values import MISSING
+from zkv.documents.values.order import Verbatim
 
 _SHOWN_LENGTH_MAX = 200
 
@@ -60,6 +61,7 @@ TYPE_NUMBERS: Final = {
     "minKey": -1,
     "maxKey": 127,
 }
+TYPE_NAMES: Final = {number: name for name, number in TYPE_NUMBERS.items()}
 
 
 def type_name(value: object) -> str:
@@ -72,6 +74,8 @@ def type_name(value: object) -> str:
     name = _NAMES.get(kind)
     if name is not None:
         return name
+    if isinstance(value, Verbatim):
+        return TYPE_NAMES.get(value.kind) or type_name(value.decoded)
     if isinstance(value, Mapping):
         return "object"
     return next((_NAMES[parent] for parent in kind.__mro__ if parent in _NAMES), "undefined")
@@ -105,6 +109,8 @@ def _pieces(value: Any) -> Iterator[str]:
 
 
 def _shown(value: Any) -> str:
+    if isinstance(value, Verbatim):
+        return "undefined" if value.decoded is None else shown(value.decoded)
     if isinstance(value, bool):
         return "true" if value else "false"
     if value is None:

@@ -8,20 +8,21 @@ from zkv.core.access.rules import Right
 from zkv.documents.aggregation.pipeline import Pipeline, check_collated_stages, compile_pipeline
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
-from zkv.documents.meter import Hold, each
+from zkv.documents.meter import Hold
 from zkv.documents.scalars.sizes import check_result, size_of
 from zkv.documents.store import limits
 from zkv.documents.store.administration import list_indexes
-from zkv.documents.store.bson_codec import Document, decode
+from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.counts import collection_stats, count
+from zkv.documents.store.exact_bson import as_decoded, exact_documents
 from zkv.documents.store.outputs import merge, replace_collection
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.pipeline_cursor import PipelineCursor
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import Stored
+from zkv.documents.store.stored_documents import Stored, exact_page
 
 NO_COLLECTION: Final = "$cmd.aggregate"  # the source of a pipeline on a database
 
@@ -67,7 +68,7 @@ def _require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline)
 def _run_by_pages(state: StoreState, namespace: Namespace, pipeline: Pipeline, matches: Matches) -> Steps[Cursor]:
     """Run a pipeline page by page. If it joins few documents, only what belongs to them is read."""
     few = (yield from matches.at_one_moment(partial(_few, matches))) if pipeline.foreign else None
-    documents = [stored.document for stored in few] if few is not None else None
+    documents = list(exact_page(few)) if few is not None else None
     foreign = yield from _read_foreign(state, namespace, pipeline, documents)
     return PipelineCursor(matches, partial(pipeline.start, foreign, state.environment()), few)
 
@@ -91,7 +92,7 @@ def _read_foreign(
             name, filter = next(reads) if found is None else reads.send(found)
         except StopIteration as end:
             return dict(end.value)
-        found = _Foreign((yield from _read(state, Namespace(namespace.database, name), Query(filter))))
+        found = _Foreign((yield from _read(state, Namespace(namespace.database, name), Query(as_decoded(filter)))))
 
 
 class _Foreign(list[Document]):
@@ -138,5 +139,5 @@ def _all(namespace: Namespace, matches: Matches) -> Steps[Iterator[Document]]:
 
 
 def _decoded(contents: list[bytes], held: Hold) -> Iterator[Document]:
-    yield from map(decode, each(contents))
+    yield from exact_documents(contents)
     held.add(-held.size)

@@ -8,12 +8,35 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.errors import InvalidBSON, InvalidDocument
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
 from zkv.documents.scalars.sizes import check_result
 from zkv.documents.store import limits
+from zkv.documents.values.order import Verbatim
 
 Document = dict[str, Any]
 # A date outside of the years 1 to 9999 becomes DatetimeMS.
 _OPTIONS: Final[CodecOptions[Document]] = CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO)
+OBJECT_TYPE: Final = 3
+ARRAY_TYPE: Final = 4
+_UNENCODABLE: Final = (InvalidDocument, OverflowError, RecursionError, TypeError, ValueError)
+
+
+class Repeated(str):
+    """A name that occurs again later in its object. It equals no plain name, so paths find the last field."""
+
+    occurrence: int
+
+    def __new__(cls, name: str, occurrence: int) -> "Repeated":
+        """Number the name among those with the same text."""
+        made = super().__new__(cls, name)
+        made.occurrence = occurrence
+        return made
+
+    def __hash__(self) -> int:
+        return hash((self[:], self.occurrence))
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is Repeated and (self[:], self.occurrence) == (other[:], other.occurrence)
 
 
 def decode(content: bytes) -> Document:
@@ -25,11 +48,43 @@ def decode(content: bytes) -> Document:
 
 
 def encode(document: Mapping[str, Any]) -> bytes:
-    """Encode a document. Raises DocumentError."""
+    """Encode a document, also one with `Verbatim` values. Raises DocumentError.
+
+    A `Repeated` name is left out unless its plain name follows: otherwise paths would find its value.
+    """
     try:
         return bson.encode(document, codec_options=_OPTIONS)
-    except (InvalidDocument, OverflowError, RecursionError, TypeError, ValueError) as error:
-        raise DocumentError(f"the document cannot be encoded as BSON: {error}", Code.InvalidBSON) from error
+    except InvalidDocument:
+        return _encode_fields(document, keeps_all=False)
+    except _UNENCODABLE as error:
+        raise _unencodable(error) from error
+
+
+def encode_exactly(document: Mapping[str, Any]) -> bytes:
+    """Encode each field of a document, in their order. Raises DocumentError."""
+    return _encode_fields(document, keeps_all=True)
+
+
+def element(name: str, value: Any, *, keeps_all: bool = True) -> bytes:
+    """Encode one field. Raises DocumentError."""
+    try:
+        if isinstance(value, Verbatim):
+            kind, content = value.kind, value.content
+        elif isinstance(value, dict):
+            kind, content = OBJECT_TYPE, _encode_fields(value, keeps_all=keeps_all)
+        elif isinstance(value, list):
+            items = {str(place): item for place, item in enumerate(each(value))}
+            kind, content = ARRAY_TYPE, _encode_fields(items, keeps_all=keeps_all)
+        else:
+            return bson.encode({name: value}, codec_options=_OPTIONS)[4:-1]
+        return bytes([kind]) + bson.encode({name: None})[5:-1] + content
+    except _UNENCODABLE as error:
+        raise _unencodable(error) from error
+
+
+def enclosed(elements: bytes) -> bytes:
+    """Return the document with these encoded fields."""
+    return (len(elements) + 5).to_bytes(4, "little") + elements + b"\0"
 
 
 def encode_result(document: Mapping[str, Any]) -> bytes:
@@ -42,3 +97,17 @@ def require_size(content: bytes) -> None:
     if len(content) > limits.DOCUMENT_BYTES_MAX:
         what = f"the document has {len(content)} bytes; the maximum is {limits.DOCUMENT_BYTES_MAX}"
         raise DocumentError(what, Code.BSONObjectTooLarge)
+
+
+def _encode_fields(document: Mapping[str, Any], *, keeps_all: bool) -> bytes:
+    fields: list[bytes] = []
+    later: set[str] = set()
+    for name, value in each([*document.items()][::-1]):
+        if keeps_all or type(name) is not Repeated or name[:] in later:
+            fields.append(element(name, value, keeps_all=keeps_all))
+        later.add(name)
+    return enclosed(b"".join(reversed(fields)))
+
+
+def _unencodable(error: Exception) -> DocumentError:
+    return DocumentError(f"the document cannot be encoded as BSON: {error}", Code.InvalidBSON)

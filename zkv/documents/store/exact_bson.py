@@ -1,36 +1,39 @@
-"""Updates and projections of documents whose bytes change by decoding and encoding.
+"""Documents whose bytes change by decoding and encoding.
 
 `bson` turns a symbol into a string and undefined into null, drops repeated names and unknown flags of regular
 expressions, and sorts the fields of a DBRef. This module decodes such a document with these parts as bytes.
+Whatever returns or stores a value of a stored document takes it from here. Filters and indexes use the decoded forms.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final
-
-from bson.errors import InvalidDocument
+from itertools import chain
+from typing import Any, Final, TypeVar
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each, tick
-from zkv.documents.store.bson_codec import Document, decode, encode
+from zkv.documents.store.bson_codec import (
+    ARRAY_TYPE,
+    OBJECT_TYPE,
+    Document,
+    Repeated,
+    decode,
+    element,
+    enclosed,
+    encode,
+    encode_exactly,
+)
 from zkv.documents.values.order import Verbatim
 
-_OBJECT: Final = 3
-_ARRAY: Final = 4
+T = TypeVar("T")
 _REGEX: Final = 11
 # The bytes of a value by its type: always so many, or so many more than its first four say.
 _FIXED: Final = {1: 8, 6: 0, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8, 19: 16, 127: 0, 255: 0}
-_BESIDE_LENGTH: Final = {2: 4, _OBJECT: 0, _ARRAY: 0, 5: 5, 12: 16, 13: 4, 14: 4, 15: 0}
-
-
-class _Repeated(str):
-    """A name that occurs again later in its object. It equals no other, so paths find the last field, as in queries."""
-
-    __slots__ = ()
-    __hash__ = object.__hash__
-
-    def __eq__(self, other: object) -> bool:
-        return self is other
+_BESIDE_LENGTH: Final = {2: 4, OBJECT_TYPE: 0, ARRAY_TYPE: 0, 5: 5, 12: 16, 13: 4, 14: 4, 15: 0}
+_ITEM_HEADS: Final = [b"%c%d\0" % (OBJECT_TYPE, place) for place in range(100)]
+_TOGETHER_BYTES: Final = 64 * 1024
+_FILTERS: Final = ("$match", "restrictSearchWithMatch")
 
 
 class Inexact(Document):
@@ -46,12 +49,44 @@ def with_bytes(decoded: Document, content: bytes) -> Document:
     return decoded if encode(decoded) == content else Inexact(decoded, content)
 
 
+def exact_form(decoded: Document, content: bytes) -> Document:
+    """Return a document that encodes to `content`: mostly `decoded` itself."""
+    return decoded if encode(decoded) == content else decode_exactly(content)
+
+
+def exact_document(content: bytes) -> Document:
+    """Decode a stored document without loss. Raises DocumentError."""
+    return exact_form(decode(content), content)
+
+
+def exact_documents(contents: Sequence[bytes]) -> Iterator[Document]:
+    """Yield `exact_document` of each. Small ones are decoded and checked together, which is several times quicker."""
+    for start in range(0, len(contents), len(_ITEM_HEADS)):
+        some = contents[start : start + len(_ITEM_HEADS)]
+        if sum(map(len, some)) > _TOGETHER_BYTES:
+            yield from map(exact_document, each(some))
+            continue
+        tick()
+        together = enclosed(b"".join(chain.from_iterable(zip(_ITEM_HEADS, some, strict=False))))
+        decoded = decode(together)
+        is_exact = encode(decoded) == together and set(map(type, decoded.values())) == {dict}  # no DBRef
+        yield from decoded.values() if is_exact else map(exact_document, some)
+
+
+def with_exact_literals(command: Document, content: bytes) -> Document:
+    """Return a decoded `aggregate` command whose expressions have the values that were sent."""
+    exact = exact_form(command, content)
+    if exact is command:
+        return command
+    return command | {name: _literals(exact[name]) for name in ("pipeline", "let") if name in command}
+
+
 def exact_result(content: bytes, compute: Callable[[], Mapping[str, Any]]) -> bytes | None:
     """Compute a document again, from results of `decode_exactly`. None: that fails, or gives other values.
 
     `content` is the result for the decoded values.
     """
-    with suppress(DocumentError, InvalidDocument):
+    with suppress(DocumentError):
         exact = encode_exactly(compute())
         if encode(decode(exact)) == encode(decode(content)):
             return exact
@@ -62,15 +97,15 @@ def decode_exactly(content: bytes) -> Document:
     """Decode valid BSON, so that `encode_exactly` gives the same bytes."""
     elements = list(_elements(content))
     last = {name: place for place, (_, name, _) in enumerate(elements)}
-    return {
-        name if last[name] == place else _Repeated(name): _value(kind, value)
-        for place, (kind, name, value) in enumerate(each(elements))
-    }
-
-
-def encode_exactly(document: Mapping[str, Any]) -> bytes:
-    """Encode a document that can have parts from `decode_exactly`. Raises DocumentError."""
-    return _document(b"".join([_element(name, value) for name, value in each(document.items())]))
+    document: Document = {}
+    earlier: Counter[str] = Counter()
+    for place, (kind, name, value) in enumerate(each(elements)):
+        if last[name] == place:
+            document[name] = _value(kind, value)
+        else:
+            earlier[name] += 1
+            document[Repeated(name, earlier[name])] = Verbatim(without_bytes(_value(kind, value)), kind, value)
+    return document
 
 
 def without_bytes(value: Any) -> Any:
@@ -82,24 +117,43 @@ def without_bytes(value: Any) -> Any:
     return value.decoded if isinstance(value, Verbatim) else value
 
 
+def as_decoded(value: T) -> T:
+    """Return a value that can have parts from `decode_exactly`, as `bson` decodes it."""
+    decoded: T = decode(encode({"": value}))[""]
+    return decoded
+
+
 def with_id(content: bytes, identifier: object) -> bytes:
     """Return valid BSON without an `_id` with this one as its first field."""
-    return _document(_element("_id", identifier) + content[4:-1])
+    return enclosed(element("_id", identifier) + content[4:-1])
 
 
 def with_id_first(content: bytes, decoded: Document) -> bytes:
     """Return valid BSON with its `_id` as the first field."""
     if next(reversed(decoded)) == "_id" and encode({"": decoded})[6:-1] == content:  # as some drivers send each one
-        own = _element("_id", decoded["_id"])
-        return _document(own + content[4 : -1 - len(own)])
+        own = element("_id", decoded["_id"])
+        return enclosed(own + content[4 : -1 - len(own)])
     own, others = b"", []
     for kind, name, value in _elements(content):
-        element = bytes([kind]) + name.encode() + b"\0" + value
+        field = bytes([kind]) + name.encode() + b"\0" + value
         if name == "_id":
-            own = element
+            own = field
         else:
-            others.append(element)
-    return _document(own + b"".join(others))
+            others.append(field)
+    return enclosed(own + b"".join(others))
+
+
+def _literals(spec: Any) -> Any:
+    """Return a part of an exact pipeline as stages take it: without repeated names, and with decoded filters."""
+    if isinstance(spec, list):
+        return list(map(_literals, each(spec)))
+    if not isinstance(spec, dict):
+        return spec
+    return {
+        name: as_decoded(part) if name in _FILTERS else part if name == "$literal" else _literals(part)
+        for name, part in each(spec.items())
+        if type(name) is not Repeated
+    }
 
 
 def _elements(content: bytes) -> Iterator[tuple[int, str, bytes]]:
@@ -119,26 +173,10 @@ def _elements(content: bytes) -> Iterator[tuple[int, str, bytes]]:
 
 
 def _value(kind: int, content: bytes) -> Any:
-    if kind == _OBJECT:
+    if kind == OBJECT_TYPE:
         return decode_exactly(content)
-    if kind == _ARRAY:
+    if kind == ARRAY_TYPE:
         return [_value(inner, value) for inner, _, value in _elements(content)]
-    alone = _document(bytes([kind, 0]) + content)
+    alone = enclosed(bytes([kind, 0]) + content)
     decoded = decode(alone)
     return decoded[""] if encode(decoded) == alone else Verbatim(decoded[""], kind, content)
-
-
-def _element(name: str, value: Any) -> bytes:
-    if isinstance(value, Verbatim):
-        kind, content = value.kind, value.content
-    elif isinstance(value, dict):
-        kind, content = _OBJECT, encode_exactly(value)
-    elif isinstance(value, list):
-        kind, content = _ARRAY, _document(b"".join([_element(str(at), item) for at, item in enumerate(each(value))]))
-    else:
-        return encode({name[:]: value})[4:-1]
-    return bytes([kind]) + name.encode() + b"\0" + content
-
-
-def _document(elements: bytes) -> bytes:
-    return (len(elements) + 5).to_bytes(4, "little") + elements + b"\0"

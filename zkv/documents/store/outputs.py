@@ -20,6 +20,7 @@ from zkv.documents.store.authority import StandIn
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.catalogue import TEMPORARY, is_temporary, random_bytes
 from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.exact_bson import as_decoded
 from zkv.documents.store.garbage import delete_some
 from zkv.documents.store.leases import Lease
 from zkv.documents.store.parallel import each
@@ -141,7 +142,9 @@ def _merge_one(state: StoreState, target: Namespace, output: Output, result: Doc
         result["_id"] = state.environment().new_object_id()
     spec = {path: (lookup(result, path) or [None])[0] for path in output.on}
     is_upsert = output.when_not_matched != "discard"
-    return modify(state, target, Modification(Query(spec), _MergedResult(output, result), _changed, is_upsert), None)
+    return modify(
+        state, target, Modification(Query(as_decoded(spec)), _MergedResult(output, result), _changed, is_upsert), None
+    )
 
 
 class _MergedResult(NamedTuple):

@@ -16,8 +16,9 @@ from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits, requests
-from zkv.documents.store.bson_codec import Document, decode, encode
+from zkv.documents.store.bson_codec import Document, encode
 from zkv.documents.store.collection import Collection
+from zkv.documents.store.exact_bson import exact_document
 from zkv.documents.store.keys import SESSION, SESSION_TTL_MS, SLASH, group_of
 from zkv.documents.store.large_values import is_header, read_pieces
 from zkv.documents.store.requests import Steps
@@ -284,7 +285,7 @@ def _content(key: bytes, row: Row | None) -> Steps[tuple[Document, int]]:
     value = row.value if row is not None else b""
     if is_header(value):  # the pieces expire shortly before their header
         value = (yield from read_pieces(group_of(key) + SLASH, value)) or b""
-    return decode(value) if value else {}, len(value)
+    return exact_document(value) if value else {}, len(value)
 
 
 def _keep(cache: dict[bytes, Any], key: bytes, value: object) -> None:

@@ -1,6 +1,6 @@
 """Documents on their way into and out of the table."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from zkv.core.shard.key_layout import Row
@@ -10,7 +10,7 @@ from zkv.documents.meter import tick
 from zkv.documents.scalars.depth import check_depth
 from zkv.documents.store.bson_codec import Document, decode, encode, require_size
 from zkv.documents.store.collection import Collection
-from zkv.documents.store.exact_bson import with_id, with_id_first
+from zkv.documents.store.exact_bson import exact_documents, exact_form, with_id, with_id_first
 from zkv.documents.store.keys import DOCUMENT
 from zkv.documents.store.large_values import is_header
 from zkv.documents.values import encode_key, is_exact
@@ -26,6 +26,11 @@ class NewDocument(NamedTuple):
     document: Document
     content: bytes
     encoded_id: bytes
+
+    @property
+    def exact(self) -> Document:
+        """See Stored."""
+        return exact_form(self.document, self.content)
 
 
 class Stored:
@@ -49,17 +54,34 @@ class Stored:
         return not self.header or not is_header(self.row.value)
 
     @property
+    def is_decoded(self) -> bool:
+        """Whether `document` is at hand."""
+        return self._document is not None
+
+    @property
     def document(self) -> Document:
-        """The decoded document. It must not be changed."""
+        """The decoded document, for filters and indexes. It must not be changed."""
         if self._document is None:
             if len(self.row.value) > _SHORT_BYTES:
                 tick()
             self._document = decode(self.row.value)
         return self._document
 
+    @property
+    def exact(self) -> Document:
+        """The document with the types and bytes of all values, for results. It must not be changed."""
+        return exact_form(self.document, self.row.value)
+
     def forget_document(self) -> None:
         """Keep only the bytes: the decoded document takes several times their memory."""
         self._document = None
+
+
+def exact_page(page: Sequence[Stored]) -> Iterator[Document]:
+    """Yield `exact` of each document."""
+    if page and page[0].is_decoded:
+        return (stored.exact for stored in page)
+    return exact_documents([stored.row.value for stored in page])
 
 
 def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:

@@ -41,9 +41,14 @@ BOOLEAN = 0x48
 DATE = 0x50
 TIMESTAMP = 0x58
 REGEX = 0x60
+POINTER = 0x64  # in no stored key
 CODE = 0x68
 CODE_WITH_SCOPE = 0x70
 MAX_KEY = 0x78
+
+UNDEFINED_TYPE: Final = 6  # of BSON
+POINTER_TYPE: Final = 12
+SYMBOL_TYPE: Final = 14
 
 T = TypeVar("T")
 _KEY_BYTES: Final = 64  # in memory
@@ -53,11 +58,17 @@ _REGEX_FLAGS = ((re.I, "i"), (re.L, "l"), (re.M, "m"), (re.S, "s"), (re.U, "u"),
 
 @dataclass(frozen=True, slots=True)
 class Verbatim:
-    """A stored value whose BSON type and bytes differ from those of `decoded`. It compares as `decoded` does."""
+    """A stored value whose BSON type and bytes differ from those of `decoded`."""
 
     decoded: object
     kind: int
     content: bytes
+
+    def __eq__(self, other: object) -> bool:
+        """A symbol equals its text, which filters compare with `==`."""
+        if isinstance(other, Verbatim):
+            return (self.kind, self.content) == (other.kind, other.content)
+        return self.kind == SYMBOL_TYPE and type(other) is str and self.decoded == other
 
 
 class _NotANumber:
@@ -96,6 +107,16 @@ def sort_key(value: object) -> SortKey:
 def is_string(value: object) -> TypeGuard[str]:
     """Return whether the value is a string. JavaScript is none, though `bson` derives its class from `str`."""
     return isinstance(value, str) and not isinstance(value, Code)
+
+
+def is_undefined(value: object) -> bool:
+    """Return whether the value has BSON's type undefined."""
+    return type(value) is Verbatim and value.kind == UNDEFINED_TYPE
+
+
+def unwrapped(value: Any) -> Any:
+    """Return a symbol as its text, and a regular expression without its unknown flags. Others stay as they are."""
+    return value.decoded if type(value) is Verbatim and type(value.decoded) in (str, Regex) else value
 
 
 def decimal_of(value: Decimal128) -> Decimal:
@@ -193,6 +214,12 @@ def _code(value: Code) -> SortKey:
     return (CODE_WITH_SCOPE, (str(value), _of_container(value.scope)[1]))
 
 
+def _verbatim(value: Verbatim) -> SortKey:
+    if value.kind == UNDEFINED_TYPE:
+        return (ABSENT, 0)
+    return (POINTER, (len(value.content), value.content)) if value.kind == POINTER_TYPE else sort_key(value.decoded)
+
+
 def _pattern(value: re.Pattern[str]) -> SortKey:
     return _regex(Regex.from_native(value))
 
@@ -226,6 +253,6 @@ _KEYS: dict[type, Callable[[Any], SortKey]] = {
     Regex: _regex,
     re.Pattern: _pattern,
     Code: _code,
-    Verbatim: lambda value: sort_key(value.decoded),
+    Verbatim: _verbatim,
     MaxKey: lambda _: (MAX_KEY, 0),
 }

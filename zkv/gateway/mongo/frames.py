@@ -11,7 +11,7 @@ from bson.raw_bson import RawBSONDocument
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import encode
-from zkv.documents.store.exact_bson import with_bytes
+from zkv.documents.store.exact_bson import with_bytes, with_exact_literals
 from zkv.errors import BadFrame
 from zkv.gateway.mongo import limits
 
@@ -149,6 +149,8 @@ def _request(request_id: int, raw: bytes, sequences: dict[str, list[bytes]], fla
         del body["documents"]
     elif name in _FIND_AND_MODIFY:
         body = with_bytes(body, raw)
+    elif name == "aggregate":
+        body = with_exact_literals(body, raw)
     elif name == "update" and "updates" in body and not sequences and encode(body) != raw:
         sequences["updates"] = _raw_documents(raw, name, "updates")
         del body["updates"]
@@ -187,12 +189,12 @@ def _parse_query(frame: bytes, request_id: int) -> Request:
 
 def encode_reply(reply: Mapping[str, Any], request: int, *, reply_id: int, flags: int = 0) -> bytes:
     """The frame of a reply to the request with this id."""
-    body = bson.encode(reply)
+    body = encode(reply)
     return _MESSAGE.pack(_MESSAGE.size + len(body), reply_id, request, OP_MSG, flags, 0) + body
 
 
 def encode_legacy_reply(reply: Mapping[str, Any], request: int, *, reply_id: int) -> bytes:
     """The frame of a reply to OP_QUERY."""
-    body = bson.encode(reply)
+    body = encode(reply)
     length = _LEGACY_REPLY.size + len(body)
     return _LEGACY_REPLY.pack(length, reply_id, request, OP_REPLY, _AWAIT_CAPABLE, 0, 0, 1) + body

@@ -11,6 +11,7 @@ from zkv.documents.aggregation.stage import Context, Document, Each, Scope, Stag
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.compiler import check_path
+from zkv.documents.expressions.evaluation import is_null
 from zkv.documents.meter import each
 from zkv.documents.scalars.sizes import (
     metered,
@@ -140,7 +141,7 @@ def _elements(value: Any, *, keeps_empty: bool) -> Iterator[tuple[Any, Int64 | N
     """Yield each element with its place. A value that is no array counts as one element, without a place."""
     if isinstance(value, list) and value:
         yield from ((item, Int64(place)) for place, item in enumerate(value))
-    elif value is not None and value is not MISSING and value != []:
+    elif not is_null(value) and value != []:
         yield value, None
     elif keeps_empty:
         yield MISSING if value == [] else value, None

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.change_streams.differences import differences
+from zkv.documents.store.exact_bson import exact_form
 
 INSERT: Final = "insert"  # only of documents in pieces, whose row does not show the `_id`
 UPDATE: Final = "update"
@@ -72,8 +73,8 @@ def only_of(value: bytes, is_wanted: Callable[[Any], bool]) -> bytes:
 def shortened(value: bytes) -> bytes:
     """The same changes in as few bytes as possible."""
     return b"".join(
-        encode({"type": DELETE if one["type"] == DELETE else REPLACE, "_id": one["_id"]})
-        for one, _ in descriptions(value)
+        encode({"type": DELETE if one["type"] == DELETE else REPLACE, "_id": exact_form(one, part)["_id"]})
+        for one, part in descriptions(value)
     )
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.store.bson_codec import Document, decode
+from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.change_streams.records import (
     DELETE,
     DROP_DATABASE,
@@ -13,6 +13,7 @@ from zkv.documents.store.change_streams.records import (
     UPDATE,
     descriptions,
 )
+from zkv.documents.store.exact_bson import exact_document, exact_form
 from zkv.documents.store.keys import BUCKETS, COLLECTION_ID_BYTES, DESCRIPTION, DOCUMENT, INDEXES, SLASH
 from zkv.documents.store.large_values import is_header
 from zkv.documents.store.stored_documents import encoded_id
@@ -65,7 +66,7 @@ class RowEvents:
     def _describe(self, group: bytes, value: bytes) -> list[Event]:
         events: list[Event] = []
         collection = group[:COLLECTION_ID_BYTES]
-        for one, _ in descriptions(value):
+        for one, content in descriptions(value):
             if one["type"] == RENAME:
                 events.append(Event(RENAME, collection, {"ns": one["ns"], "to": one["to"]}))
             elif one["type"] == DROP_DATABASE:
@@ -74,7 +75,7 @@ class RowEvents:
                 self._moved.add(collection)
             else:
                 key = group + SLASH + DOCUMENT + encoded_id(one["_id"])
-                self._described.setdefault(key, []).append(one)
+                self._described.setdefault(key, []).append(exact_form(one, content))
         return events
 
     def _database_dropped(self, collection: bytes, description: Document) -> list[Event]:
@@ -92,7 +93,7 @@ class RowEvents:
         events = [Event(one["type"], collection, _fields(one), key, value) for one in described]
         if value is None or (described and described[-1]["type"] != DELETE):
             return events  # without a description, a deleted row is one of a dropped collection
-        identity = {} if is_header(value) else {"documentKey": {"_id": decode(value)["_id"]}}
+        identity = {} if is_header(value) else {"documentKey": {"_id": exact_document(value)["_id"]}}
         return [*events, Event(INSERT, collection, identity, key, value)]
 
     def _bucket_dropped(self, group: bytes) -> list[Event]:

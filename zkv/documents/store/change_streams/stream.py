@@ -17,7 +17,7 @@ from zkv.documents.expressions import variables_of
 from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.authority import ALL_DOCUMENTS
-from zkv.documents.store.bson_codec import Document, decode, encode_result
+from zkv.documents.store.bson_codec import Document, encode_result
 from zkv.documents.store.change_streams.names import ProvenNames
 from zkv.documents.store.change_streams.options import Scope, StreamOptions
 from zkv.documents.store.change_streams.progress import Progress
@@ -25,6 +25,7 @@ from zkv.documents.store.change_streams.records import DROP_DATABASE, RENAME, SH
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.row_events import DROP, Event, RowEvents
 from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.exact_bson import exact_document
 from zkv.documents.store.keys import KEEP_CHANGES_S, TABLE
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.large_documents import complete_content
@@ -194,7 +195,7 @@ class ChangeStream:
         if event.type == "delete" or (event.type == UPDATE and not self._options.has_full_document):
             return fields
         content = yield from complete_content(event.key, event.value)
-        document = decode(content) if content is not None else None
+        document = exact_document(content) if content is not None else None
         if "documentKey" not in fields:
             fields["documentKey"] = {"_id": document["_id"]} if document is not None else {}
         return {"fullDocument": document, **fields} if event.type != UPDATE else {**fields, "fullDocument": document}

@@ -7,7 +7,6 @@ from typing import Any, Final, Protocol
 
 from zkv.documents.meter import tick
 from zkv.documents.store.bson_codec import Document, encode, encode_result
-from zkv.documents.store.exact_bson import decode_exactly, exact_result
 from zkv.documents.store.parallel import at_once
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.requests import Steps
@@ -73,11 +72,7 @@ class FindCursor:
         if self._projection is None:
             return stored.row.value
         tick()
-        project, value = self._projection, stored.row.value
-        content = encode(project(stored.document))
-        if encode(stored.document) == value:
-            return content
-        return exact_result(content, lambda: project(decode_exactly(value))) or content
+        return encode(self._projection(stored.exact))
 
 
 class ResultCursor:

@@ -10,6 +10,7 @@ from zkv.documents.query import distinct_values
 from zkv.documents.scalars.sizes import OBJECT_BYTES
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.requests import Steps
+from zkv.documents.store.stored_documents import exact_page
 from zkv.documents.values import sort_key
 from zkv.documents.values.order import SortKey
 
@@ -24,7 +25,7 @@ def _values(matches: Matches, path: str, collation: Collation | None) -> Steps[l
     memory = Memory("distinct too big")
     while not matches.is_finished:
         page = yield from matches.next_page()
-        for value in distinct_values([stored.document for stored in each(page)], path):
+        for value in distinct_values(list(exact_page(page)), path):
             key = value if collation is None else fold(value, collation)
             tick()
             if (order := sort_key(key)) not in found:

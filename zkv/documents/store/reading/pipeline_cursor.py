@@ -12,7 +12,7 @@ from zkv.documents.store.bson_codec import Document, encode_result
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.stored_documents import Stored
+from zkv.documents.store.stored_documents import Stored, exact_page
 
 
 class PipelineCursor:
@@ -79,6 +79,6 @@ class PipelineCursor:
             self._is_finished = True
         elif self._first or not (self._matches.is_finished or self._run.is_full):
             page, self._first = self._first or (yield from self._matches.next_page()), []
-            self._results = iter(self._run.feed(stored.document for stored in page))
+            self._results = iter(self._run.feed(exact_page(page)))
         else:
             self._results, self._is_fed = self._run.finish(), True

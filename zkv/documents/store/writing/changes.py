@@ -155,10 +155,10 @@ def _descriptions(collection: Collection, changes: Sequence[Change]) -> list[Ato
     parts: dict[int, list[bytes]] = {}
     for bucket, _, _, before, after, is_replacement, _ in changes:
         if before is not None:
-            one = DocumentChange(before.document, after.document if after is not None else None, is_replacement)
+            one = DocumentChange(before.exact, after.exact if after is not None else None, is_replacement)
             parts.setdefault(bucket, []).append(describe([one], keeps_before=keeps_before(collection.validation)))
         elif after is not None and len(after.content) > limits.ROW_BYTES:
-            parts.setdefault(bucket, []).append(describe_inserts([after.document["_id"]]))
+            parts.setdefault(bucket, []).append(describe_inserts([after.exact["_id"]]))
     operations: list[AtomicOperation] = []
     for bucket, described in parts.items():
         value = b"".join(described)

@@ -71,7 +71,7 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
     """The effect of an update on a document that matches. Raises DocumentError."""
     document = update.apply(stored.document, environment, position=position)
     content = encode(document)
-    if type(update) is InexactUpdate or encode(stored.document) != stored.row.value:
+    if type(update) is InexactUpdate or stored.exact is not stored.document:
 
         def again() -> Document:
             exact = update.exact()[0] if isinstance(update, InexactUpdate) else update

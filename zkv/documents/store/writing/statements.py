@@ -193,7 +193,7 @@ def find_and_modify(
 
 def _update_answer(effect: Effect) -> Answer:
     if effect.before is None and effect.after is not None:
-        return {"n": 1, "nModified": 0, "upserted": effect.after.document["_id"]}
+        return {"n": 1, "nModified": 0, "upserted": effect.after.exact["_id"]}
     return {"n": int(effect.before is not None), "nModified": int(effect.is_changed)}
 
 
@@ -203,12 +203,12 @@ def _delete_answer(effect: Effect) -> Answer:
 
 def _found_answer(project: Callable[[Document], Document] | None, effect: Effect, *, is_new: bool) -> Answer:
     before, after = effect.before, effect.after
-    found = after.document if is_new and after is not None else before.document if before is not None else None
+    found = after.exact if is_new and after is not None else before.exact if before is not None else None
     result: Document = {"n": int(before is not None or after is not None)}
     if not (before is not None and after is None):
         result["updatedExisting"] = before is not None
     if before is None and after is not None:
-        result["upserted"] = after.document["_id"]
+        result["upserted"] = after.exact["_id"]
     return {"lastErrorObject": result, "value": project(found) if project and found is not None else found}
 
 

@@ -19,10 +19,17 @@ USER_NAME_CHARACTERS_MAX = 64  # of the name of a user or role
 ACCESS_POLICY_BYTES_MAX = 1024 * 1024  # of all users and roles, about 5,000 users; each node gets them in one frame
 AUDIT_TEXT_BYTES_MAX = 256  # of a name or another text in the audit log; a longer one is cut
 TTL_MS_MAX = 100 * 365 * 86_400_000  # of the TTL of a row
-ENDS_PER_SHARD_MAX = 100_000  # rows with a TTL; their expiry times are in memory
+ENDS_PER_SHARD_MAX = 100_000  # rows with a TTL in a shard with a replica on a node of 0.2.0; otherwise no limit
 KEEP_CHANGES_MS_MAX = 30 * 86_400_000  # how long a shard keeps changes for changefeeds
 KEPT_CHANGES_BYTES = 64 * 1024 * 1024  # of one shard; above this, the oldest ones are dropped
 KEPT_CHANGES_STEPS = 16  # a sixteenth of them is dropped at a time
+
+# The deletion of expired rows. Replicas apply the first three, so they must be the same on all nodes.
+EXPIRE_KEYS_MAX = 1_000  # rows that one log entry deletes
+EXPIRE_READ_BYTES = 4 * 1024 * 1024  # of these rows; the next entry has the others
+GONE_ROWS_MAX = 10_000  # expired rows in a range that a transaction has read; with more it conflicts until they go
+EXPIRY_HEAP_KEYS = 100_000  # the earliest expiry times that a node keeps in memory; a scan finds the others
+EXPIRY_SCAN_ROWS = 1_000  # that this scan reads in one turn
 
 # Work queues of the Python client.
 QUEUE_NAME_CHARACTERS_MAX = 200  # of the name of a queue; a longer one is refused

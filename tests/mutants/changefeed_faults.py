@@ -31,8 +31,8 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/shard/state_machine.py",
-                "if self.history.keep_ms:\n                    self.counter += 1",
-                "if False:\n                    self.counter += 1",
+                "if self.history.keep_ms or self.expirations.in_rows:",
+                "if False:",
             ),
         ),
         seeds=0,

@@ -25,7 +25,11 @@ FAULTS = (
         "clock is not advanced before a TTL is set",
         "34",
         "a row expires early",
-        (Edit(_CLOCKS, "if not machine.expirations.by_key and hosted.shard not in self._setting_ttls:", "if True:"),),
+        (
+            Edit(
+                _CLOCKS, "if not machine.expirations.is_running and hosted.shard not in self._setting_ttls:", "if True:"
+            ),
+        ),
         seeds=10,
         include=("expiry", "quiet"),
     ),
@@ -44,9 +48,9 @@ FAULTS = (
         "a client reads a row after its expiry",
         (
             Edit(
-                "zkv/core/node/request_service.py",
-                "if not machine.is_guarded or not self.clocks.delay(hosted, machine, group, route):",
-                "if True:",
+                _CLOCKS,
+                "if expires_at == NEVER_MS or",
+                "if True or",
             ),
         ),
         seeds=0,

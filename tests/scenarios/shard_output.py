@@ -24,9 +24,16 @@ from zkv.core.shard.commands import (
     Result,
     Values,
 )
-from zkv.core.shard.expiry.records import CLOCK_RECORD, decode_advance, decode_ms, partition_key_of
+from zkv.core.shard.expiry.records import (
+    CLOCK_RECORD,
+    HIGHEST_RECORD,
+    decode_advance,
+    decode_expire,
+    decode_ms,
+    partition_key_of,
+)
 from zkv.core.shard.groups import GroupReply
-from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.key_layout import unpack_row, unpack_row_with_ttl
 from zkv.core.shard.merge.entries import (
     BeginMerge,
     MergeChunk,
@@ -154,12 +161,14 @@ def _places(pieces: tuple[int, ...]) -> str:
 def _row(kind: bytes, key: bytes, value: bytes) -> str:
     if kind == b"s" and key == CLOCK_RECORD:
         return f"clock {decode_ms(value)}"
+    if kind == b"s" and key == HIGHEST_RECORD:
+        return f"highest expiry {decode_ms(value)}"
     if kind == b"s" and (row_key := partition_key_of(key)) is not None:
         return f"expiry of {row_key.decode()} {decode_ms(value)}"
     if kind == b"s":
         return f"transaction {_name(transaction_of(key))}" if is_metadata(key) else f"session {key[-1:].decode()}"
-    row = unpack_row(value)
-    return f"{key.decode()}={row.value.decode()}@{row.version}"
+    row, expiry_ms = unpack_row_with_ttl(value)
+    return f"{key.decode()}={row.value.decode()}@{row.version}" + ("" if expiry_ms is None else f" expiry {expiry_ms}")
 
 
 def _item(item: LogItem) -> str:
@@ -199,6 +208,9 @@ def _entry(entry: Entry) -> str:
             text = f"merge {outcome.number} {'committed' if outcome.committed else 'aborted'}"
         case EntryKind.ADVANCE_CLOCK:
             text = f"clock {decode_advance(entry.payload).clock_ms}"
+        case EntryKind.EXPIRE:
+            expire = decode_expire(entry.payload)
+            text = " ".join([f"clock {expire.clock_ms}", *(f"expire {key.decode()}" for key in expire.keys)])
         case EntryKind.RESOLVE:
             text = f"resolve {_resolve(decode_resolve(entry.payload))}"
         case EntryKind.SPLIT:

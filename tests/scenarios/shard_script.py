@@ -57,7 +57,7 @@ from zkv.core.shard.commands import (
     WriteGroup,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.merge.entries import (
     Merge,
 )
@@ -319,7 +319,7 @@ class Script:
             for hosted in machine.node.host.hosted.values():
                 if hosted.machine is not None:
                     found = scan(machine.rows, hosted.machine.row_ranges())
-                    rows = [(key[9:].decode(), unpack_row(value)) for key, value in found]
+                    rows = [(key[9:].decode(), unpack_row_with_ttl(value)[0]) for key, value in found]
                     text = " ".join(f"{key}={row.value.decode()}@{row.version}" for key, row in rows)
                     which = "" if hosted.shard == SHARD else f" shard {hosted.shard}:"
                     self._lines.append(f"{name}:{which} {text or 'no rows'}; counter {hosted.machine.counter}")

@@ -10,7 +10,6 @@ from zkv import limits
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, GetWithTtl, Page, Put, Reason, Rejected, ScanGroup, Values
-from zkv.core.shard.expiry import expirations
 from zkv.core.shard.key_layout import Row, unpack_row_with_ttl
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
@@ -43,7 +42,7 @@ def test_row_expires_on_time_and_on_every_replica(trio: Trio) -> None:
         machine = one.node.host.hosted[SHARD].machine
         assert machine is not None
         assert machine.read((b"k",)) == [None]
-        assert not machine.expirations.by_key
+        assert not machine.expirations.is_running
 
 
 def test_read_of_an_ended_row_waits_for_the_clock(trio: Trio) -> None:
@@ -133,7 +132,7 @@ def transfer_to(trio: Trio, name: str) -> None:
 
 
 def test_many_ended_rows_are_deleted_in_steps(trio: Trio, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(expirations, "DELETED_ROWS_MAX", 3)
+    monkeypatch.setattr(limits, "EXPIRE_KEYS_MAX", 3)
     leader = trio.leader()
     puts = [PutWithTtl(b"%d" % number, b"", 1_000 + number) for number in range(30)]
     trio.answer(leader, batch(1, *puts))
@@ -168,20 +167,9 @@ def test_snapshot_contains_the_ttls(trio: Trio) -> None:
     restored = trio.machines[behind].node.host.hosted[SHARD].machine
     assert restored is not None
     assert restored is not machine, "the log was enough"
-    assert list(restored.expirations.by_key) == [b"k"]
+    assert restored.expirations.is_running
     trio.pass_ms(8_500)
     assert restored.read((b"k",)) == [None]
-
-
-def test_shard_with_too_many_ttls_refuses_more(trio: Trio, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "ENDS_PER_SHARD_MAX", 1)
-    leader = trio.leader()
-    trio.answer(leader, batch(1, PutWithTtl(b"k", b"v", 10_000)))
-    (answer,) = trio.answer(leader, batch(2, PutWithTtl(b"l", b"v", 10_000)))
-    assert isinstance(answer, Rejected)
-    assert answer.reason is Reason.OVERLOADED
-    assert results(trio.answer(leader, batch(4, ExtendTtl(b"k", 20_000)))[0]) == (1,)
-    assert results(trio.answer(leader, write(5, Put(b"l", b"v")))[0]) == (2,)
 
 
 def test_shard_without_ttls_logs_no_clock(trio: Trio) -> None:

@@ -7,6 +7,7 @@ import pytest
 from tests.core.shard.atomic_groups import as_part
 from tests.core.shard.test_atomic_batch import apply, batch, value
 from tests.core.shard.test_state_machine import Shard
+from zkv import limits
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import (
@@ -19,7 +20,7 @@ from zkv.core.shard.atomic_batch import (
     RaiseVersion,
 )
 from zkv.core.shard.commands import ConditionError, Delete, Failed, Increment, Incremented, Put, PutIf, Result
-from zkv.core.shard.expiry import expirations
+from zkv.core.shard.expiry.merged_rows import rebased
 from zkv.core.shard.expiry.records import (
     AdvanceClock,
     decode_ms,
@@ -27,7 +28,6 @@ from zkv.core.shard.expiry.records import (
     encode_ms,
     expiry_key,
     partition_key_of,
-    rebased,
 )
 from zkv.core.shard.metadata import ShardMetadata, is_metadata
 from zkv.core.shard.transactions.records import CommitShard, ResolveTransactions
@@ -58,14 +58,14 @@ def test_row_expires_when_the_shard_clock_reaches_its_time() -> None:
     advance(shard, 1_500)
     assert (value(shard, b"a"), value(shard, b"b")) == (None, b"2")
     assert write(shard, CheckRange(b"", b"", 1, 2), PutIf(b"a", b"3", 0))[0] == 2
-    assert not shard.machine.is_guarded
+    assert not shard.machine.expirations.is_running
 
 
 def test_one_step_deletes_a_bounded_number_of_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(expirations, "DELETED_ROWS_MAX", 3)
+    monkeypatch.setattr(limits, "EXPIRE_KEYS_MAX", 3)
     shard = Shard()
     write(shard, *[PutWithTtl(b"k%d" % ttl_ms, b"", ttl_ms) for ttl_ms in (50, 20, 40, 10, 30)])
-    by_time = shard.machine.expirations
+    by_time = shard.machine.expirations.old
     assert [by_time.next_step(clock_ms) for clock_ms in (9, 25, 35, 60)] == [9, 25, 30, 30]
     advance(shard, 30)
     assert by_time.next_step(60) == 60
@@ -141,7 +141,7 @@ def test_ttls_survive_a_restart() -> None:
     advance(shard, 300)
     write(shard, PutWithTtl(b"a", b"1", 1_000), PutWithTtl(b"n", b"1", 2_000))
     shard.machine = shard.restarted()
-    assert shard.machine.is_guarded
+    assert shard.machine.expirations.is_running
     advance(shard, 1_300)
     assert (value(shard, b"a"), value(shard, b"n")) == (None, b"1")
     assert write(shard, Increment(b"n", 1)) == [Incremented(2, 3)]
@@ -162,7 +162,7 @@ def test_split_divides_the_ttls_and_copies_the_clock() -> None:
 
 def test_merge_keeps_the_remaining_time_of_each_row() -> None:
     source = {b"t": encode_ms(1_000_000), expiry_key(b"a"): encode_ms(1_000_500)}
-    merged = rebased(source, 20)
+    merged = rebased(source, 20, 0)
     assert {key: decode_ms(stored) for key, stored in merged.items()} == {expiry_key(b"a"): 520}
 
 
@@ -206,4 +206,4 @@ def test_part_of_a_transaction_changes_ttls_as_a_plain_batch(
     resolve = ResolveTransactions(outcomes=((part.batches[0].transaction(part.client), True),))
     prepared.entry(EntryKind.RESOLVE, records.encode(resolve))
     expected = {} if ttl_ms is None else {b"a": ttl_ms}
-    assert plain.machine.expirations.by_key == prepared.machine.expirations.by_key == expected
+    assert plain.machine.expirations.old.by_key == prepared.machine.expirations.old.by_key == expected

@@ -40,6 +40,10 @@ class StateMachine(Protocol):
         """The state of its merges, for a snapshot."""
         ...
 
+    def protocol_needed(self) -> int:
+        """The first protocol whose nodes can hold a copy of this state; 0: any."""
+        ...
+
     def kept_changes(self) -> Iterator[tuple[bytes, bytes]]:
         """The past changes that changefeeds can read, by engine key, as of this call."""
         ...

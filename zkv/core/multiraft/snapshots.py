@@ -111,11 +111,15 @@ class SnapshotStreams(Generic[M]):
                 continue
             if streams[member.node] >= _STREAMS_MAX:
                 self._requested[names] = (hosted, member)
-            elif _may_apply_split(hosted, member, now_ms):
+            elif _may_apply_split(hosted, member, now_ms) or self._is_too_old(hosted, member):
                 self._host.activate(hosted).snapshot_failed(member.replica)  # the leader requests it again
             else:
                 self._start(hosted, member, now_ms)
                 streams[member.node] += 1
+
+    def _is_too_old(self, hosted: LocalReplica[M], member: Member) -> bool:
+        """Whether the member's node would misread the rows. It gets them after its upgrade (rule 16)."""
+        return hosted.machine is not None and 0 < self._protocol_of(member.node) < hosted.machine.protocol_needed()
 
     def _tick_outgoing(self, now_ms: int) -> None:
         for stream_id, (hosted, member, stream) in list(self._outgoing.items()):
@@ -167,6 +171,8 @@ class SnapshotStreams(Generic[M]):
                 if known is None:
                     return
                 hosted, member, stream = known
+                if self._is_too_old(hosted, member):  # its version may have been unknown at the start
+                    stream.close()
                 for chunk in stream.receive(message):
                     self._bulk(member, chunk)
                 self._finish_outgoing(message.stream, hosted, member, stream)

@@ -14,7 +14,6 @@ from zkv.core.shard.atomic_batch import (
     IncrementWithTtl,
     PutWithTtl,
     ReleaseLocks,
-    sets_ttls,
 )
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_write_level
@@ -53,19 +52,24 @@ def needs_no_space(group: WritingGroup) -> bool:
     )
 
 
-def ttl_reject_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
-    """Why the group cannot give rows a TTL, or "" if it can or does not."""
-    if not sets_ttls(group):
-        return ""
+def ttl_reject_reason(group: AtomicGroup) -> str:
+    """Why the group can never change TTLs as it wants, or ""."""
     if group.is_part and any(isinstance(operation, ExtendTtl) for operation in group.operations):
         return "a transaction over several shards cannot extend the TTL of a row"
-    by_key = machine.expirations.by_key
-    if len(by_key) >= limits.ENDS_PER_SHARD_MAX and any(
+    return ""
+
+
+def old_records_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
+    """Why the group must wait, or "". A member of protocol 3 keeps each expiry time in memory."""
+    by_key = machine.expirations.old.by_key
+    if len(by_key) < limits.ENDS_PER_SHARD_MAX or machine.expirations.in_rows:
+        return ""
+    if any(
         isinstance(operation, PutWithTtl | ExtendTtl | IncrementWithTtl)
         and machine.partition(operation.key) not in by_key
         for operation in group.operations
     ):
-        return f"the shard has {len(by_key)} rows with a TTL, which is the maximum"
+        return f"the shard has {len(by_key)} rows with a TTL; more are possible when all its nodes are upgraded"
     return ""
 
 

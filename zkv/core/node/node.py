@@ -135,7 +135,12 @@ class Node:
         self._hibernation_monitor = HibernationMonitor(self.links, timing)
         self._leader_drain = LeaderDrain(self.host)
         self.merge_driver = MergeDriver(
-            self.host, identity.node, lambda: self.follower.map, self.links.protocol_of, self.snapshot_streams.pace
+            self.host,
+            identity.node,
+            lambda: self.follower.map,
+            self.links.protocol_of,
+            self.snapshot_streams.pace,
+            self.service.clocks,
         )
         self.periodic_work = PeriodicWork(self.host, self.registration, self.follower, self.links, self.addresses)
         merges, splits = self.merge_driver, self._split_proposer

@@ -14,7 +14,7 @@ from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequest
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.transactions.locked_reads import LockedReads
-from zkv.core.node.waiting.change_waiters import ChangeWaiters
+from zkv.core.node.waiting.change_waiters import ChangeWaiters, first_to_expire
 from zkv.core.raft.replica import ReadState
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import (
@@ -28,8 +28,9 @@ from zkv.core.shard.commands import (
     ScanGroup,
     Values,
 )
+from zkv.core.shard.expiry.view import ExpiryView
 from zkv.core.shard.groups import ReadingGroup
-from zkv.core.shard.key_layout import ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
+from zkv.core.shard.key_layout import FLAGS_AT, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
 from zkv.core.shard.space_map import scan
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
@@ -42,7 +43,7 @@ class ReadService:
 
     def __init__(self, host: MultiRaft[ShardStateMachine], pending: PendingWrites, clocks: ShardClocks) -> None:
         self.served = 0
-        self.waiters = ChangeWaiters()
+        self.waiters = ChangeWaiters(clocks)
         self.changefeeds = ChangeReads(host, pending.answer)
         self.locked = LockedReads(host, pending.answer, self.accept)
         self._host = host
@@ -58,12 +59,22 @@ class ReadService:
         self._sent_bytes.clear()
         self._extra_bytes.clear()
 
-    def accept(self, hosted: LocalReplica[ShardStateMachine], group: ReadingGroup, route: ReplyRoute) -> None:
-        """Serve a linearizable read at the leader: now, or after a read-index round."""
+    def accept(
+        self,
+        hosted: LocalReplica[ShardStateMachine],
+        group: ReadingGroup,
+        route: ReplyRoute,
+        *,
+        has_waited: bool = False,
+    ) -> None:
+        """Serve a linearizable read at the leader: now, or after a read-index round.
+
+        `has_waited`: for the shard clock. It does not wait again for rows that have expired since it arrived.
+        """
         replica = self._host.activate(hosted)
         replica.wake()
         if replica.holds_lease():
-            self._read(hosted, group, route, -1)
+            self._read(hosted, group, route, -1, may_wait=not has_waited)
             return
         ticket = replica.request_read_index()
         if ticket is None:
@@ -87,11 +98,17 @@ class ReadService:
             return False
         if machine.is_guarded and machine.transactions.read_holders(group):
             return False  # a transaction may be committed and not applied here yet; the leader can find out
-        self._read(hosted, group, route, max(0, self._host.now_ms - complete_ms))
+        self._read(hosted, group, route, max(0, self._host.now_ms - complete_ms), may_wait=False)
         return True
 
     def _read(
-        self, hosted: LocalReplica[ShardStateMachine], group: ReadingGroup, route: ReplyRoute, stale_ms: int
+        self,
+        hosted: LocalReplica[ShardStateMachine],
+        group: ReadingGroup,
+        route: ReplyRoute,
+        stale_ms: int,
+        *,
+        may_wait: bool,
     ) -> None:
         machine = hosted.machine
         assert machine is not None
@@ -100,23 +117,44 @@ class ReadService:
             self._reply(route, rejection)
             return
         if isinstance(group, ReadGroup):
-            self._read_keys(hosted, machine, group, route, stale_ms)
+            self._read_keys(hosted, machine, group, route, stale_ms, may_wait=may_wait)
             return
         sent = self._sent_bytes.get(route, 0)
         if sent >= limits.REPLY_BYTES_PER_TURN_MAX:
             self._refuse_reply_limit(group, route)
             return
-        self.served += group.count
         if isinstance(group, ReadChanges):
+            self.served += group.count
             self.changefeeds.accept(hosted, machine, group, route)
             return
         if isinstance(group, WaitForChange):
-            if not self.waiters.add(machine, route, group, self._host.now_ms + group.budget_ms):
-                self._reply(route, Changed(group.id, True))
+            self._wait(hosted, machine, group, route, may_wait=may_wait)
             return
-        page = read_page(machine, self._host.rows, group)
+        view = machine.rows.view() if machine.expirations.has_ttls else None
+        page = read_page(machine, self._host.rows, group, view)
+        if may_wait and view is not None and self._clocks.delay(hosted, machine, group, route, view.next_ms):
+            return
+        self.served += group.count
         self._sent_bytes[route] = sent + sum([len(key) + len(value) for key, _, value in page.rows])
         self._reply_rows(hosted, group, route, msgspec.structs.replace(page, stale_ms=stale_ms))
+
+    def _wait(
+        self,
+        hosted: LocalReplica[ShardStateMachine],
+        machine: ShardStateMachine,
+        group: WaitForChange,
+        route: ReplyRoute,
+        *,
+        may_wait: bool,
+    ) -> None:
+        """A condition may fail only because a row has expired by the leader's clock. Then the clock moves first."""
+        if not self.waiters.add(hosted, machine, route, group, self._host.now_ms + group.budget_ms):
+            if may_wait and machine.expirations.is_running:
+                expires_at = first_to_expire(machine, group, {}).next_ms
+                if self._clocks.delay(hosted, machine, group, route, expires_at):
+                    return
+            self._reply(route, Changed(group.id, True))
+        self.served += group.count
 
     def _read_keys(
         self,
@@ -125,6 +163,8 @@ class ReadService:
         group: ReadGroup,
         route: ReplyRoute,
         stale_ms: int,
+        *,
+        may_wait: bool,
     ) -> None:
         sent = self._sent_bytes.get(route, 0)
         if self._large.sizes:
@@ -149,11 +189,29 @@ class ReadService:
                 self._extra_bytes[route] = self._extra_bytes.get(route, 0) + cost
             if is_refused:
                 return
-        if type(group) is GetWithTtl:
-            self._clocks.add_ttls(hosted, machine, group.keys, rows)
+        if machine.expirations.has_ttls:
+            expires_at = self._show_unexpired(hosted, machine, group, rows)
+            if may_wait and self._clocks.delay(hosted, machine, group, route, expires_at):
+                return
         self.served += group.count
         self._sent_bytes[route] = sent + size
         self._reply_rows(hosted, group, route, Values(group.id, tuple(rows), stale_ms))
+
+    def _show_unexpired(
+        self,
+        hosted: LocalReplica[ShardStateMachine],
+        machine: ShardStateMachine,
+        group: ReadGroup,
+        rows: list[bytes | None],
+    ) -> int:
+        """Change stored rows into those of the reply. Returns the next expiry time among them."""
+        view, has_old = machine.rows.view(), bool(machine.expirations.old.by_key)
+        now_ms = self._clocks.clock_ms(hosted, machine) if type(group) is GetWithTtl else None
+        for place, stored in enumerate(rows):
+            if stored is not None and (stored[FLAGS_AT] or has_old):
+                key = machine.partition(group.keys[place])
+                rows[place] = view.row(key, stored) if now_ms is None else view.row_with_ttl(key, stored, now_ms)
+        return view.next_ms
 
     def _refuses_size(self, group: ReadGroup, route: ReplyRoute, sent: int, size: int) -> bool:
         """Refuse the read if rows of this size fit into no reply, or not into this turn."""
@@ -213,7 +271,7 @@ class ReadService:
                 self._reply(pending.route, Rejected(pending.group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail))
             else:
                 self._pending.latencies.delayed_read(pending.received_s)
-                self._read(hosted, pending.group, pending.route, -1)
+                self._read(hosted, pending.group, pending.route, -1, may_wait=True)
 
     def _refuse(
         self, group: ReadingGroup, route: ReplyRoute, reason: Reason, detail: str, *, retry_ms: int = 0
@@ -221,8 +279,10 @@ class ReadService:
         self._reply(route, Rejected(group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms))
 
 
-def read_page(machine: ShardStateMachine, stored_rows: KvReader, group: ScanGroup) -> Page:
-    """One page within the shard's range."""
+def read_page(
+    machine: ShardStateMachine, stored_rows: KvReader, group: ScanGroup, view: ExpiryView | None = None
+) -> Page:
+    """One page within the shard's range. A shard with TTLs needs its `view`. Gone rows count toward the bytes."""
     own = machine.descriptor
     start = max(own.start, group.start)
     end = min(filter(None, (own.end, group.end)), default=b"")
@@ -238,6 +298,8 @@ def read_page(machine: ShardStateMachine, stored_rows: KvReader, group: ScanGrou
         bytes_read += len(key) + len(stored)
         user_key = user(last)
         if not prefix or user_key.startswith(prefix):
-            rows.append((user_key, int.from_bytes(stored[:8], "big"), stored[ROW_HEADER_BYTES:]))
+            row = stored if view is None else view.row(last, stored)
+            if row is not None:
+                rows.append((user_key, int.from_bytes(row[:8], "big"), row[ROW_HEADER_BYTES:]))
     resume = last if group.reverse or not last else last + b"\0"
     return Page(group.id, tuple(rows), more, resume)

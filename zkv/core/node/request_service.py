@@ -13,6 +13,7 @@ from zkv.core.node.admission import (
     group_bytes,
     level_reject_reason,
     needs_no_space,
+    old_records_reason,
     protocol_needed,
     ttl_reject_reason,
     unsupported_reason,
@@ -88,7 +89,7 @@ class RequestService:
         self.disk_full = False
         self.forwards: dict[NodeId, dict[bytes, list[Group]]] = {}
         self.read_views = ReadViews(host, me, pending.answer)
-        self.clocks = ShardClocks(host, pending.answer, self.read_views)
+        self.clocks = ShardClocks(host, pending.answer, self.read_views, protocol_of)
         self.reads = ReadService(host, pending, self.clocks)
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self._host = host
@@ -146,8 +147,7 @@ class RequestService:
         if isinstance(group, WriteGroup):
             self._accept_write(hosted, machine, group, route)
         elif isinstance(group, ReadGroup | ScanGroup | WaitForChange):
-            if not machine.is_guarded or not self.clocks.delay(hosted, machine, group, route):
-                self.reads.accept(hosted, group, route)
+            self.reads.accept(hosted, group, route)
         elif isinstance(group, PauseWrites):
             self.clocks.advance(hosted, machine)
             self.read_views.pause(hosted, group, route)
@@ -157,8 +157,10 @@ class RequestService:
             self.reads.accept(hosted, group, route)
         elif group.prepares and len(machine.transactions.prepared) >= limits.PREPARED_PER_SHARD_MAX:
             self.refuse(group, route, Reason.OVERLOADED, "too many transactions have locks in the shard", retry_ms=50)
-        elif reason := ttl_reject_reason(group, machine):
-            self.refuse(group, route, Reason.BAD_REQUEST if group.is_part else Reason.OVERLOADED, reason)
+        elif reason := ttl_reject_reason(group):
+            self.refuse(group, route, Reason.BAD_REQUEST, reason)
+        elif reason := old_records_reason(group, machine):
+            self.refuse(group, route, Reason.OVERLOADED, reason, retry_ms=_UNSUPPORTED_RETRY_MS)
         else:
             self.clocks.accepted(group)
             self._accept_write(hosted, machine, group, route)
@@ -262,7 +264,7 @@ class RequestService:
         self.clocks.run()
         if self.clocks.delayed:
             for hosted, read in self.clocks.take_ready():
-                self.reads.accept(hosted, read.group, read.route)
+                self.reads.accept(hosted, read.group, read.route, has_waited=True)
         for shard, queue in self._pending.queues.items():
             if queue.reads:
                 self.reads.serve_confirmed(self._host.hosted.get(shard), queue)

@@ -1,4 +1,4 @@
-"""Moves the clocks of the shards that this node leads and that have rows with a TTL (rule 34).
+"""Moves the clocks of the shards that this node leads and that have rows with a TTL, and deletes those (rule 34).
 
 A shard clock moves on by the time that passes on its leader. No time of day counts, so a wrong date lets no row
 expire early. A new leader counts from the last clock that its replica has applied. So a row can stay longer after a
@@ -9,24 +9,25 @@ from collections.abc import Callable, Container
 from typing import NamedTuple
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.expiry.due_rows import LOCKED_MS
+from zkv.core.node.expiry.expiry_search import ExpirySearch
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.refusals import reject_reason
-from zkv.core.raft.messages import EntryKind
+from zkv.core.protocol.versions import EXPIRY_IN_ROWS_SINCE
+from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import AtomicGroup, sets_ttls
-from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected
-from zkv.core.shard.expiry.records import AdvanceClock, encode
+from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
+from zkv.core.shard.expiry.records import AdvanceClock, Expire, encode
+from zkv.core.shard.expiry.view import NEVER_MS
 from zkv.core.shard.groups import GroupReply, ReadingGroup, WritingGroup
-from zkv.core.shard.key_layout import add_ttl
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import ShardId
+from zkv.ids import NodeId, ShardId
 
 _OBSERVE_MS = 1_000  # between two looks at all replicas
 _ADVANCE_MS = 10_000  # a clock moves at least this often, so that a restart loses little time
-_LOCKED_MS = 100  # between two attempts to delete a row that a transaction has locked
 _RETRY_MS = 5  # until a proposed entry is looked at again
-_NEVER_MS = 2**62
 
 Hosted = LocalReplica[ShardStateMachine]
 
@@ -61,9 +62,12 @@ class ShardClocks:
         self,
         host: MultiRaft[ShardStateMachine],
         reply: Callable[[ReplyRoute, GroupReply], None],
-        paused: Container[ShardId] = (),
+        paused: Container[ShardId],
+        protocol_of: Callable[[NodeId], int],
     ) -> None:
-        """The clocks of `paused` shards do not move."""
+        """The clocks of `paused` shards do not move. `protocol_of`: the version that another node has stated."""
+        self.search = ExpirySearch(host, self.horizon_ms)
+        self._protocol_of = protocol_of
         self._setting_ttls: set[ShardId] = set()  # shards with a write of this turn that gives a row a TTL
         self._host = host
         self._reply = reply
@@ -72,13 +76,13 @@ class ShardClocks:
         self._proposed: dict[ShardId, EntryId] = {}
         self.delayed: list[DelayedRead] = []
         self._observe_at_ms = 0
-        self._advance_at_ms = _NEVER_MS
+        self._advance_at_ms = NEVER_MS
 
     def next_ms(self) -> int:
         """When `run` must be called next."""
         if any(self._has_reached(read) for read in self.delayed):
             return self._host.now_ms
-        return min(self._advance_at_ms, self._observe_at_ms if self._readings else _NEVER_MS)
+        return min(self._advance_at_ms, self._observe_at_ms if self._readings or self.search.shards else NEVER_MS)
 
     def run(self) -> None:
         """Advance the clocks of led shards that have rows to delete."""
@@ -88,11 +92,15 @@ class ShardClocks:
             self._observe()
         if now_ms < self._advance_at_ms:
             return
-        self._advance_at_ms = _NEVER_MS
-        for shard in self._readings:
+        self._advance_at_ms = self.search.scan() if self.search.shards else NEVER_MS
+        for shard in dict.fromkeys([*self._readings, *self.search.shards]):
             hosted = self._host.hosted.get(shard)
             if hosted is not None and hosted.machine is not None and hosted.replica.role is Role.LEADER:
                 self._advance_if_due(hosted, hosted.machine)
+
+    def horizon_ms(self, hosted: Hosted, machine: ShardStateMachine) -> int:
+        """The time up to which the rows of a led shard are deleted now."""
+        return self.clock_ms(hosted, machine)
 
     def accepted(self, group: WritingGroup) -> None:
         """The group will be proposed at the end of this turn, perhaps again."""
@@ -101,12 +109,12 @@ class ShardClocks:
 
     def advance(self, hosted: Hosted, machine: ShardStateMachine) -> None:
         """Advance the clock now, if the shard has rows with a TTL and this node can propose it."""
-        if machine.expirations.by_key:
+        if machine.expirations.is_running:
             self._advance(hosted, machine)
 
     def before_writes(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
         """Advance the clock before writes are proposed, if the shard has TTLs or will have. False: it cannot move."""
-        if not machine.expirations.by_key and hosted.shard not in self._setting_ttls:
+        if not machine.expirations.is_running and hosted.shard not in self._setting_ttls:
             return True
         if not self._advance(hosted, machine):
             return hosted.shard not in self._setting_ttls
@@ -121,16 +129,30 @@ class ShardClocks:
         self._setting_ttls.add(hosted.shard)
         return self.before_writes(hosted, machine)
 
-    def delay(self, hosted: Hosted, machine: ShardStateMachine, group: ReadingGroup, route: ReplyRoute) -> bool:
-        """Whether the read must wait, because a row that it may return has expired and is not deleted yet."""
-        clock_ms = self._clock_ms(hosted, machine)
-        if isinstance(group, ReadGroup):
-            by_key, applied_ms = machine.expirations.by_key, machine.expirations.clock_ms
-            is_due = any(applied_ms < by_key.get(machine.partition(key), _NEVER_MS) <= clock_ms for key in group.keys)
-        else:
-            expires_at = machine.expirations.next_expiry()
-            is_due = expires_at is not None and expires_at <= clock_ms
-        if not is_due or clock_ms <= machine.expirations.clock_ms:
+    def before_merged_rows(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
+        """Log the clock before the target of a merge absorbs expiry times. False: it cannot now."""
+        return self.can_store_in_rows(hosted, machine) and self._advance(hosted, machine, must_log=True)
+
+    def can_store_in_rows(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
+        """Whether the shard may get Expire entries (rule 16)."""
+        members = hosted.replica.membership
+        return machine.expirations.in_rows or all(
+            one.replica == hosted.replica.id or self._protocol_of(one.node) >= EXPIRY_IN_ROWS_SINCE
+            for one in (*members.voters, *members.learners)
+        )
+
+    def awaited(self, hosted: Hosted, machine: ShardStateMachine, key: bytes, expires_at: int, until_ms: int) -> None:
+        """A request waits for this row until `until_ms` of this node. Delete the row on time if it expires before."""
+        left_ms = expires_at - self.clock_ms(hosted, machine)
+        if machine.expirations.in_rows and self._host.now_ms + left_ms <= until_ms:
+            self.search.of(hosted, machine).awaited(key, expires_at)
+            self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms + max(left_ms, 0))
+
+    def delay(
+        self, hosted: Hosted, machine: ShardStateMachine, group: ReadingGroup, route: ReplyRoute, expires_at: int
+    ) -> bool:
+        """Whether the read must wait for an entry, because only the leader's clock has reached this expiry time."""
+        if expires_at == NEVER_MS or expires_at > (clock_ms := self.clock_ms(hosted, machine)):
             return False
         if self._advance(hosted, machine):
             clock_ms = self._readings[hosted.shard].clock_ms
@@ -138,18 +160,6 @@ class ShardClocks:
             self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms + _RETRY_MS)
         self.delayed.append(DelayedRead(route, group, self._host.now_ms + group.budget_ms, clock_ms))
         return True
-
-    def add_ttls(
-        self, hosted: Hosted, machine: ShardStateMachine, keys: tuple[bytes, ...], rows: list[bytes | None]
-    ) -> None:
-        """Add the remaining time to the rows that have a TTL."""
-        if not machine.expirations.by_key:
-            return
-        clock_ms = self._clock_ms(hosted, machine)
-        for place, (key, stored) in enumerate(zip(keys, rows, strict=False)):
-            expires_at = machine.expirations.by_key.get(machine.partition(key))
-            if stored is not None and expires_at is not None:
-                rows[place] = add_ttl(stored, max(0, expires_at - clock_ms))
 
     def take_ready(self) -> list[tuple[Hosted, DelayedRead]]:
         """The delayed reads that can be served now. Rejects those that cannot be served any more."""
@@ -193,15 +203,18 @@ class ShardClocks:
         with_ttls = {
             shard: (hosted, hosted.machine)
             for shard, hosted in self._host.hosted.items()
-            if hosted.machine is not None and hosted.machine.expirations.by_key
+            if hosted.machine is not None and hosted.machine.expirations.is_running
         }
-        self._readings = {shard: one for shard, one in self._readings.items() if shard in with_ttls}
-        self._proposed = {shard: one for shard, one in self._proposed.items() if shard in with_ttls}
+        self.search.observe()
+        kept = {*with_ttls, *self.search.shards}
+        self._readings = {shard: one for shard, one in self._readings.items() if shard in kept}
+        self._proposed = {shard: one for shard, one in self._proposed.items() if shard in kept}
         for hosted, machine in with_ttls.values():
-            self._clock_ms(hosted, machine)
+            self.clock_ms(hosted, machine)
+        if kept:
             self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms)
 
-    def _clock_ms(self, hosted: Hosted, machine: ShardStateMachine) -> int:
+    def clock_ms(self, hosted: Hosted, machine: ShardStateMachine) -> int:
         """The shard clock as it would be now.
 
         It continues from the last entry that moved the clock. Anything else could expire a row early that another
@@ -217,45 +230,66 @@ class ShardClocks:
         self._readings[hosted.shard] = ClockReading(applied_ms, now_ms, machine.descriptor.range_version, 0)
         return applied_ms
 
-    def _advance(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
+    def _advance(self, hosted: Hosted, machine: ShardStateMachine, *, must_log: bool = False) -> bool:
         """Propose the present clock, unless it is in the log already. False: this node cannot propose it now.
 
+        `must_log`: propose an entry anyway.
         Each new leader moves the clock, so that the others notice a clock that continues from another time.
         """
         if not hosted.replica.is_current or machine.merging.state.frozen is not None or hosted.shard in self.paused:
             return False
-        clock_ms, term = self._clock_ms(hosted, machine), hosted.replica.term
+        clock_ms, term = self.clock_ms(hosted, machine), hosted.replica.term
         reading = self._readings[hosted.shard]
         if reading.term != term:
             clock_ms = max(clock_ms, machine.expirations.clock_ms + 1)
-        elif reading.clock_ms >= clock_ms:
+        elif reading.clock_ms >= clock_ms and not must_log:
             return True
-        # If too many rows have expired, the clock lags: rows stay longer, and the turn stays short.
-        clock_ms = max(machine.expirations.next_step(clock_ms), machine.expirations.clock_ms + 1)
-        if reading.term == term:
-            clock_ms = max(clock_ms, reading.clock_ms + 1)
-        entry = self._host.activate(hosted).propose(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))
+        # If too many old records have expired, the clock lags: rows stay longer, and the turn stays short.
+        step_ms = machine.expirations.old.next_step(clock_ms)
+        if step_ms < clock_ms:
+            clock_ms = max(
+                step_ms, machine.expirations.clock_ms + 1, reading.clock_ms + 1 if reading.term == term else 0
+            )
+        entry = self._propose(hosted, machine, clock_ms)
         if entry is None:
             return False
         self._readings[hosted.shard] = ClockReading(clock_ms, self._host.now_ms, machine.descriptor.range_version, term)
         self._proposed[hosted.shard] = EntryId(entry.index, entry.term)
         return True
 
+    def _propose(self, hosted: Hosted, machine: ShardStateMachine, clock_ms: int) -> Entry | None:
+        """Each entry that moves the clock names the rows that are due, so that constant writes do not delay those."""
+        replica = self._host.activate(hosted)
+        if not self.can_store_in_rows(hosted, machine):
+            return replica.propose(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))
+        due = self.search.of(hosted, machine)
+        horizon_ms = clock_ms + self.horizon_ms(hosted, machine) - self.clock_ms(hosted, machine)
+        keys = due.take(horizon_ms)
+        entry = replica.propose(EntryKind.EXPIRE, encode(Expire(clock_ms, horizon_ms, keys)))
+        if entry is None:
+            for key in keys:
+                due.add(key, horizon_ms)
+        return entry
+
     def _advance_if_due(self, hosted: Hosted, machine: ShardStateMachine) -> None:
-        expires_at = machine.expirations.next_expiry()
         proposed = self._proposed.get(hosted.shard, EntryId(0, 0))
         is_pending = proposed.term == hosted.replica.term and proposed.index > hosted.replica.applied
-        if is_pending:
-            left_ms = 0
-        elif expires_at is None:
-            return
-        else:
-            idle_ms = self._host.now_ms - self._readings[hosted.shard].at_ms
-            is_locked = (
-                expires_at <= machine.expirations.clock_ms
-            )  # by a transaction, otherwise the row would be deleted
-            due_ms = _LOCKED_MS - idle_ms if is_locked else expires_at - self._clock_ms(hosted, machine)
-            left_ms = min(due_ms, _ADVANCE_MS - idle_ms)
-            if left_ms <= 0:
-                self._advance(hosted, machine)
+        left_ms = 0 if is_pending else self._left_ms(hosted, machine)
+        if left_ms <= 0 and not is_pending:
+            self._advance(hosted, machine, must_log=True)
         self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms + max(left_ms, _RETRY_MS))
+
+    def _left_ms(self, hosted: Hosted, machine: ShardStateMachine) -> int:
+        """The time until the shard needs its next entry."""
+        expirations, clock_ms = machine.expirations, self.clock_ms(hosted, machine)
+        idle_ms, left_ms = self._host.now_ms - self._readings[hosted.shard].at_ms, NEVER_MS
+        if (old := expirations.old.earliest()) is not None:
+            if self.can_store_in_rows(hosted, machine):
+                return 0  # each entry converts some old records
+            is_locked = old[0] <= expirations.clock_ms  # otherwise the row would be deleted
+            return min(LOCKED_MS - idle_ms if is_locked else old[0] - clock_ms, _ADVANCE_MS - idle_ms)
+        if expirations.is_running:
+            left_ms = min(expirations.highest_ms - clock_ms, _ADVANCE_MS - idle_ms)
+        if expirations.in_rows:
+            left_ms = min(left_ms, self.search.of(hosted, machine).next_ms() - self.horizon_ms(hosted, machine))
+        return left_ms

@@ -22,6 +22,7 @@ ACCESS_SINCE: Final = 3  # first version with users and roles
 VERSION_FLOOR_SINCE: Final = 4  # first version in which a table continues the versions of a dropped one
 DROP_BY_ID_SINCE: Final = 4  # first version whose coordinators drop a table by its id
 INCREMENT_TTL_SINCE: Final = 4  # first version with an increment that gives a new counter a TTL
+EXPIRY_IN_ROWS_SINCE: Final = 4  # first version with expiry times in rows, and Expire entries
 APART_MAX: Final = 1
 
 

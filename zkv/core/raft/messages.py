@@ -11,7 +11,7 @@ from zkv.ids import NodeId, ReplicaId, ShardId
 
 
 class EntryKind(IntEnum):
-    """The type of an entry's payload. The number is the wire format; 11 to 15 are reserved."""
+    """The type of an entry's payload. The number is the wire format; 12 to 15 are reserved."""
 
     NOOP = 0  # empty: the first entry of a leader, or of a leader transfer
     BATCH = 1  # list[WriteGroup], see `core.shard.commands`
@@ -21,9 +21,10 @@ class EntryKind(IntEnum):
     FREEZE = 5  # PrepareMerge or RollbackMerge, in the source of a merge, see `core.shard.merge`
     ABSORB = 6  # BeginMerge or MergeChunk, in the target
     MERGE = 7  # FinishMerge, in the target
-    ADVANCE_CLOCK = 8  # AdvanceClock: delete the rows that have ended, see `core.shard.expiry`
+    ADVANCE_CLOCK = 8  # AdvanceClock: move the shard clock, as protocol 3 does it, see `core.shard.expiry`
     RESOLVE = 9  # ResolveTransactions: end prepared writes, see `core.shard.transactions.records`
     CHANGE_RETENTION = 10  # SetChangeRetention: keep or drop past changes, see `core.shard.changefeed`
+    EXPIRE = 11  # Expire: move the shard clock and delete expired rows, see `core.shard.expiry`
     COMMAND = 16  # MapCommand, in the coordinators' group, see `core.coordinator.state.state`
 
 

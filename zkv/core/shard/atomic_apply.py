@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import cast
 
+from zkv import limits
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     Append,
@@ -31,6 +32,7 @@ from zkv.core.shard.commands import (
     Result,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.expiry.deletions import ExpiryDeletions
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.key_layout import VERSION_BYTES, WriteBatch, pack_row
 from zkv.core.shard.row_writes import ReadRow, WriteOutcome
@@ -80,12 +82,14 @@ class AtomicApplier:
         apply_write: Callable[[SingleWrite, ReadRow], WriteOutcome],
         transactions: TransactionTable,
         expirations: Expirations,
+        deletions: ExpiryDeletions,
     ) -> None:
         self._rows = rows
         self._partition = partition
         self._apply_write = apply_write
         self._transactions = transactions
         self._expirations = expirations
+        self._deletions = deletions
 
     def apply(self, client: bytes, batch: AtomicBatch, turn: WriteBatch) -> tuple[list[Result], list[RowChange]]:
         """The results, and the changes that the caller must make. If one operation fails, the others have NOT_APPLIED.
@@ -98,14 +102,14 @@ class AtomicApplier:
         if holders and holders != {transaction}:
             return [_LOCKED] * len(operations), []
         if commit is not None and has_only_puts(operations):
-            transactions.prepare(transaction, self._prepared_puts(commit, cast(tuple[Put, ...], operations)))
+            self._prepare(turn, transaction, self._prepared_puts(commit, cast(tuple[Put, ...], operations)))
             return [0] * len(operations), []
         overlay = Overlay(self._rows, turn)
         results = self._apply_all(operations, overlay)
         if type(results[0]) is Failed:  # then all are
             return results, []
         if commit is not None:
-            transactions.prepare(transaction, self._prepared(batch, commit, overlay))
+            self._prepare(turn, transaction, self._prepared(batch, commit, overlay))
             return [0 if type(result) is int else _without_version(result) for result in results], []
         if type(operations[0]) is ReleaseLocks:
             transactions.take(TransactionId(client, operations[0].sequence))
@@ -113,10 +117,14 @@ class AtomicApplier:
             transactions.commit(transaction, min(map(self._first_key, operations)), batch.participants)
         return results, overlay.changes
 
+    def _prepare(self, turn: WriteBatch, transaction: TransactionId, held: PreparedWrites) -> None:
+        self._deletions.before_locks(turn, held)
+        self._transactions.prepare(transaction, held)
+
     def _prepared_puts(self, commit: CommitShard, puts: tuple[Put, ...]) -> PreparedWrites:
         """As `_prepared`. Puts cannot fail, so they need not be tried first."""
         writes = {self._partition(put.key): put.value for put in puts}
-        ttls = self._changed_ttls(dict.fromkeys(writes, 0)) if self._expirations.by_key else ()
+        ttls = self._changed_ttls(dict.fromkeys(writes, 0)) if self._expirations.has_ttls else ()
         return PreparedWrites(commit.table, commit.key, (), tuple(writes.items()), commit.map_version, ttls)
 
     def _prepared(self, batch: AtomicBatch, commit: CommitShard, overlay: Overlay) -> PreparedWrites:
@@ -134,7 +142,8 @@ class AtomicApplier:
 
     def _changed_ttls(self, ttls: dict[bytes, int]) -> tuple[tuple[bytes, int], ...]:
         """`PreparedWrites.ttls`. Until the commit, the locks keep the old TTLs."""
-        return tuple([(key, ttl_ms) for key, ttl_ms in ttls.items() if ttl_ms or key in self._expirations.by_key])
+        in_rows, old = self._expirations.in_rows, self._expirations.old.by_key
+        return tuple([(key, ttl_ms) for key, ttl_ms in ttls.items() if ttl_ms or in_rows or key in old])
 
     def _first_key(self, operation: AtomicOperation) -> bytes:
         return operation.start if isinstance(operation, CheckRange) else self._partition(operation.key)
@@ -185,9 +194,9 @@ class AtomicApplier:
             return self._write(Put(operation.key, b"%d" % operation.by), overlay, operation.ttl_ms)
         return self._write(Increment(operation.key, operation.by), overlay)
 
-    def holds(self, checks: tuple[CheckVersion | CheckRange, ...]) -> bool:
-        """Whether all conditions hold in the engine, as of the last finished turn."""
-        none = Overlay(self._rows, {})
+    def holds(self, checks: tuple[CheckVersion | CheckRange, ...], turn: WriteBatch) -> bool:
+        """Whether all conditions hold in the engine with these changes."""
+        none = Overlay(self._rows, turn)
         results = [
             self._check_version(check, none) if isinstance(check, CheckVersion) else self._check_range(check, none)
             for check in checks
@@ -205,14 +214,20 @@ class AtomicApplier:
 
 
 def range_fingerprint(rows: ShardRows, overlay: Overlay, start: bytes, end: bytes, *, rows_max: int) -> tuple[int, int]:
-    """(number of rows, highest version) of the partition keys [start, end). Above `rows_max` rows: (one more, 0)."""
+    """(number of rows, highest version) of the partition keys [start, end). Above `rows_max` rows: (one more, 0).
+
+    So many gone rows that their scan would stall the node give the same result, until the leader has deleted them.
+    """
     written = {key: one for key, one in overlay.latest.items() if start <= key and (not end or key < end)}
     versions = [change.version for change in written.values() if change.value is not None]
+    gone = 0
     for key, stored in rows.in_range(overlay.turn, start, end):
-        if key not in written:
+        if rows.is_gone(key, stored):
+            gone += 1
+        elif key not in written:
             versions.append(_version(stored))
-        if len(versions) > rows_max:
-            break
+        if len(versions) > rows_max or gone > limits.GONE_ROWS_MAX:
+            return rows_max + 1, 0
     return (len(versions), max(versions, default=0)) if len(versions) <= rows_max else (rows_max + 1, 0)
 
 

@@ -2,7 +2,8 @@
 
 Each key begins with one letter for its kind and a fixed-width number, so the ranges of different kinds never overlap:
 
-    r + space(8) + partition key   a user's row: version (8 bytes), flags (1 byte), value
+    r + space(8) + partition key   a user's row: version (8 bytes), flags (1 byte), with HAS_EXPIRY its expiry time
+                                   by the shard clock (8 bytes, signed), value
     s + space(8) + client(16)      a session, in the space of the rows, so that a snapshot activates both at once.
                                    After a split, the new replica's sessions have their own space, because the two
                                    replicas share the space of the rows
@@ -26,13 +27,14 @@ WriteBatch = dict[bytes, bytes | None]  # None: delete the key
 SPACE_BYTES = 9  # length of the key prefix before the partition key or the client id: kind and space
 VERSION_BYTES = 8  # of a user's row, big-endian
 ROW_HEADER_BYTES = 9  # version and flags
-TTL_BYTES = 8  # of a row in the reply to GetWithTtl
+TTL_BYTES = 8  # of the expiry time of a stored row, and of the remaining time in the reply to GetWithTtl
 
 # The flags of a row, at FLAGS_AT
 FLAGS_AT: Final = VERSION_BYTES
 HAS_EXPIRY: Final = 1  # an expiry time of TTL_BYTES follows the flags
 LARGE_HEADER: Final = 2  # the header of a large value
 LARGE_PIECE: Final = 4  # a piece of a large value
+_EXPIRY_END: Final = ROW_HEADER_BYTES + TTL_BYTES
 _FLAG_BYTES: Final = [bytes([flags]) for flags in range(256)]
 
 
@@ -44,24 +46,35 @@ class Row(NamedTuple):
 
 
 def pack_row(version: int, value: bytes, flags: int = 0) -> bytes:
-    """Encode a user's row, as it is stored and sent to clients."""
+    """Encode a user's row without an expiry time, as it is stored and sent to clients."""
     return version.to_bytes(VERSION_BYTES, "big") + _FLAG_BYTES[flags] + value
 
 
 def unpack_row(stored: bytes) -> Row:
-    """Decode a stored row."""
+    """Decode a row without an expiry time, as replies have it."""
     return Row(int.from_bytes(stored[:VERSION_BYTES], "big"), stored[ROW_HEADER_BYTES:])
 
 
-def add_ttl(stored: bytes, ttl_ms: int) -> bytes:
-    """A stored row as the reply to GetWithTtl contains it: flags 1, and the remaining time before the value."""
-    return stored[:VERSION_BYTES] + b"\1" + ttl_ms.to_bytes(TTL_BYTES, "big") + stored[ROW_HEADER_BYTES:]
+def expiry_of(stored: bytes) -> int:
+    """The expiry time of a row with HAS_EXPIRY."""
+    return int.from_bytes(stored[ROW_HEADER_BYTES:_EXPIRY_END], "big", signed=True)
+
+
+def with_expiry(stored: bytes, time_ms: int | None) -> bytes:
+    """The row with this expiry time; None: without one. The reply to GetWithTtl has the remaining time there."""
+    flags = stored[FLAGS_AT]
+    if time_ms is None and not flags & HAS_EXPIRY:
+        return stored
+    value = stored[_EXPIRY_END if flags & HAS_EXPIRY else ROW_HEADER_BYTES :]
+    if time_ms is None:
+        return stored[:FLAGS_AT] + _FLAG_BYTES[flags & ~HAS_EXPIRY] + value
+    return stored[:FLAGS_AT] + _FLAG_BYTES[flags | HAS_EXPIRY] + time_ms.to_bytes(TTL_BYTES, "big", signed=True) + value
 
 
 def unpack_row_with_ttl(raw: bytes) -> tuple[Row, int | None]:
     """Decode a row of the reply to GetWithTtl. Returns the row and its remaining time in ms; None: it has no TTL."""
     row = unpack_row(raw)
-    if not raw[VERSION_BYTES]:
+    if not raw[FLAGS_AT] & HAS_EXPIRY:
         return row, None
     return row._replace(value=row.value[TTL_BYTES:]), int.from_bytes(row.value[:TTL_BYTES], "big")
 

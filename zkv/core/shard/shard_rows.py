@@ -1,11 +1,21 @@
 """The rows of one replica, as entries read and change them. Every change of a row goes through `ShardRows.change`."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from zkv.core.shard.changefeed.history import ChangeHistory
 from zkv.core.shard.expiry.expirations import Expirations
-from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, WriteBatch, pack_row
+from zkv.core.shard.expiry.view import ExpiryView, is_gone
+from zkv.core.shard.key_layout import (
+    FLAGS_AT,
+    HAS_EXPIRY,
+    SPACE_BYTES,
+    KvReader,
+    WriteBatch,
+    expiry_of,
+    pack_row,
+    with_expiry,
+)
 from zkv.core.shard.space_map import SpaceMap, scan
 
 KEEP_TTL: Final = -1
@@ -30,19 +40,43 @@ class RowChange(NamedTuple):
 class ShardRows:
     """`turn`, in each method, has the changes that the engine does not have yet."""
 
-    def __init__(self, engine: KvReader, spaces: SpaceMap, expirations: Expirations, history: ChangeHistory) -> None:
+    def __init__(
+        self,
+        engine: KvReader,
+        spaces: SpaceMap,
+        expirations: Expirations,
+        history: ChangeHistory,
+        is_locked: Callable[[bytes], bool],
+    ) -> None:
         self.engine = engine
         self.spaces = spaces
+        self.is_locked = is_locked
         self._expirations = expirations
+        self._old = expirations.old
         self._history = history
 
-    def get(self, turn: WriteBatch, key: bytes) -> bytes | None:
-        """The stored row with this partition key, or None."""
+    def stored(self, turn: WriteBatch, key: bytes) -> bytes | None:
+        """The stored row with this partition key, even if it is gone, or None."""
         engine_key = self.spaces.row_key(key)
         return turn[engine_key] if engine_key in turn else self.engine.get(engine_key)
 
+    def get(self, turn: WriteBatch, key: bytes) -> bytes | None:
+        """The row as conditions see it, without its expiry time. None: there is none, or it is gone."""
+        stored = self.stored(turn, key)
+        if stored is None or not stored[FLAGS_AT]:
+            return stored
+        return None if self.is_gone(key, stored) else with_expiry(stored, None)
+
+    def is_gone(self, key: bytes, stored: bytes) -> bool:
+        """Whether the stored row is gone by the applied clock."""
+        return is_gone(key, stored, self._expirations.clock_ms, self.is_locked)
+
+    def view(self) -> ExpiryView:
+        """Shows stored rows to one read, until the next entry is applied."""
+        return ExpiryView(self._expirations.clock_ms, self._old.by_key, self.is_locked)
+
     def in_range(self, turn: WriteBatch, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The stored rows of the partition keys [start, end), by partition key. An `end` of b"" means no end.
+        """The stored rows of the partition keys [start, end), also gone ones. An `end` of b"" means no end.
 
         Their order differs between replicas, because it depends on which rows are in `turn`. So a result must not
         depend on where its caller stops.
@@ -66,10 +100,31 @@ class ShardRows:
         last: int = 0,
     ) -> None:
         """Change a row, its TTL, and the shard's history; see RowChange. `last`: the highest version of its batch."""
-        if ttl_ms != KEEP_TTL and (ttl_ms or self._expirations.by_key):
-            self._expirations.start(key, ttl_ms)
-        if version == SAME_ROW:
+        expires_at = self._next_expiry(turn, key, ttl_ms) if ttl_ms or self._old.by_key else None
+        if version != SAME_ROW:
+            row = None if value is None else pack_row(version, value, flags)
+            if self._history.keep_ms:
+                self._history.add(turn, version, key, value, last=last)
+        elif not self._expirations.in_rows or (row := self.get(turn, key)) is None:
             return
-        turn[self.spaces.row_key(key)] = None if value is None else pack_row(version, value, flags)
-        if self._history.keep_ms:
-            self._history.add(turn, version, key, value, last=last)
+        if row is not None and expires_at is not None:
+            row = with_expiry(row, expires_at)
+            self._expirations.stored(key, expires_at)
+        turn[self.spaces.row_key(key)] = row
+
+    def _next_expiry(self, turn: WriteBatch, key: bytes, ttl_ms: int) -> int | None:
+        """The expiry time to store in the changed row. Updates its old record."""
+        expirations = self._expirations
+        if ttl_ms == KEEP_TTL:
+            if not expirations.in_rows:
+                return None
+            stored = self.stored(turn, key)
+            expires_at = expiry_of(stored) if stored and stored[FLAGS_AT] & HAS_EXPIRY else self._old.by_key.get(key)
+        else:
+            expires_at = expirations.clock_ms + ttl_ms if ttl_ms else None
+        if expires_at is not None and not expirations.in_rows:
+            self._old.put(key, expires_at)
+            return None
+        if self._old.by_key:
+            self._old.remove(key)
+        return expires_at

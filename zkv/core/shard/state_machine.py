@@ -11,6 +11,7 @@ from typing import cast
 import msgspec
 
 from zkv import limits
+from zkv.core.protocol.versions import EXPIRY_IN_ROWS_SINCE
 from zkv.core.raft.messages import Entry, EntryKind, Membership
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records, split
@@ -30,8 +31,10 @@ from zkv.core.shard.commands import (
     WriteGroup,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.expiry.deletions import ExpiryDeletions
 from zkv.core.shard.expiry.expirations import Expirations
-from zkv.core.shard.expiry.records import decode_advance, rebased
+from zkv.core.shard.expiry.merged_rows import has_expiry_times, rebased, shifted
+from zkv.core.shard.expiry.records import decode_advance, decode_expire
 from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key, session_key
 from zkv.core.shard.merge import entries as merge
@@ -89,8 +92,12 @@ class ShardStateMachine:
         self.transactions = TransactionTable(self.metadata, partition)
         self.expirations = Expirations(self.metadata)
         self.history = ChangeHistory(self.metadata, rows, self.session_space, descriptor.older)
-        self.rows = ShardRows(rows, SpaceMap(descriptor.space, descriptor.more), self.expirations, self.history)
-        self.atomic = AtomicApplier(self.rows, partition, self._write, self.transactions, self.expirations)
+        spaces = SpaceMap(descriptor.space, descriptor.more)
+        self.rows = ShardRows(rows, spaces, self.expirations, self.history, self.transactions.is_locked)
+        self._deletions = ExpiryDeletions(self.rows, self.expirations, self._delete_expired)
+        self.atomic = AtomicApplier(
+            self.rows, partition, self._write, self.transactions, self.expirations, self._deletions
+        )
         self._changed_sessions: dict[ClientId, Session] = {}
         self._record_changed = False
         self._older = descriptor.older  # as in the record
@@ -136,8 +143,8 @@ class ShardStateMachine:
                 self._merge(entry, changes)
             case EntryKind.RESOLVE:
                 self._resolve(entry.payload, changes)
-            case EntryKind.ADVANCE_CLOCK:
-                self._advance_clock(decode_advance(entry.payload).clock_ms, changes)
+            case EntryKind.ADVANCE_CLOCK | EntryKind.EXPIRE:
+                self._advance_clock(entry, changes)
             case EntryKind.CHANGE_RETENTION:
                 if self.merging.state.frozen is None:  # as for EVICT
                     retention = decode_set_retention(entry.payload)
@@ -196,6 +203,10 @@ class ShardStateMachine:
         """The merges of this shard."""
         return self.merging.state
 
+    def protocol_needed(self) -> int:
+        """The first protocol whose nodes can hold a copy of this state; 0: any (rule 16)."""
+        return EXPIRY_IN_ROWS_SINCE if self.expirations.in_rows else 0
+
     def owned_ranges(self) -> list[tuple[bytes, bytes]]:
         """All engine ranges that only this replica uses: rows, sessions, and rows copied by a merge."""
         return records.owned_ranges(self._replica_record())
@@ -244,32 +255,49 @@ class ShardStateMachine:
         if entry.kind == EntryKind.FREEZE:
             self.descriptor = self.merging.freeze(self.descriptor, merge.decode_source_entry(entry.payload))
         elif entry.kind == EntryKind.ABSORB:
-            self.merging.absorb(self.descriptor, merge.decode_copy_entry(entry.payload), changes)
+            self.merging.absorb(self.descriptor, self._by_own_clock(merge.decode_copy_entry(entry.payload)), changes)
         else:
             self.descriptor, copied = self.merging.settle(self.descriptor, merge.decode_finish_merge(entry.payload))
+        if self.merging.state.copying is None:
+            self.expirations.end_merge()
         if copied is None:
             return
         self.rows.spaces = self.spaces.extended(copied.at, copied.space)
         changed, deleted = self.sessions.merge(copied.sessions, copied.floor)
         self._changed_sessions.update((client, self.sessions.get(client)) for client in changed)
         self._delete_sessions(deleted, changes)
-        self.metadata.merge(rebased(copied.metadata, self.expirations.clock_ms))
+        self.metadata.merge(rebased(copied.metadata, self.expirations.clock_ms, self.expirations.highest_ms))
         self.counter = self.history.merge(copied.at, copied.space, copied.metadata, copied.counter, self.counter)
         self._load_metadata()
+
+    def _by_own_clock(self, entry: merge.BeginMerge | merge.MergeChunk) -> merge.BeginMerge | merge.MergeChunk:
+        """The entry with expiry times by the clock of this shard, in place of remaining times."""
+        copying = self.merging.state.copying
+        if not isinstance(entry, merge.MergeChunk) or copying is None or copying.merge.number != entry.number:
+            return entry
+        if not has_expiry_times(entry.rows):
+            return entry
+        return msgspec.structs.replace(entry, rows=shifted(entry.rows, self.expirations.merge_clock_ms()))
 
     def _load_metadata(self) -> None:
         self.transactions.load()
         self.expirations.load()
         self.history.load()
 
-    def _advance_clock(self, clock_ms: int, changes: WriteBatch) -> None:
+    def _advance_clock(self, entry: Entry, changes: WriteBatch) -> None:
         """Delete the expired rows. A frozen shard ignores the entry, as in `_resolve`."""
-        if self.merging.state.frozen is None:
-            for key in self.expirations.advance(clock_ms, self.transactions.is_locked):
-                if self.history.keep_ms:
-                    self.counter += 1
-                self.rows.change(changes, key, self.counter, None)
-            self._update_guard()
+        if self.merging.state.frozen is not None:
+            return
+        if entry.kind == EntryKind.EXPIRE:
+            self._deletions.expire(changes, decode_expire(entry.payload), self.descriptor)
+        else:
+            self._deletions.advance_clock(changes, decode_advance(entry.payload).clock_ms)
+
+    def _delete_expired(self, changes: WriteBatch, key: bytes) -> None:
+        """With protocol 3, the deletion takes a version only for a changefeed."""
+        if self.history.keep_ms or self.expirations.in_rows:
+            self.counter += 1
+        self.rows.change(changes, key, self.counter, None)
 
     def _resolve(self, payload: bytes, changes: WriteBatch) -> None:
         """End transactions. A frozen shard ignores the entry, because its state must not change while it is copied."""
@@ -294,10 +322,8 @@ class ShardStateMachine:
             self.rows.change(changes, key, self.counter, value, ttls.get(key, KEEP_TTL), last=last)
 
     def _update_guard(self) -> None:
-        """`is_guarded`: the shard is frozen, keeps changes, or has locks or TTLs. Otherwise requests need no check."""
-        self.is_guarded = bool(
-            self.merging.state.frozen or self.transactions.prepared or self.expirations.by_key or self.history.keep_ms
-        )
+        """`is_guarded`: the shard is frozen, keeps changes, or has locks. Otherwise requests need no check."""
+        self.is_guarded = bool(self.merging.state.frozen or self.transactions.prepared or self.history.keep_ms)
 
     def _guard(self, group: WritingGroup) -> Rejected | None:
         if self.merging.state.frozen is not None:

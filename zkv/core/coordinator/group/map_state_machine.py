@@ -101,6 +101,10 @@ class MapStateMachine:
         """Return an empty state: the map is never merged."""
         return MergeState()
 
+    def protocol_needed(self) -> int:
+        """Return 0: a snapshot of the map waits for no upgrade."""
+        return 0
+
     def kept_changes(self) -> Iterator[tuple[bytes, bytes]]:
         """None: there are no changefeeds of the map."""
         return iter(())

@@ -13,6 +13,7 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.merge.merge_peers import MergePeers
 from zkv.core.node.merge.merge_source import MergeSource
 from zkv.core.node.merge.merge_target import MergeTarget
+from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.protocol.messages import MergeShard
 from zkv.core.raft.replica import Role
 from zkv.core.shard.merge.messages import (
@@ -42,11 +43,12 @@ class MergeDriver:
         shard_map: Callable[[], ShardMap | None],
         protocol_of: Callable[[NodeId], int],
         pace: RateLimiter,
+        clocks: ShardClocks,
     ) -> None:
         self._host = host
         self._peers = MergePeers(host, me, shard_map, self.receive)
-        self._target = MergeTarget(host, self._peers, protocol_of)
-        self._source = MergeSource(host, self._peers, pace, self._target.outcome)
+        self._target = MergeTarget(host, self._peers, protocol_of, clocks)
+        self._source = MergeSource(host, self._peers, pace, self._target.outcome, protocol_of)
         self._active: set[ShardId] = set()
         self._scan_at_ms = 0
 

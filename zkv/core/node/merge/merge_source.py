@@ -14,6 +14,7 @@ from zkv.core.node.merge.merge_peers import MergePeers
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
+from zkv.core.shard.expiry.merged_rows import shifted
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, numbered_range
 from zkv.core.shard.merge.entries import (
     CopiedRow,
@@ -48,16 +49,16 @@ def read_merge_chunk(
 ) -> tuple[tuple[CopiedRow, ...], bool]:
     """The rows, sessions and kept changes that follow `after`: at most one chunk. Also returns whether it is the last.
 
-    They come in this order.
+    They come in this order. Their expiry times are remaining times (`merged_rows`).
     """
     found: list[CopiedRow] = []
     size = 0
     for stored, value in _state_after(machine, rows, after):
         size += len(stored) + len(value) + _ROW_OVERHEAD_BYTES
         if found and size > limits.SNAPSHOT_CHUNK_BYTES:
-            return tuple(found), False
+            return shifted(found, -machine.expirations.clock_ms), False
         found.append((stored[:1], stored[SPACE_BYTES:], value))
-    return tuple(found), True
+    return shifted(found, -machine.expirations.clock_ms), True
 
 
 def _state_after(machine: ShardStateMachine, rows: KvReader, after: MergeCursor) -> Iterator[tuple[bytes, bytes]]:
@@ -108,7 +109,9 @@ class MergeSource:
         peers: MergePeers,
         pace: RateLimiter,
         target_outcome: Callable[[MergeOutcomeRequest], bool | None],
+        protocol_of: Callable[[NodeId], int],
     ) -> None:
+        self._protocol_of = protocol_of
         self._host = host
         self._peers = peers
         self._pace = pace
@@ -149,6 +152,9 @@ class MergeSource:
         if hosted is None or hosted.machine is None or hosted.replica.role is not Role.LEADER:
             return False
         machine, replica = hosted.machine, self._host.activate(hosted)
+        if sender != self._peers.me and self._protocol_of(sender) < machine.protocol_needed():
+            self._peers.send(sender, MergeRejected(merge.target, merge.number, f"{sender} is not upgraded yet"))
+            return False
         frozen = machine.merging.state.frozen
         if frozen is not None and frozen.number == merge.number:
             if self._pace.can_send_priority:

@@ -6,10 +6,12 @@ from typing import Final
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.merge.merge_peers import MergePeers
+from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.protocol.messages import MergeShard
 from zkv.core.protocol.versions import MERGES_SINCE
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.replica import Role
+from zkv.core.shard.expiry.merged_rows import has_expiry_times
 from zkv.core.shard.merge.entries import (
     BeginMerge,
     FinishMerge,
@@ -49,8 +51,13 @@ class MergeTarget:
     """The merges into shards that this node leads."""
 
     def __init__(
-        self, host: MultiRaft[ShardStateMachine], peers: MergePeers, protocol_of: Callable[[NodeId], int]
+        self,
+        host: MultiRaft[ShardStateMachine],
+        peers: MergePeers,
+        protocol_of: Callable[[NodeId], int],
+        clocks: ShardClocks,
     ) -> None:
+        self._clocks = clocks
         self._host = host
         self._peers = peers
         self._protocol_of = protocol_of
@@ -115,6 +122,10 @@ class MergeTarget:
             return
         if not chunk.rows and not chunk.last:
             progress.progress_ms = self._host.now_ms
+            return
+        if has_expiry_times(chunk.rows) and not self._clocks.before_merged_rows(hosted, hosted.machine):
+            if not self._clocks.can_store_in_rows(hosted, hosted.machine):
+                progress.reject_reason = "a node of the target is not upgraded yet"
             return
         entry = MergeChunk(chunk.number, chunk.after, chunk.rows, chunk.last, chunk.counter, chunk.floor)
         self._propose(hosted, copying.merge, EntryKind.ABSORB, encode(entry))

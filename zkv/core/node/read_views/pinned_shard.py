@@ -5,7 +5,8 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.raft.ready import EntryId
-from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, add_ttl, pack_row
+from zkv.core.shard.expiry.view import ExpiryView
+from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, SPACE_BYTES, KvReader, expiry_of, pack_row, with_expiry
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
 
@@ -28,7 +29,11 @@ class PinnedShard:
         self.commits = tuple(machine.transactions.commits)
         self._user = machine.user
         self._clock_ms = machine.expirations.clock_ms
-        self._expirations = dict(machine.expirations.by_key)
+        self._view: ExpiryView | None = None
+        if machine.expirations.has_ttls:
+            old = dict(machine.expirations.old.by_key)
+            self._view = ExpiryView(self._clock_ms, old, machine.transactions.present_locks())
+        self._ttls: dict[bytes, int] = {}  # as committed transactions change them
         # Open all iterators now, so that they show the same state.
         self._scans = [rows.scan(start, end) for start, end in machine.row_ranges()]
         self._rows: StoredRows = iter(())
@@ -39,10 +44,7 @@ class PinnedShard:
         """Begin to read the rows, with the prepared writes of these transactions."""
         held = [self.prepared[one] for one in committed if one in self.prepared]
         writes = {key: value for one in held for key, value in one.writes}
-        ttls = {key: ttl_ms for one in held for key, ttl_ms in one.ttls}
-        self._expirations |= {key: self._clock_ms + ttl_ms for key, ttl_ms in ttls.items() if ttl_ms}
-        for key in [key for key, ttl_ms in ttls.items() if not ttl_ms]:
-            self._expirations.pop(key, None)
+        self._ttls = {key: ttl_ms for one in held for key, ttl_ms in one.ttls}
         stored = ((key[SPACE_BYTES:], row) for scan in self._scans for key, row in scan)
         self._rows = with_writes(stored, writes, self.counter + 1)
         self.prepared = {}
@@ -58,30 +60,43 @@ class PinnedShard:
         rows: list[tuple[bytes, bytes]] = []
         size = 0
         for key, stored in self._rows:
-            expires_at = self._expirations.get(key) if self._expirations else None
-            row = stored if expires_at is None else add_ttl(stored, max(1, expires_at - self._clock_ms))
-            rows.append((self._user(key), row))
-            size += len(key) + len(row)
+            row = self._with_ttl(key, stored) if self._view is not None or self._ttls else stored
+            if row is not None:
+                rows.append((self._user(key), row))
+            size += len(key) + len(stored)
             if len(rows) == _PAGE_ROWS or size >= _PAGE_BYTES:
                 return tuple(rows), True
         return tuple(rows), False
 
+    def _with_ttl(self, key: bytes, stored: bytes) -> bytes | None:
+        """The row with its remaining time, which is at least 1 ms. None: it is gone."""
+        if key in self._ttls:
+            return with_expiry(stored, self._ttls[key] or None)
+        if self._view is None:
+            return stored
+        if not self._view.shows(key, stored):
+            return None
+        expires_at = self._view.expiry(key, stored)
+        return stored if expires_at is None else with_expiry(stored, max(1, expires_at - self._clock_ms))
+
 
 def with_writes(stored: StoredRows, writes: Mapping[bytes, bytes | None], version: int) -> StoredRows:
-    """The stored rows in order, with these values in place of the old ones. None: the row is deleted."""
+    """The stored rows in order, with these values in place of the old ones; expiry times stay. None: deleted."""
     keys = sorted(writes, reverse=True)  # the next one is the last element
     for key, row in stored:
         while keys and keys[-1] < key:
             yield from _written(keys.pop(), writes, version)
         if keys and keys[-1] == key:
-            yield from _written(keys.pop(), writes, version)
+            yield from _written(keys.pop(), writes, version, expiry_of(row) if row[FLAGS_AT] & HAS_EXPIRY else None)
         else:
             yield key, row
     while keys:
         yield from _written(keys.pop(), writes, version)
 
 
-def _written(key: bytes, writes: Mapping[bytes, bytes | None], version: int) -> StoredRows:
+def _written(
+    key: bytes, writes: Mapping[bytes, bytes | None], version: int, expires_at: int | None = None
+) -> StoredRows:
     value = writes[key]
     if value is not None:
-        yield key, pack_row(version, value)
+        yield key, with_expiry(pack_row(version, value), expires_at)

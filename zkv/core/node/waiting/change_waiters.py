@@ -5,30 +5,41 @@ The cost of a write and of a periodic check does not grow with the number of wai
 
 from collections.abc import Iterator, Mapping
 from heapq import heappop, heappush
+from itertools import islice
 from typing import TypeVar
 
+from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
+from zkv.core.shard.expiry.view import NEVER_MS, ExpiryView
 from zkv.core.shard.groups import GroupReply
-from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.key_layout import VERSION_BYTES, WriteBatch
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 from zkv.ids import ShardId
 
+Hosted = LocalReplica[ShardStateMachine]
 EngineRange = tuple[bytes, bytes]
 Numbers = dict[int, None]  # of waiters, in the order of arrival
 Place = TypeVar("Place")
 
 
 class Waiter:
-    """One request. `keys` and `ranges`: the engine keys that it waits for."""
+    """One request. `keys` and `ranges`: the engine keys that it waits for. `counter`: the shard's at its arrival."""
 
-    __slots__ = ("group", "keys", "ranges", "route")
+    __slots__ = ("counter", "deadline_ms", "group", "hosted", "keys", "machine", "ranges", "route")
 
-    def __init__(self, route: ReplyRoute, group: WaitForChange, machine: ShardStateMachine) -> None:
+    def __init__(
+        self, hosted: Hosted, machine: ShardStateMachine, route: ReplyRoute, group: WaitForChange, deadline_ms: int
+    ) -> None:
+        self.hosted = hosted
+        self.machine = machine
+        self.counter = machine.counter
+        self.deadline_ms = deadline_ms
         self.route = route
         self.group = group
         self.keys: list[bytes] = []
@@ -47,7 +58,8 @@ class ChangeWaiters:
     each length that is in use.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, clocks: ShardClocks) -> None:
+        self._clocks = clocks
         self._count = 0
         self._waiting: dict[int, Waiter] = {}
         self._deadlines: list[tuple[int, int]] = []  # heap of (time, number); it may have waiters that have ended
@@ -58,12 +70,15 @@ class ChangeWaiters:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def add(self, machine: ShardStateMachine, route: ReplyRoute, group: WaitForChange, deadline_ms: int) -> bool:
+    def add(
+        self, hosted: Hosted, machine: ShardStateMachine, route: ReplyRoute, group: WaitForChange, deadline_ms: int
+    ) -> bool:
         """Wait for a change. False: a condition does not hold already, so the reply is due now."""
-        if not machine.atomic.holds(group.conditions):
+        if not machine.atomic.holds(group.conditions, {}):
             return False
         self._count = number = self._count + 1
-        waiter = self._waiting[number] = Waiter(route, group, machine)
+        waiter = self._waiting[number] = Waiter(hosted, machine, route, group, deadline_ms)
+        self._await_expiry(waiter, {})
         heappush(self._deadlines, (deadline_ms, number))
         self._by_shard.setdefault((group.shard, group.range_version), {})[number] = None
         for key in waiter.keys:
@@ -74,15 +89,39 @@ class ChangeWaiters:
 
     def changed(self, changes: WriteBatch) -> Iterator[tuple[ReplyRoute, GroupReply]]:
         """The replies that the changes of a turn cause."""
-        for key in changes:
+        unchanged: set[int] = set()
+        for key, row in changes.items():
             found = [*self._by_key[key]] if key in self._by_key else []
             for length, prefixes in self._by_prefix.items():
                 if key[:length] in prefixes:
                     found += [number for number in prefixes[key[:length]] if self._covers(number, key)]
             for number in found:
-                if number in self._waiting:
+                if number in self._waiting and self._has_changed(number, row, changes, unchanged):
                     waiter = self._remove(number)
                     yield waiter.route, Changed(waiter.group.id, True)
+
+    def _has_changed(self, number: int, row: bytes | None, changes: WriteBatch, unchanged: set[int]) -> bool:
+        """A new expiry time is no change, and neither is the deletion of a row that was gone already.
+
+        `unchanged`: the waiters whose conditions hold after this turn.
+        """
+        waiter = self._waiting[number]
+        is_written = row is not None and int.from_bytes(row[:VERSION_BYTES], "big") > waiter.counter
+        if is_written or not waiter.machine.expirations.in_rows:
+            return True
+        if number not in unchanged:
+            if not waiter.machine.atomic.holds(waiter.group.conditions, changes):
+                return True
+            unchanged.add(number)
+            self._await_expiry(waiter, changes)
+        return False
+
+    def _await_expiry(self, waiter: Waiter, changes: WriteBatch) -> None:
+        """The first of its rows that expires must be deleted on time, because the deletion ends the wait."""
+        if waiter.machine.expirations.in_rows:
+            first = first_to_expire(waiter.machine, waiter.group, changes)
+            if first.next_ms != NEVER_MS:
+                self._clocks.awaited(waiter.hosted, waiter.machine, first.next_key, first.next_ms, waiter.deadline_ms)
 
     def expired(
         self, hosted: Mapping[ShardId, LocalReplica[ShardStateMachine]], now_ms: int
@@ -121,6 +160,21 @@ class ChangeWaiters:
             if not prefixes:
                 del self._by_prefix[len(prefix)]
         return waiter
+
+
+def first_to_expire(machine: ShardStateMachine, group: WaitForChange, changes: WriteBatch) -> ExpiryView:
+    """A view that has seen the rows of the conditions; of a range, as many as its check reads."""
+    view = machine.rows.view()
+    for condition in group.conditions:
+        if isinstance(condition, CheckVersion):
+            key = machine.partition(condition.key)
+            if (stored := machine.rows.stored(changes, key)) is not None:
+                view.shows(key, stored)
+            continue
+        rows = machine.rows.in_range(changes, condition.start, condition.end)
+        for key, stored in islice(rows, min(condition.rows, 2**31) + 1 + limits.GONE_ROWS_MAX):
+            view.shows(key, stored)
+    return view
 
 
 def _discard(index: dict[Place, Numbers], place: Place, number: int) -> None:

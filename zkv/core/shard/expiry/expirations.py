@@ -1,90 +1,78 @@
-"""The shard clock and the expiry times of rows. They follow from the log, so they are the same on every replica."""
+"""The shard clock, and what a shard knows about its expiry times. It follows from the log: all replicas agree."""
 
 from collections.abc import Callable
-from heapq import heapify, heappop, heappush
 
-from zkv.core.shard.expiry.records import CLOCK_RECORD, decode_ms, encode_ms, expirations_of, expiry_key
+from zkv.core.shard.expiry.old_records import OldRecords
+from zkv.core.shard.expiry.records import CLOCK_RECORD, HIGHEST_RECORD, MERGE_CLOCK_RECORD, decode_ms, encode_ms
 from zkv.core.shard.metadata import ShardMetadata
 
-DELETED_ROWS_MAX = 1_000
-_STALE_MIN = 1_000  # outdated places of the heap that are kept
+Notice = Callable[[bytes, int], None]  # a partition key, and when its row may be due for deletion
 
 
 class Expirations:
-    """The rows of one replica that have a TTL. Only applied entries change them.
+    """The clock of one replica. Only applied entries change it.
 
-    A row with a TTL is an ordinary row until AdvanceClock deletes it. So no read and no condition looks at the clock.
+    - `in_rows`: the shard has applied an Expire entry, and stores expiry times in its rows. Until then it may have
+      members of protocol 3, and stores them in `old`.
+    - `highest_ms`: no row has a later expiry time.
+    - `notice`: is told about each stored expiry time. The leader sets it. It changes no replicated state.
     """
 
     def __init__(self, metadata: ShardMetadata) -> None:
+        self.notice: Notice | None = None
+        self.old = OldRecords(metadata)
         self._metadata = metadata
-        self.load()
+        self._load_clock()
 
     def load(self) -> None:
         """Read all records again, after a split or a merge."""
+        self.old.load()
+        self._load_clock()
+
+    def _load_clock(self) -> None:
+        highest = self._metadata.get(HIGHEST_RECORD)
         self.clock_ms = decode_ms(self._metadata.get(CLOCK_RECORD))
-        self.by_key = expirations_of(self._metadata.records())
-        self._build_heap()
+        self.in_rows = highest is not None
+        self.highest_ms = decode_ms(highest)
 
-    def remove(self, partition_key: bytes) -> None:
-        """Remove the TTL of the row."""
-        if self.by_key.pop(partition_key, None) is not None:
-            self._metadata.delete(expiry_key(partition_key))
+    @property
+    def has_ttls(self) -> bool:
+        """Whether a row may have an expiry time, also one that has passed."""
+        return self.in_rows or bool(self.old.by_key)
 
-    def next_expiry(self) -> int | None:
-        """The earliest expiry time by the shard clock, or None."""
-        while self._heap:
-            expires_at, key = self._heap[0]
-            if self.by_key.get(key) == expires_at:
-                return expires_at
-            heappop(self._heap)
-        return None
+    @property
+    def is_running(self) -> bool:
+        """Whether a row may still wait for the clock."""
+        return self.highest_ms > self.clock_ms or bool(self.old.by_key)
 
-    def next_step(self, clock_ms: int) -> int:
-        """`clock_ms`, or an earlier time if more than DELETED_ROWS_MAX rows expire until then."""
-        heap, reached_ms = self._heap, clock_ms
-        places = [(heap[0], 0)] if heap else []
-        for _ in range(DELETED_ROWS_MAX):
-            if not places or places[0][0][0] > clock_ms:
-                return clock_ms
-            (reached_ms, _), place = heappop(places)
-            for child in range(2 * place + 1, min(2 * place + 3, len(heap))):
-                heappush(places, (heap[child], child))
-        return reached_ms
-
-    def advance(self, clock_ms: int, is_locked: Callable[[bytes], bool]) -> list[bytes]:
-        """Move the clock. Returns the partition keys of the rows to delete.
-
-        A row that a transaction has locked stays until a later entry, because the transaction relies on it.
-        """
+    def advance(self, clock_ms: int) -> bool:
+        """Move the clock. False: it has reached this time already."""
         if clock_ms <= self.clock_ms:
-            return []
+            return False
         self.clock_ms = clock_ms
         self._metadata.put(CLOCK_RECORD, encode_ms(clock_ms))
-        expired: list[bytes] = []
-        locked: list[tuple[int, bytes]] = []
-        while (expires_at := self.next_expiry()) is not None and expires_at <= clock_ms:
-            _, key = heappop(self._heap)
-            if is_locked(key):
-                locked.append((expires_at, key))
-            else:
-                expired.append(key)
-                self.remove(key)
-        for place in locked:
-            heappush(self._heap, place)
-        return expired
+        return True
 
-    def start(self, key: bytes, ttl_ms: int) -> None:
-        """The row expires `ttl_ms` from now; 0: it has no TTL."""
-        if not ttl_ms:
-            self.remove(key)
-            return
-        expires_at = self.by_key[key] = self.clock_ms + ttl_ms
-        self._metadata.put(expiry_key(key), encode_ms(expires_at))
-        heappush(self._heap, (expires_at, key))
-        if len(self._heap) > 2 * len(self.by_key) + _STALE_MIN:
-            self._build_heap()
+    def store_in_rows(self) -> None:
+        """From now on, expiry times are stored in the rows."""
+        if not self.in_rows:
+            self.in_rows = True
+            self._metadata.put(HIGHEST_RECORD, encode_ms(self.highest_ms))
 
-    def _build_heap(self) -> None:
-        self._heap = [(expires_at, key) for key, expires_at in self.by_key.items()]
-        heapify(self._heap)
+    def stored(self, key: bytes, expires_at: int) -> None:
+        """A row was written with this expiry time."""
+        if expires_at > self.highest_ms:
+            self.highest_ms = expires_at
+            self._metadata.put(HIGHEST_RECORD, encode_ms(expires_at))
+        if self.notice is not None:
+            self.notice(key, expires_at)
+
+    def merge_clock_ms(self) -> int:
+        """The reading of the clock from which the remaining times of all rows of the present merge count."""
+        if self._metadata.get(MERGE_CLOCK_RECORD) is None:
+            self._metadata.put(MERGE_CLOCK_RECORD, encode_ms(self.clock_ms))
+        return decode_ms(self._metadata.get(MERGE_CLOCK_RECORD))
+
+    def end_merge(self) -> None:
+        """The merge into this shard is committed or aborted."""
+        self._metadata.delete(MERGE_CLOCK_RECORD)

@@ -1,10 +1,10 @@
-"""The log entry and the records of rows with a TTL (rule 34).
+"""The log entries and the records of rows with a TTL (rule 34).
 
-The shard clock counts milliseconds. Only AdvanceClock entries move it, and never back. It has no relation to the time
-of day, so the clocks of two shards differ. A row expires at a reading of its shard's clock.
+The shard clock counts milliseconds. Only these entries move it, and never back. It has no relation to the time of
+day, so the clocks of two shards differ. A row expires at a reading of its shard's clock.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
@@ -13,24 +13,44 @@ from zkv.core.message import Message
 from zkv.core.shard.commands import Count
 
 CLOCK_RECORD: Final = b"t"  # kinds of shard metadata
-EXPIRY_RECORD: Final = b"e"
+HIGHEST_RECORD: Final = b"x"  # see Expirations
+MERGE_CLOCK_RECORD: Final = b"y"
+EXPIRY_RECORD: Final = b"e"  # see OldRecords
 _LONG_EXPIRY_RECORD: Final = b"f\0"  # for partition keys of 15 bytes: otherwise the record would look like a session
 _LONG_KEY_BYTES: Final = 15
 
 
 class AdvanceClock(Message, frozen=True, gc=False):
-    """Log entry: the shard clock has reached `clock_ms`. Deletes the rows that expire up to then."""
+    """Log entry of protocol 3: the shard clock has reached `clock_ms`. Deletes the rows of expired old records."""
 
     clock_ms: Count
 
 
+class Expire(Message, frozen=True, gc=False):
+    """Log entry: as AdvanceClock. From the first one on, the shard stores expiry times in its rows.
+
+    It deletes the rows with these partition keys whose expiry time is not after `horizon_ms`, unless they are locked.
+    The horizon is normally the clock. It also moves some old records into their rows.
+    """
+
+    clock_ms: Count
+    horizon_ms: Count
+    keys: tuple[bytes, ...]
+
+
 encode = msgspec.msgpack.Encoder().encode
 _advance = msgspec.msgpack.Decoder(AdvanceClock)
+_expire = msgspec.msgpack.Decoder(Expire)
 
 
 def decode_advance(payload: bytes) -> AdvanceClock:
     """Decode the payload of an ADVANCE_CLOCK entry. Raises ValueError for anything else."""
     return _advance.decode(payload)
+
+
+def decode_expire(payload: bytes) -> Expire:
+    """Decode the payload of an EXPIRE entry. Raises ValueError for anything else."""
+    return _expire.decode(payload)
 
 
 def expiry_key(partition_key: bytes) -> bytes:
@@ -59,13 +79,3 @@ def expirations_of(records: Iterable[tuple[bytes, bytes]]) -> dict[bytes, int]:
     """The expiry time of each row with a TTL, by partition key."""
     found = ((partition_key_of(key), value) for key, value in records)
     return {key: decode_ms(value) for key, value in found if key is not None}
-
-
-def rebased(records: Mapping[bytes, bytes], clock_ms: int) -> dict[bytes, bytes]:
-    """The metadata of a merged shard, with expiry times by the clock of the target. Each row keeps its TTL."""
-    shift_ms = clock_ms - decode_ms(records.get(CLOCK_RECORD))
-    return {
-        key: value if partition_key_of(key) is None else encode_ms(decode_ms(value) + shift_ms)
-        for key, value in records.items()
-        if key != CLOCK_RECORD
-    }

@@ -30,6 +30,7 @@ from zkv.core.shard.records import SessionRecord, decode_session
 from zkv.ids import ClientId
 
 DATA = b"r"
+SESSION = b"s"
 CHANGE = b"p"
 
 LoadSessions = Callable[[int], Iterator[tuple[ClientId, SessionRecord]]]  # space -> the sessions stored in it

@@ -103,6 +103,11 @@ class TransactionTable:
         """Whether a transaction has locked this partition key against writes."""
         return bool(self.prepared) and bool(self.key_holders(key, write=True))
 
+    def present_locks(self) -> Callable[[bytes], bool]:
+        """`is_locked` as of this call, whatever later entries change."""
+        keys, ranges = {*self._writers, *self._readers}, [one[:2] for one in self._ranges]
+        return lambda key: key in keys or any(start <= key and (not end or key < end) for start, end in ranges)
+
     def key_holders(self, key: bytes, *, write: bool) -> set[TransactionId]:
         """The transactions whose locks forbid to read or to write this partition key."""
         writer = self._writers.get(key)

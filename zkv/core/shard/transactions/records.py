@@ -71,7 +71,7 @@ class PreparedWrites(Message, frozen=True, gc=False):
     `table`, `key` and `map_version` are those of CommitShard. `reads` are ranges of partition keys that must not
     change. `writes` are the new values by partition key; None: deleted. The rows get their versions when they change
     (rule 33). `ttls`: the rows whose TTL changes, with the new one in ms, which begins when they change; 0: the
-    row had a TTL, and has none after the commit.
+    row has none after the commit. The other rows keep their expiry times.
     """
 
     table: TableId

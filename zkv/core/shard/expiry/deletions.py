@@ -1,0 +1,79 @@
+"""Applies the entries that move the shard clock and delete expired rows (rule 34)."""
+
+from collections.abc import Callable
+
+from zkv import limits
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.expiry.expirations import Expirations
+from zkv.core.shard.expiry.records import Expire
+from zkv.core.shard.expiry.view import is_gone
+from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, WriteBatch, expiry_of
+from zkv.core.shard.shard_rows import KEEP_TTL, SAME_ROW, ShardRows
+from zkv.core.shard.transactions.records import PreparedWrites
+
+
+class ExpiryDeletions:
+    """Deletes the expired rows of one replica. `delete` deletes one row by its partition key."""
+
+    def __init__(self, rows: ShardRows, expirations: Expirations, delete: Callable[[WriteBatch, bytes], None]) -> None:
+        self._rows = rows
+        self._expirations = expirations
+        self._delete = delete
+
+    def advance_clock(self, turn: WriteBatch, clock_ms: int) -> None:
+        """Move the clock, and delete the rows whose old records have expired."""
+        if self._expirations.advance(clock_ms):
+            for key in self._expirations.old.take_expired(clock_ms, self._rows.is_locked):
+                self._delete(turn, key)
+
+    def expire(self, turn: WriteBatch, entry: Expire, own: ShardDescriptor) -> None:
+        """Apply the entry. The leader gets a notice of each named row that it must name again."""
+        self._expirations.store_in_rows()
+        self.advance_clock(turn, entry.clock_ms)
+        self._convert_old_records(turn)
+        notice, size = self._expirations.notice or _no_notice, 0
+        for key in filter(own.owns, entry.keys):  # after a split, the others are rows of the new shard
+            if size > limits.EXPIRE_READ_BYTES:
+                notice(key, entry.horizon_ms)
+                continue
+            stored = self._rows.stored(turn, key)
+            size += len(stored or b"")
+            if stored is None or not stored[FLAGS_AT] & HAS_EXPIRY:
+                continue
+            if self._may_delete(key, stored, entry.horizon_ms):
+                self._delete(turn, key)
+            elif expiry_of(stored) > entry.horizon_ms or self._rows.is_locked(key):
+                notice(key, expiry_of(stored))
+
+    def _may_delete(self, key: bytes, stored: bytes, horizon_ms: int) -> bool:
+        """Whether Expire deletes this named row, which has an expiry time."""
+        return is_gone(key, stored, horizon_ms, self._rows.is_locked)
+
+    def before_locks(self, turn: WriteBatch, held: PreparedWrites) -> None:
+        """Delete the gone rows that a prepare will lock. Otherwise they would return: a locked row is never gone."""
+        if not self._expirations.in_rows:
+            return
+        rows, keys = self._rows, [key for key, _ in held.writes]
+        gone: set[bytes] = set()
+        for start, end in held.reads:
+            if end == start + b"\0":
+                keys.append(start)
+            else:
+                gone.update(key for key, stored in rows.in_range(turn, start, end) if rows.is_gone(key, stored))
+        gone.update(key for key in keys if (stored := rows.stored(turn, key)) and rows.is_gone(key, stored))
+        for key in sorted(gone):
+            self._delete(turn, key)
+
+    def _convert_old_records(self, turn: WriteBatch) -> None:
+        """Move the earliest old records into their rows."""
+        old, size = self._expirations.old, 0
+        for _ in range(limits.EXPIRE_KEYS_MAX):
+            first = old.earliest()
+            if first is None or size > limits.EXPIRE_READ_BYTES:
+                return
+            self._rows.change(turn, first[1], SAME_ROW, None, KEEP_TTL)
+            size += len(self._rows.stored(turn, first[1]) or b"")
+
+
+def _no_notice(key: bytes, expires_at: int) -> None:
+    """A follower does not look for expired rows."""

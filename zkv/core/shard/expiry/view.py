@@ -1,0 +1,62 @@
+"""Which rows are gone, and how the others appear in a reply (rule 34).
+
+A row is gone if its stored expiry time is not after the applied shard clock. Reads and conditions treat it as absent,
+although it is deleted only later. A locked row is never gone, because a transaction relies on it. A prepare deletes
+the gone rows that it locks, so that none of them returns.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_PIECE, expiry_of, with_expiry
+
+NEVER_MS: Final = 2**62
+
+
+def is_gone(key: bytes, stored: bytes, clock_ms: int, is_locked: Callable[[bytes], bool]) -> bool:
+    """Whether the stored row with this partition key is gone at this time. A piece is never gone by its time alone."""
+    if stored[FLAGS_AT] & (HAS_EXPIRY | LARGE_PIECE) != HAS_EXPIRY:
+        return False
+    return expiry_of(stored) <= clock_ms and not is_locked(key)
+
+
+class ExpiryView:
+    """Shows the rows of one read as of `clock_ms`. `old`: see OldRecords.
+
+    `next_ms` and `next_key`: the first of the shown rows that expires after `clock_ms`.
+    """
+
+    __slots__ = ("_is_locked", "_old", "clock_ms", "next_key", "next_ms")
+
+    def __init__(self, clock_ms: int, old: Mapping[bytes, int], is_locked: Callable[[bytes], bool]) -> None:
+        self.clock_ms = clock_ms
+        self.next_ms = NEVER_MS
+        self.next_key = b""
+        self._old = old
+        self._is_locked = is_locked
+
+    def expiry(self, key: bytes, stored: bytes) -> int | None:
+        """The expiry time of a stored row, or None."""
+        return expiry_of(stored) if stored[FLAGS_AT] & HAS_EXPIRY else self._old.get(key)
+
+    def shows(self, key: bytes, stored: bytes) -> bool:
+        """Whether the stored row exists for a reader."""
+        expires_at = self.expiry(key, stored)
+        if expires_at is None:
+            return True
+        if expires_at <= self.clock_ms:
+            return not is_gone(key, stored, self.clock_ms, self._is_locked)
+        if expires_at < self.next_ms:
+            self.next_ms, self.next_key = expires_at, key
+        return True
+
+    def row(self, key: bytes, stored: bytes) -> bytes | None:
+        """The row as a reply has it, without its expiry time. None: it is gone."""
+        return with_expiry(stored, None) if self.shows(key, stored) else None
+
+    def row_with_ttl(self, key: bytes, stored: bytes, now_ms: int) -> bytes | None:
+        """As `row`, with the time that remains at `now_ms` of the shard clock (`unpack_row_with_ttl`)."""
+        if not self.shows(key, stored):
+            return None
+        expires_at = self.expiry(key, stored)
+        return stored if expires_at is None else with_expiry(stored, max(0, expires_at - now_ms))

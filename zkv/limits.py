@@ -27,7 +27,7 @@ KEPT_CHANGES_STEPS = 16  # a sixteenth of them is dropped at a time
 # The deletion of expired rows. Replicas apply the first three, so they must be the same on all nodes.
 EXPIRE_KEYS_MAX = 1_000  # rows that one log entry deletes
 EXPIRE_READ_BYTES = 4 * 1024 * 1024  # of these rows; the next entry has the others
-GONE_ROWS_MAX = 10_000  # expired rows in a range that a transaction has read; with more it conflicts until they go
+GONE_ROWS_MAX = 10_000  # expired rows, not yet deleted, in a range that a transaction has read; more conflict
 EXPIRY_HEAP_KEYS = 100_000  # the earliest expiry times that a node keeps in memory; a scan finds the others
 EXPIRY_SCAN_ROWS = 1_000  # that this scan reads in one turn
 

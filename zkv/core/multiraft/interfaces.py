@@ -40,8 +40,8 @@ class StateMachine(Protocol):
         """The state of its merges, for a snapshot."""
         ...
 
-    def protocol_needed(self) -> int:
-        """The first protocol whose nodes can hold a copy of this state; 0: any."""
+    def has_expiry_in_rows(self) -> bool:
+        """Whether its rows may have expiry times, which a node of protocol 3 would misread."""
         ...
 
     def kept_changes(self) -> Iterator[tuple[bytes, bytes]]:

@@ -8,7 +8,7 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.replica_lifecycle import FIRST
 from zkv.core.multiraft.turn_state import M
-from zkv.core.protocol.versions import RESUME_SINCE
+from zkv.core.protocol.versions import EXPIRY_IN_ROWS_SINCE, RESUME_SINCE
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import Member
 from zkv.core.raft.ready import EntryId
@@ -119,7 +119,8 @@ class SnapshotStreams(Generic[M]):
 
     def _is_too_old(self, hosted: LocalReplica[M], member: Member) -> bool:
         """Whether the member's node would misread the rows. It gets them after its upgrade (rule 16)."""
-        return hosted.machine is not None and 0 < self._protocol_of(member.node) < hosted.machine.protocol_needed()
+        is_old = 0 < self._protocol_of(member.node) < EXPIRY_IN_ROWS_SINCE
+        return is_old and hosted.machine is not None and hosted.machine.has_expiry_in_rows()
 
     def _tick_outgoing(self, now_ms: int) -> None:
         for stream_id, (hosted, member, stream) in list(self._outgoing.items()):

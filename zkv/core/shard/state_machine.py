@@ -11,7 +11,6 @@ from typing import cast
 import msgspec
 
 from zkv import limits
-from zkv.core.protocol.versions import EXPIRY_IN_ROWS_SINCE
 from zkv.core.raft.messages import Entry, EntryKind, Membership
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records, split
@@ -203,9 +202,9 @@ class ShardStateMachine:
         """The merges of this shard."""
         return self.merging.state
 
-    def protocol_needed(self) -> int:
-        """The first protocol whose nodes can hold a copy of this state; 0: any (rule 16)."""
-        return EXPIRY_IN_ROWS_SINCE if self.expirations.in_rows else 0
+    def has_expiry_in_rows(self) -> bool:
+        """Whether its rows may have expiry times, which a node of protocol 3 would misread (rule 16)."""
+        return self.expirations.in_rows
 
     def owned_ranges(self) -> list[tuple[bytes, bytes]]:
         """All engine ranges that only this replica uses: rows, sessions, and rows copied by a merge."""

@@ -101,9 +101,9 @@ class MapStateMachine:
         """Return an empty state: the map is never merged."""
         return MergeState()
 
-    def protocol_needed(self) -> int:
-        """Return 0: a snapshot of the map waits for no upgrade."""
-        return 0
+    def has_expiry_in_rows(self) -> bool:
+        """Return False: the rows of the map have no TTL."""
+        return False
 
     def kept_changes(self) -> Iterator[tuple[bytes, bytes]]:
         """None: there are no changefeeds of the map."""

@@ -11,6 +11,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.merge.merge_peers import MergePeers
+from zkv.core.protocol.versions import EXPIRY_IN_ROWS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
@@ -152,7 +153,11 @@ class MergeSource:
         if hosted is None or hosted.machine is None or hosted.replica.role is not Role.LEADER:
             return False
         machine, replica = hosted.machine, self._host.activate(hosted)
-        if sender != self._peers.me and self._protocol_of(sender) < machine.protocol_needed():
+        if (
+            sender != self._peers.me
+            and self._protocol_of(sender) < EXPIRY_IN_ROWS_SINCE
+            and machine.has_expiry_in_rows()
+        ):
             self._peers.send(sender, MergeRejected(merge.target, merge.number, f"{sender} is not upgraded yet"))
             return False
         frozen = machine.merging.state.frozen

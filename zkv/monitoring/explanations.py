@@ -90,7 +90,8 @@ class Explanations:
         lines = [f"its fair share by weight is {fair:.1f} of {replicas} replicas"]
         load = self._view.node_load(name)
         if load is not None and self._map.tuning.balance:
-            lines.append(_load_text("bytes in range tables", load.bytes, load.bytes_in_shares, load.bytes_off))
+            if any(table.partitioner == Partitioner.RANGE for table in self._map.tables.values()):
+                lines.append(_load_text("bytes in range tables", load.bytes, load.bytes_in_shares, load.bytes_off))
             requests = load.requests, load.requests_in_shares, load.requests_off
             lines.append(_load_text("requests/s as leader", *requests))
         if not self._map.tuning.balance:

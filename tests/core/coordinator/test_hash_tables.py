@@ -1,5 +1,9 @@
 """Hash tables split and merge between slots: on request, by size, by load and for their nodes."""
 
+from collections import Counter
+
+import pytest
+
 from tests.core.coordinator.fake_cluster import FakeCluster, create
 from zkv import limits
 from zkv.core.coordinator.schedulers.merges import CHECK_MS
@@ -39,6 +43,28 @@ class HashCluster(FakeCluster):
     @property
     def starts(self) -> list[int]:
         return [slots_of(info).start for info in self.shards_of("t")]
+
+    def slots_by_node(self) -> Counter[str]:
+        held: Counter[str] = Counter()
+        for info in self.shards_of("t"):
+            held.update({voter.node: len(slots_of(info)) for voter in info.membership.voters})
+        return held
+
+    def slots_led(self) -> Counter[str]:
+        led: Counter[str] = Counter()
+        for info in self.shards_of("t"):
+            if leader := info.leader_member():
+                led[leader.node] += len(slots_of(info))
+        return led
+
+    def grow_to(self, nodes: int) -> None:
+        """Add nodes, and wait until each leads and no operator is left."""
+        for number in range(len(self.nodes) + 1, nodes + 1):
+            self.join(f"n{number}")
+        deadline_ms = self.now_ms + 200_000
+        while len(self.slots_led()) < nodes or self.state.operators or self.state.splits:
+            assert self.now_ms < deadline_ms, self.slots_led()
+            self.turn()
 
     def advance(self, ms: int) -> None:
         for _ in range(ms // 500):
@@ -88,3 +114,45 @@ def test_hot_shard_splits_until_each_node_can_lead_its_share() -> None:
     cluster.requests = 24_000
     cluster.advance(30_000)
     assert cluster.starts == list(range(0, HASH_SLOTS, HASH_SLOTS // 8))
+
+
+def test_joining_nodes_get_shards_and_leaders_that_no_merge_takes_back() -> None:
+    cluster = HashCluster(shards=0)
+    cluster.ask(m.SetMergeThresholds(3, -1, 0))
+    cluster.grow_to(9)
+    assert len(cluster.starts) == 24
+    assert list(cluster.slots_by_node().values()) == pytest.approx([3 * HASH_SLOTS / 9] * 9, rel=0.01)
+    added = {order.member for _, order in cluster.sent if isinstance(order, m.ChangeMember) and order.action == "learn"}
+    assert len(added) == 6 * 8, "the shards split first, and each replica moves once"
+    cluster.advance(2 * CHECK_MS)
+    assert not any(command.merges for command in cluster.commands)
+    answer = cluster.change(m.MergeTable, cluster.starts[1])
+    assert isinstance(answer, m.AdminError)
+    assert answer.what.endswith("on 9 nodes a shard has at most 3641 slots, so that each node can lead")
+
+
+def test_new_table_has_shards_for_all_nodes_unless_it_asks_for_few() -> None:
+    cluster = HashCluster(shards=2, nodes=4)
+    cluster.ask(create(3, "usual"))
+    cluster.advance(6_000)
+    assert (len(cluster.starts), len(cluster.shards_of("usual"))) == (2, 12)
+    assert not any(command.splits for command in cluster.commands)
+
+
+def test_unequal_shards_are_placed_by_their_slots() -> None:
+    cluster = HashCluster(shards=0)
+    for slot in range(100, 1_000, 100):
+        cluster.change(m.SplitTable, slot)
+    cluster.grow_to(5)
+    assert list(cluster.slots_by_node().values()) == pytest.approx([3 * HASH_SLOTS / 5] * 5, rel=0.15)
+
+
+def test_leaders_of_busy_shards_are_balanced_by_requests() -> None:
+    cluster = HashCluster(shards=0)
+    cluster.ask(m.SetSplitThresholds(3, -1, 0, -1))
+    for slot in range(100, 700, 100):
+        cluster.change(m.SplitTable, slot)
+    cluster.requests = 60_000
+    cluster.advance(200_000)
+    assert list(cluster.slots_led().values()) == pytest.approx([HASH_SLOTS / 3] * 3, rel=0.1)
+    assert not any(command.operators for command in cluster.commands)

@@ -45,17 +45,30 @@ def test_busiest_node_gives_leader_to_idlest_voter() -> None:
 
 
 def test_one_leader_above_fair_share_stays() -> None:
-    shards = [led_shard(number, "a", "b", "c") for number in (1, 2)] + [led_shard(3, "b", "a", "c")]
+    shards = [led_shard(number, *nodes) for number, nodes in enumerate(["abc", "abc", "abc", "bac", "bac", "cab"], 1)]
     assert LeaderScheduler().next_order(map_of(*shards), 0) is None
 
 
+def test_node_that_leads_nothing_gets_a_shard_whatever_the_requests() -> None:
+    shards = [led_shard(1, "b", "a", "c"), led_shard(2, "a", "b", "c"), led_shard(3, "a", "b", "c")]
+    order = LeaderScheduler().next_order(map_of(*shards), 0, by_requests=frozenset(info.shard for info in shards))
+    assert order == (NodeId("a"), TransferLeader(ShardId(2), ReplicaId(22)))
+
+
+def test_busy_shards_are_not_balanced_by_count() -> None:
+    shards = [led_shard(number, "a", "b") for number in range(1, 6)] + [led_shard(6, "b", "a")]
+    assert LeaderScheduler().next_order(map_of(*shards), 0) is not None
+    busy = frozenset(info.shard for info in shards)
+    assert LeaderScheduler().next_order(map_of(*shards), 0, by_requests=busy) is None
+
+
 def test_target_must_lead_two_fewer() -> None:
-    """Node a leads 5, b 4 and c none. The groups of a are on a and b only, so a transfer would just swap the two."""
+    """Node a leads 5, b 4 and c one. The groups of a are on a and b only, so a transfer would just swap the two."""
     shards = [led_shard(number, "a", "b") for number in range(1, 6)] + [
         led_shard(number, "b", "c") for number in range(6, 10)
     ]
-    shard_map = map_of(*shards)
-    assert excess_leaders(shard_map) == {"a": 2, "b": 1, "c": -3}
+    shard_map = map_of(*shards, led_shard(10, "c", "b"))
+    assert excess_leaders(shard_map) == {"a": 5 - 10 / 3, "b": 4 - 10 / 3, "c": 1 - 10 / 3}
     assert LeaderScheduler().next_order(shard_map, 0) is None
 
 

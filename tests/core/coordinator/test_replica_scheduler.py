@@ -9,8 +9,8 @@ import pytest
 from tests.core.coordinator.fake_cluster import CLIENT, FakeCluster
 from zkv import limits
 from zkv.core.coordinator.nodes.node_view import NodeView
-from zkv.core.coordinator.schedulers import replica_targets, replicas
-from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.schedulers import replica_index, replica_targets, replicas
+from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
 from zkv.core.coordinator.state.replace_plan import Cause
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
@@ -87,7 +87,7 @@ def test_new_node_gets_its_share_and_others_get_nothing() -> None:
     assert replicas_of(cluster) == members(cluster), "replicas are deleted after the move"
     commands = len(cluster.commands)
     cluster.run(30_000)
-    assert len(cluster.commands) == commands, "and there are no more moves"
+    assert not any(command.operators for command in cluster.commands[commands:]), "and there are no more moves"
 
 
 def test_concurrent_moves_per_node_are_limited() -> None:
@@ -615,9 +615,9 @@ def test_leader_changes_cause_no_new_computation(monkeypatch: pytest.MonkeyPatch
     cluster = serving_cluster(*FOUR)
     computed: list[bool] = []
 
-    def record(changeset: Changeset, view: NodeView, *, balance: bool) -> list[replica_targets.Move]:
+    def record(index: ReplicaIndex, view: NodeView, *, balance: bool) -> list[replica_targets.Move]:
         computed.append(balance)
-        return replica_targets.wanted_moves(changeset, view, balance=balance)
+        return replica_targets.wanted_moves(index, view, balance=balance)
 
     monkeypatch.setattr(replicas, "wanted_moves", record)
     for group in list(cluster.groups.values()):
@@ -630,7 +630,9 @@ def test_leader_changes_cause_no_new_computation(monkeypatch: pytest.MonkeyPatch
 
 
 def test_large_cluster_computes_moves_at_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replicas, "PLAN_PAUSE_SHARDS", 4)  # twelve shards: every 9 s
+    monkeypatch.setattr(replicas, "PLAN_PAUSE_SHARDS", 4)
+    monkeypatch.setattr(replicas, "PLAN_PAUSE_MS", 3_000)  # twelve shards: every 9 s
+    monkeypatch.setattr(replica_index, "SLICE_SHARDS", 2)
     cluster = serving_cluster(*FOUR)
     change(cluster, "drain", "n2")
     cluster.run_until(lambda: is_settled(cluster) and replica_counts(cluster)["n2"] == 0, ms=90_000)

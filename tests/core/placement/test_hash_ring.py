@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zkv.core.placement.fair_shares import LoadBounds, fair_by_zone, fair_shares
-from zkv.core.placement.hash_ring import TOKENS, Ring, RingNode, token_of, zone_of
+from zkv.core.placement.assignment import Assignment, PlacedShard, TableLoads, assign
+from zkv.core.placement.fair_shares import fair_by_zone, fair_shares
+from zkv.core.placement.hash_ring import POINTS_MAX, TOKENS, Ring, RingNode, token_of, zone_of
 
 NAME_SETS = [f"{prefix}{{}}" for prefix in ("node", "n", "host-a-", "10.0.0.", "éü", "db.example.org/", "x" * 40)]
 
@@ -163,7 +164,7 @@ def test_node_order_does_not_change_the_ring() -> None:
     nodes = named("n{}", 6)
     shuffled = random.Random(4).sample(nodes, 6)
     tokens = even_tokens(64)
-    assert Ring(nodes).assign(tokens, 3) == Ring(shuffled).assign(tokens, 3)
+    assert assign(Ring(nodes), tokens, 3) == assign(Ring(shuffled), tokens, 3)
     assert Ring(nodes).shares() == Ring(shuffled).shares()
 
 
@@ -175,6 +176,17 @@ def test_node_order_does_not_change_the_ring() -> None:
 def test_invalid_nodes_are_rejected(nodes: list[RingNode]) -> None:
     with pytest.raises(ValueError):
         Ring(nodes)
+
+
+def reassign(ring: Ring, tokens: list[int], held: list[tuple[str, ...]], replicas: int) -> list[tuple[str, ...]]:
+    """Return the nodes of equal shards after a change of the ring."""
+    table = TableLoads()
+    for position, (token, owners) in enumerate(zip(tokens, held, strict=True)):
+        table.add(position, PlacedShard(token, 1, tuple(node for node in owners if node in ring.nodes)))
+    assignment = Assignment(ring, table, replicas)
+    assignment.fill(table.shards)
+    assignment.rebalance(len(tokens) * replicas)
+    return [assignment.owners(position) for position in range(len(tokens))]
 
 
 def loads_of(placed: list[tuple[str, ...]]) -> Counter[str]:
@@ -196,7 +208,7 @@ def test_shard_counts_are_within_bounds_of_fair_share(
     shards: int, replicas: int, nodes: int, least: int, most: int
 ) -> None:
     for pattern in NAME_SETS:
-        loads = loads_of(Ring(named(pattern, nodes)).assign(even_tokens(shards), replicas))
+        loads = loads_of(assign(Ring(named(pattern, nodes)), even_tokens(shards), replicas))
         assert loads.total() == shards * replicas
         assert min(loads.values()) >= least
         assert max(loads.values()) <= most
@@ -208,8 +220,8 @@ def test_shard_counts_are_within_bounds_of_fair_share(
 def test_joining_node_takes_few_shards_and_moves_no_others(shards: int, replicas: int, nodes: int) -> None:
     for pattern in NAME_SETS:
         members, tokens = named(pattern, nodes + 1), even_tokens(shards)
-        before = Ring(members[:-1]).assign(tokens, replicas)
-        after = Ring(members).reassign(tokens, before, replicas)
+        before = assign(Ring(members[:-1]), tokens, replicas)
+        after = reassign(Ring(members), tokens, before, replicas)
         added = [set(new) - set(old) for old, new in zip(before, after, strict=True)]
         assert set().union(*added) == {members[-1].id}
         assert sum(map(len, added)) <= 1.2 / (nodes + 1) * shards * replicas
@@ -219,8 +231,8 @@ def test_joining_node_takes_few_shards_and_moves_no_others(shards: int, replicas
 def test_leaving_node_moves_few_other_shards(shards: int, replicas: int, nodes: int) -> None:
     for pattern in NAME_SETS:
         members, tokens = named(pattern, nodes), even_tokens(shards)
-        before = Ring(members).assign(tokens, replicas)
-        after = Ring(members[1:]).reassign(tokens, before, replicas)
+        before = assign(Ring(members), tokens, replicas)
+        after = reassign(Ring(members[1:]), tokens, before, replicas)
         moved = sum(len(set(new) - set(old)) for old, new in zip(before, after, strict=True))
         assert loads_of(before)[members[0].id] <= moved <= 1.2 / nodes * shards * replicas
 
@@ -231,25 +243,25 @@ def test_placed_shards_use_distinct_nodes_and_zones(
     nodes: list[RingNode], shards: int, replicas: int, salt: int
 ) -> None:
     zones = {node.id: zone_of(node) for node in nodes}
-    for owners in Ring(nodes, 8).assign(even_tokens(shards, b"%d" % salt), replicas):
+    for owners in assign(Ring(nodes, 8), even_tokens(shards, b"%d" % salt), replicas):
         assert len(owners) == len(set(owners)) == min(replicas, len(nodes))
         assert len({zones[owner] for owner in owners}) == min(replicas, len(set(zones.values())))
 
 
 def test_shards_follow_weights_up_to_one_replica_a_node() -> None:
     nodes = [RingNode("a", 4), RingNode("b", 1), RingNode("c", 1), RingNode("d", 2)]
-    assert loads_of(Ring(nodes).assign(even_tokens(80), 1)) == pytest.approx(
+    assert loads_of(assign(Ring(nodes), even_tokens(80), 1)) == pytest.approx(
         {"a": 40, "b": 10, "c": 10, "d": 20}, rel=0.1
     )
     # With three replicas 4/8 of 240 would be 120. But a node holds each of the 80 shards once; the rest is distributed.
-    assert loads_of(Ring(nodes).assign(even_tokens(80), 3)) == pytest.approx(
+    assert loads_of(assign(Ring(nodes), even_tokens(80), 3)) == pytest.approx(
         {"a": 80, "b": 40, "c": 40, "d": 80}, rel=0.1
     )
 
 
 def test_heavy_zone_gets_one_replica_of_each_shard() -> None:
     nodes = [RingNode("a1", 1, "a"), RingNode("a2", 1, "a"), RingNode("a3", 1, "a"), RingNode("b1", 1, "b")]
-    placed = Ring(nodes).assign(even_tokens(30), 2)
+    placed = assign(Ring(nodes), even_tokens(30), 2)
     assert loads_of(placed)["b1"] == 30
     assert {loads_of(placed)[name] for name in ("a1", "a2", "a3")} <= {9, 10, 11}
 
@@ -277,27 +289,17 @@ def test_fair_shares_have_right_sum_and_maximum(nodes: list[RingNode], shards: i
     assert max(fair.values()) <= shards * (1 + 1e-9)
 
 
-def test_load_bounds_are_whole_numbers_near_fair_share() -> None:
-    nodes = [RingNode("a"), RingNode("b", 2)]
-    bounds = LoadBounds.of(nodes, {"a": "a", "b": "b"}, 10, 1, 0.1)
-    assert (bounds.lower, bounds.upper) == ({"a": 3, "b": 6}, {"a": 4, "b": 7})
-    bounds = LoadBounds.of(nodes, {"a": "a", "b": "b"}, 300, 1, 0.1)
-    assert (bounds.lower, bounds.upper) == ({"a": 90, "b": 180}, {"a": 110, "b": 220})
+def test_ring_of_many_nodes_has_a_bounded_number_of_points() -> None:
+    ring = Ring(named("n{}", 1_000))
+    assert POINTS_MAX // 2 < len(ring._tokens) <= POINTS_MAX
+    assert min(ring.shares().values()) > 0
 
 
-def test_unchanged_shards_are_not_walked(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With 10,000 shards on 100 nodes, walking all of them blocked one turn for 4 s, eight times the lease."""
-    ring, tokens, walked = Ring(named("n{}", 5)), even_tokens(60), list[int]()
-    placed = ring.assign(tokens, 3)
-    order = Ring._order
-
-    def recording_order(self: Ring, token: int) -> tuple[str, ...]:
-        walked.append(token)
-        return order(self, token)
-
-    monkeypatch.setattr(Ring, "_order", recording_order)
-    assert ring.reassign(tokens, placed, 3) == placed
-    assert not walked
-    placed[7] = placed[7][:2]
-    assert len(ring.reassign(tokens, placed, 3)[7]) == 3
-    assert walked == [tokens[7]]
+def test_joining_node_gets_the_shards_nearest_before_its_points() -> None:
+    tokens, ring = even_tokens(40), Ring(named("n{}", 2))
+    after = reassign(ring, tokens, [("n1",)] * 40, 1)
+    distances = {
+        node: [ring.distance(token, "n2") for token, owners in zip(tokens, after, strict=True) if owners == (node,)]
+        for node in ring.nodes
+    }
+    assert max(distances["n2"]) < min(distances["n1"])

@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.core.coordinator.builders import node
+from zkv.core.placement.assignment import assign
 from zkv.core.placement.shard_counts import DEFAULT_SHARDS
 from zkv.core.placement.table_placement import (
     Owners,
@@ -46,7 +47,7 @@ def test_default_table_spreads_leaders_evenly(nodes: int, leaders: int) -> None:
 def test_hash_table_is_placed_by_the_ring() -> None:
     nodes, placement = nodes_named(5), hash_table()
     tokens = [shard_token(TableId(1), start) for start, _ in placement.ranges]
-    expected = ring_of(nodes).assign(tokens, 3)
+    expected = assign(ring_of(nodes), tokens, 3)
     assert [set(owners) for owners in place_table(placement, nodes, {})] == [set(owners) for owners in expected]
 
 

@@ -85,7 +85,7 @@ class PlacementDriver:
         self.leader_scheduler = LeaderScheduler()
         self.split_scheduler = SplitScheduler()
         self.merge_scheduler = MergeScheduler()
-        self.replica_scheduler = ReplicaScheduler(self.liveness)
+        self.replica_scheduler = ReplicaScheduler(state, self.liveness)
         self.merge_timeouts = MergeTimeouts()
         schedulers = (self.replica_scheduler, self.leader_scheduler)
         self.requests = AdminRequests(
@@ -192,8 +192,9 @@ class PlacementDriver:
             return
         busy = {plan.shard for plan in self.state.operators.values()} | shards_in_merge(self.state.merges.values())
         busy |= {plan.shard for plan in self.state.splits.values()}
-        transfers = self.replica_scheduler.range_balance.leader_transfers
-        order = self.leader_scheduler.next_order(self.state.map, now_ms, busy, transfers)
+        balance = self.replica_scheduler.range_balance
+        transfers, by_requests = balance.leader_transfers, balance.busy_hash_shards
+        order = self.leader_scheduler.next_order(self.state.map, now_ms, busy, transfers, by_requests)
         connection = self.liveness.connections.get(order[0]) if order is not None else None
         if order is not None and connection is not None:
             self._outbox.append((connection.source, order[1]))

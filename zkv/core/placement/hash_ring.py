@@ -5,25 +5,29 @@ Keys and the points of nodes lie on a circle of 64-bit tokens. A key belongs to 
 them has several points (ketama uses 4). This narrows the spread of the shares without a bound that would move keys
 between old nodes.
 
-Whole shards are few and large. They are therefore placed under a bound (consistent hashing with bounded loads, Mirrokni
-et al. 2018). The result depends only on the set of nodes, not on their order.
+The ring has about POINTS_MAX points at most: as the number of nodes doubles, each keeps half of its virtual nodes. That
+moves no replica, because whole shards are placed from their present nodes and under a bound: see `assignment`. The ring
+depends only on the set of nodes, not on their order.
 """
 
 from bisect import bisect_left
-from collections.abc import Collection, Sequence
-from functools import cache
+from collections.abc import Iterator, Sequence
+from functools import cached_property, lru_cache
 from hashlib import blake2b
 from itertools import chain
 from math import floor, isfinite, log2
+from struct import Struct
 from typing import Final, NamedTuple
 
-from zkv.core.placement.fair_shares import LoadBounds, pick_nodes, rebalance
+from zkv.core.placement.fair_shares import fair_by_zone
 
 TOKENS: Final = 2**64
 VIRTUAL_NODES: Final = 128  # of a node of weight 1, if no weight is 2 or more
 POINTS_PER_VIRTUAL_NODE: Final = 16  # 2,048 points per node: the standard deviation of a share is 1/sqrt(2048) = 2.2 %
+POINTS_MAX: Final = 32_768  # 16 nodes have all their points; above 2,048 nodes, each has one virtual node
 _TOKEN_BYTES: Final = 8
 _DIGEST_BYTES: Final = 64  # the maximum of blake2b: 8 points
+_DIGEST: Final = Struct(f">{_DIGEST_BYTES // _TOKEN_BYTES}Q")
 
 
 class RingNode(NamedTuple):
@@ -45,7 +49,7 @@ def zone_of(node: RingNode) -> str:
 
 
 class Ring:
-    """The points of a set of nodes. Immutable. Construction takes about 2 ms for each node of weight 1."""
+    """The points of a set of nodes. Immutable. They are computed on first use, in at most about 30 ms."""
 
     def __init__(self, nodes: Sequence[RingNode], virtual_nodes: int = VIRTUAL_NODES) -> None:
         """Raises ValueError if there are no nodes, an id occurs twice, or a weight is not a positive number."""
@@ -57,13 +61,26 @@ class Ring:
         # Weights are relative: they are scaled so that the largest is 1 to 2. The scale is a power of two. So a new
         # node leaves the points of the others in place, unless it is by far the heaviest.
         scale = 2.0 ** floor(log2(max(node.weight for node in nodes)))
-        points = sorted(chain.from_iterable(_points(node, virtual_nodes / scale) for node in nodes))
-        self._tokens = [token for token, _ in points]
-        self._owners = [owner for _, owner in points]
+        while virtual_nodes > 1 and virtual_nodes * POINTS_PER_VIRTUAL_NODE * len(nodes) > POINTS_MAX:
+            virtual_nodes //= 2
+        self._virtual_nodes = {node.id: max(1, round(virtual_nodes / scale * node.weight)) for node in nodes}
+        self.zones = {node.id: zone_of(node) for node in nodes}
+        self.zone_nodes: dict[str, list[str]] = {}
+        for node in sorted(self.nodes):
+            self.zone_nodes.setdefault(self.zones[node], []).append(node)
+        self._parts: dict[int, tuple[dict[str, float], float]] = {}  # by replica count: all parts, and the largest
+
+    @cached_property
+    def _owner_at(self) -> dict[int, str]:
+        return {token: node for node, count in sorted(self._virtual_nodes.items()) for token in _points(node, count)}
+
+    @cached_property
+    def _tokens(self) -> list[int]:
+        return sorted(self._owner_at)
 
     def owner(self, token: int) -> str:
         """Return the node that owns a key at this token."""
-        return self._owners[bisect_left(self._tokens, token) % len(self._tokens)]
+        return next(self.walk(token))
 
     def owners(self, token: int, count: int) -> tuple[str, ...]:
         """Return the first `count` distinct nodes from the token on, in distinct zones. The owner is the first.
@@ -71,81 +88,56 @@ class Ring:
         If there are fewer zones than `count`, the skipped nodes follow in their order. If there are fewer nodes, all
         are returned.
         """
-        chosen, skipped = self._walk(token, count)
+        chosen, skipped = self._first_in_zones(token, count)
         return tuple((chosen + skipped)[:count])
 
     def shares(self) -> dict[str, float]:
         """Return the part of all keys that each node owns. The parts sum to 1."""
         owned = dict.fromkeys(self.nodes, 0)
         previous = self._tokens[-1] - TOKENS
-        for token, owner in zip(self._tokens, self._owners, strict=True):
-            owned[owner] += token - previous
+        for token in self._tokens:
+            owned[self._owner_at[token]] += token - previous
             previous = token
         return {node: arc / TOKENS for node, arc in owned.items()}
 
-    def assign(self, tokens: Sequence[int], replicas: int, slack: float = 0.1) -> list[tuple[str, ...]]:
-        """Return the nodes of each shard, given the shards' tokens, under a bound on every node's load.
+    def walk(self, token: int) -> Iterator[str]:
+        """Iterate over all nodes in the order of their first points from the token on."""
+        tokens, owner_at, seen = self._tokens, self._owner_at, set[str]()
+        first = bisect_left(tokens, token)
+        for position in chain(range(first, len(tokens)), range(first)):
+            node = owner_at[tokens[position]]
+            if node not in seen:
+                seen.add(node)
+                yield node
+                if len(seen) == len(self.nodes):
+                    return
 
-        Each node ends within `slack` of its fair share of the replicas, or as near as whole replicas allow. Distinct
-        zones take precedence over the bound. Fair shares consider that a shard has one replica in a zone while there
-        are enough zones. Shards are processed in the order of their tokens, so the order of the arguments does not
-        matter.
-        """
-        return self.reassign(tokens, [()] * len(tokens), replicas, slack)
+    def distance(self, token: int, node: str) -> int:
+        """Return the length of the arc from the token to the node's next point."""
+        points = _points(node, self._virtual_nodes[node])
+        return (points[bisect_left(points, token) % len(points)] - token) % TOKENS
 
-    def reassign(
-        self,
-        tokens: Sequence[int],
-        held: Sequence[tuple[str, ...]],
-        replicas: int,
-        slack: float = 0.1,
-        *,
-        even: bool = True,
-        fixed: Collection[int] = (),
-    ) -> list[tuple[str, ...]]:
-        """Like `assign`, but with the fewest moves from the current nodes of each shard that restore the bound.
+    def fair_parts(self, replicas: int) -> dict[str, float]:
+        """Return the part of a table with so many replicas that each node should hold. The parts sum to `replicas`."""
+        return self._parts_of(replicas)[0]
 
-        Replicas on nodes that are no longer on the ring are placed anew. After a join, only the new node gets replicas.
-        If `even` is False, no other replicas move, even if the bound is exceeded. The shards at the positions `fixed`
-        do not move to restore the bound.
-        """
-        count = min(replicas, len(self.nodes))
-        zones = {node.id: zone_of(node) for node in self.nodes.values()}
-        bounds = LoadBounds.of(tuple(self.nodes.values()), zones, len(tokens), count, slack)
-        # Lazy, because most shards stay and need no walk.
-        walk = cache(lambda position: self._order(tokens[position]))
-        placed = [tuple(node for node in owners if node in self.nodes)[:count] for owners in held]
-        loads = dict.fromkeys(self.nodes, 0)
-        for owner in chain.from_iterable(placed):
-            loads[owner] += 1
-        for position in sorted(range(len(tokens)), key=lambda index: (tokens[index], index)):
-            if len(placed[position]) >= count:
-                continue
-            added = pick_nodes(walk(position), zones, loads, bounds, placed[position], count)
-            placed[position] += added
-            for owner in added:
-                loads[owner] += 1
-        if even:
-            rebalance(placed, walk, zones, loads, bounds, fixed)
-        return placed
+    def largest_part(self, replicas: int) -> float:
+        """Return the largest of the `fair_parts`."""
+        return self._parts_of(replicas)[1]
 
-    def _order(self, token: int) -> tuple[str, ...]:
-        """Return all nodes in the order in which a walk from the token meets them."""
-        order: dict[str, None] = {}
-        # So many points include nearly all nodes.
-        position, step = bisect_left(self._tokens, token), 8 * len(self.nodes)
-        while len(order) < len(self.nodes):
-            order |= dict.fromkeys(self._owners[position : position + step])
-            position = position + step if position + step < len(self._owners) else 0
-        return tuple(order)
+    def _parts_of(self, replicas: int) -> tuple[dict[str, float], float]:
+        if replicas not in self._parts:
+            parts = fair_by_zone(sorted(self.nodes.values()), self.zones, 1, replicas)
+            self._parts[replicas] = (parts, max(parts.values()))
+        return self._parts[replicas]
 
-    def _walk(self, token: int, count: int) -> tuple[list[str], list[str]]:
+    def _first_in_zones(self, token: int, count: int) -> tuple[list[str], list[str]]:
         """Return the first `count` nodes in distinct zones, and the nodes skipped because of their zone."""
         chosen: list[str] = []
         skipped: list[str] = []
         zones: set[str] = set()
-        for node in self._order(token):
-            zone = zone_of(self.nodes[node])
+        for node in self.walk(token):
+            zone = self.zones[node]
             if zone in zones:
                 skipped.append(node)
                 continue
@@ -156,12 +148,9 @@ class Ring:
         return chosen, skipped
 
 
-def _points(node: RingNode, virtual_nodes: float) -> list[tuple[int, str]]:
-    """Return the node's points: POINTS_PER_VIRTUAL_NODE for each of its virtual nodes, of which it has at least one."""
-    points: list[tuple[int, str]] = []
-    for number in range(max(1, round(virtual_nodes * node.weight))):
-        for part in range(POINTS_PER_VIRTUAL_NODE * _TOKEN_BYTES // _DIGEST_BYTES):
-            digest = blake2b(f"{node.id}\0{number}\0{part}".encode(), digest_size=_DIGEST_BYTES).digest()
-            for start in range(0, _DIGEST_BYTES, _TOKEN_BYTES):
-                points.append((int.from_bytes(digest[start : start + _TOKEN_BYTES], "big"), node.id))
-    return points
+@lru_cache(maxsize=2_048)
+def _points(node: str, virtual_nodes: int) -> list[int]:
+    """Return the node's points in rising order. Cached, so that a change of one node hashes only that node."""
+    parts = range(POINTS_PER_VIRTUAL_NODE * _TOKEN_BYTES // _DIGEST_BYTES)
+    names = [f"{node}\0{number}\0{part}".encode() for number in range(virtual_nodes) for part in parts]
+    return sorted(chain.from_iterable([_DIGEST.unpack(blake2b(name).digest()) for name in names]))

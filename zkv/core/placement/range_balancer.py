@@ -2,7 +2,8 @@
 
 A node's fair share of the bytes follows its weight and zone (`fair_shares.fair_by_zone`). Its fair share of the
 requests follows its weight. Replicas move from full nodes to empty ones. Leadership moves from nodes with many requests
-to voters with few. If no voter has few, the leading replica itself moves to a node that has.
+to voters with few. If no voter has few, the leading replica itself moves to a node that has. The hash
+ring places the replicas of hash tables, so only their leaders move here.
 
 Four rules prevent oscillation. Hysteresis: balancing of a node begins when it is `begin` away from its share and goes
 on until it is within `end` of it. Gain: a move must lower the fuller of its two nodes by `gain` of the moved size. By
@@ -38,6 +39,7 @@ class BalancerShard(NamedTuple):
     """A shard as it will be after its running operators.
 
     `requests`: recent average, per second. `requests_long`: average over about the cool-down. `is_free`: may be moved.
+    `is_on_ring`: it belongs to a hash table, so its replicas stay and its bytes do not count.
     """
 
     shard: ShardId
@@ -47,6 +49,7 @@ class BalancerShard(NamedTuple):
     requests: float
     requests_long: float
     is_free: bool = True
+    is_on_ring: bool = False
 
     def moved(self, source: NodeId, target: NodeId) -> "BalancerShard":
         """Return the shard after a replica move. If that replica leads, the leadership moves with it."""
@@ -193,6 +196,7 @@ class RangeBalancer:
         self.cooldown_until_ms = {shard: until for shard, until in self.cooldown_until_ms.items() if now_ms < until}
         self.transferred = {shard: until for shard, until in self.transferred.items() if now_ms < until}
         if not nodes or not shards:
+            self.loads = {}
             return BalanceDecision([], [])
         decision = _Decision(self, nodes, shards, busy, replicas)
         decision.balance_bytes()
@@ -232,7 +236,7 @@ class _Decision:
         self._replicas: dict[NodeId, list[BalancerShard]] = {node: [] for node in self._zones}
         self._leaders: dict[NodeId, list[BalancerShard]] = {node: [] for node in self._zones}
         for shard in shards:
-            for voter in shard.voters:
+            for voter in () if shard.is_on_ring else shard.voters:
                 if voter in size:
                     size[voter] += _size(shard)
                     self._replicas[voter].append(shard)
@@ -262,7 +266,8 @@ class _Decision:
         scale = self.by_requests_long
         for source in self._sources(scale):
             movable = self._movable(self._leaders[source], self._balancer.cooldown_until_ms)
-            shards = sorted([own for own in movable if not self._can_transfer(own, source)], key=_requests_long)
+            shards = [own for own in movable if not own.is_on_ring and not self._can_transfer(own, source)]
+            shards.sort(key=_requests_long)
             while self._free_moves[source] > 0 and self._move_one(scale, source, shards, _requests_long):
                 pass
 

@@ -2,9 +2,11 @@
 
 from collections import deque
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from itertools import chain
 from typing import Final, NamedTuple
 
+from zkv.core.placement.assignment import assign
 from zkv.core.placement.hash_ring import TOKENS, Ring, RingNode, token_of, zone_of
 from zkv.core.shardmap.messages import NodeInfo, Partitioner
 from zkv.core.shardmap.partitioner import HASH_SLOTS, KeyRange
@@ -24,13 +26,13 @@ class ReplicaCounts(NamedTuple):
 
 
 def ring_of(nodes: Sequence[NodeInfo]) -> Ring:
-    """Return the hash ring of these nodes. Raises ValueError if there are none."""
-    return Ring([ring_node(node) for node in nodes])
+    """Return the hash ring of these nodes, whatever their state. Raises ValueError if there are none."""
+    return _ring(tuple(sorted([RingNode(node.node, node.weight, node.zone) for node in nodes])))
 
 
-def ring_node(node: NodeInfo) -> RingNode:
-    """Return the properties of a node that determine the ring. Its state is not one of them."""
-    return RingNode(node.node, node.weight, node.zone)
+@lru_cache(maxsize=4)
+def _ring(nodes: tuple[RingNode, ...]) -> Ring:
+    return Ring(nodes)
 
 
 def shard_token(table: TableId, start: bytes) -> int:
@@ -58,7 +60,7 @@ def place_table(
     """
     if wanted.partitioner == Partitioner.HASH:
         tokens = [shard_token(wanted.table, start) for start, _ in wanted.ranges]
-        owners = [tuple(map(NodeId, names)) for names in ring_of(nodes).assign(tokens, wanted.replicas)]
+        owners = [tuple(map(NodeId, names)) for names in assign(ring_of(nodes), tokens, wanted.replicas)]
     else:
         owners = _spread(len(wanted.ranges), wanted.replicas, nodes, loads)
     return spread_leaders(owners, {node.node: loads.get(node.node, ReplicaCounts()).leaders for node in nodes})

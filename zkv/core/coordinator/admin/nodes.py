@@ -15,7 +15,7 @@ from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, Pendi
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.node_view import NodeView
 from zkv.core.coordinator.nodes.registry import NODE_NAME_CHARACTERS_MAX, WEIGHT_MAX
-from zkv.core.coordinator.schedulers.replica_targets import Move, wanted_moves
+from zkv.core.coordinator.schedulers.replica_targets import Move
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler, cancel_reject_reason, change_settings
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.split_plan import SplitPlan
@@ -133,7 +133,7 @@ class NodeRequests(PendingRequests[Change]):
 
     def _moves(self, changeset: Changeset, view: NodeView, *, balance: bool) -> list[Move]:
         range_moves = self._replica_scheduler.range_balance.preview(changeset, view) if balance else []
-        return wanted_moves(changeset, view, balance=balance) + range_moves
+        return self._replica_scheduler.preview(view, balance=balance) + range_moves
 
     def _result(self, pending: PendingRequest[Change], now_ms: int) -> AdminReply | None:
         number = pending.request.id

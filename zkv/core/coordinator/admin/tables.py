@@ -11,7 +11,7 @@ from zkv.core.coordinator.admin.table_options import is_supported, unsupported_r
 from zkv.core.coordinator.operators.drop import TableDrops
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, CoordinatorState, TableSettings
-from zkv.core.placement.shard_counts import DEFAULT_SHARDS
+from zkv.core.placement.shard_counts import default_shards
 from zkv.core.placement.table_placement import Placement, ReplicaCounts, place_table
 from zkv.core.protocol.messages import AdminError, AdminOk, CreateTable, DropTable, DropTableById
 from zkv.core.raft.messages import Member, Membership
@@ -29,11 +29,11 @@ ADMIN_WAIT_MS: Final = 10_000  # then the reply is Timeout; the change itself co
 FIRST_NODES_MS: Final = 3_000  # the default table waits this long for DEFAULT_REPLICAS nodes
 
 
-def requested_ranges(request: CreateTable) -> tuple[KeyRange, ...]:
-    """Return the key ranges of the requested shards. Raises InvalidRequest."""
+def requested_ranges(request: CreateTable, nodes: int = 1) -> tuple[KeyRange, ...]:
+    """Return the key ranges of the requested shards on so many nodes. Raises InvalidRequest."""
     shards = request.shards
     if request.partitioner == Partitioner.HASH:
-        shards = shards or DEFAULT_SHARDS
+        shards = shards or default_shards(nodes)
     delimiter = request.delimiter
     if delimiter and request.partitioner != Partitioner.RANGE:
         raise InvalidRequest("a delimiter needs a range table")
@@ -90,7 +90,7 @@ def count_replicas(shards: Sequence[ShardDescriptor]) -> dict[NodeId, ReplicaCou
 
 def add_table(changeset: Changeset, request: CreateTable, nodes: Sequence[NodeInfo], first_version: int = 1) -> None:
     """Add a table and its shards in state CREATING, placed on the given nodes."""
-    ranges = requested_ranges(request)
+    ranges = requested_ranges(request, len(nodes))
     table = changeset.new_table()
     replicas = min(request.replicas, len(nodes)) if request.replicas_grow else request.replicas
     loads = count_replicas(changeset.shards())

@@ -17,7 +17,7 @@ def plan_split(changeset: Changeset, info: ShardDescriptor, at: bytes, why: str)
 
     Return None if the shard is changing or the map is full.
     """
-    if not _is_stable(changeset, info) or info.shard in shards_in_merge(changeset.merges()) or not changeset.has_room():
+    if not can_split(changeset, info) or info.shard in shards_in_merge(changeset.merges()) or not changeset.has_room():
         return None
     plan = SplitPlan(changeset.new_operator(), info.shard, _entry(changeset, info, at), why)
     changeset.put_split(plan)
@@ -65,7 +65,7 @@ def _renew_plan(changeset: Changeset, plan: SplitPlan, parent: ShardDescriptor) 
     """Replace a split entry that can never apply by a new one, or finish the plan if it is aborted."""
     if plan.abandon:
         changeset.finish_split(plan)
-    elif _is_stable(changeset, parent):
+    elif can_split(changeset, parent):
         changeset.put_split(structs.replace(plan, split=_entry(changeset, parent, plan.split.at)))
 
 
@@ -73,7 +73,8 @@ def _is_complete(child: ShardDescriptor | None, has_reported: Callable[[Member],
     return child is None or child.state != ShardState.ACTIVE or all(map(has_reported, child.membership.voters))
 
 
-def _is_stable(changeset: Changeset, info: ShardDescriptor) -> bool:
+def can_split(changeset: Changeset, info: ShardDescriptor) -> bool:
+    """Whether the shard is active and has exactly the replicas that its table wants."""
     members = info.membership
     return (
         info.state == ShardState.ACTIVE and not members.learners and len(members.voters) == changeset.replicas_of(info)

@@ -1,5 +1,7 @@
 """Balances range tables: takes the statistics of shard leaders, and plans replica moves and leader transfers.
 
+The leaders of busy shards of hash tables take part as well. Those of the others are balanced by count, see `leaders`.
+
 The decision itself is in `placement.range_balancer`. The collected statistics are not replicated. A new leader waits
 for FIRST_MS until it has received them.
 """
@@ -31,16 +33,21 @@ from zkv.ids import NodeId, ShardId
 
 EVERY_MS: Final = 10_000
 FIRST_MS: Final = 30_000  # wait after the start of leadership
+BUSY_REQUESTS: Final = 10  # requests a second from which on a shard of a hash table is busy
 _PREVIEWED: Final = 10  # simulated decisions; without a limit of concurrent moves, the first one has most moves
 
 
 class RangeBalanceScheduler:
-    """Runs the range balancer. `leader_transfers`: queued transfers, which the leader scheduler takes."""
+    """Runs the range balancer. `leader_transfers`: queued transfers, which the leader scheduler takes.
+
+    `busy_hash_shards`: those whose leaders the last decision has balanced.
+    """
 
     def __init__(self) -> None:
         self.bounds = BalancerSettings()
         self.every_ms, self.first_ms = EVERY_MS, FIRST_MS
         self.leader_transfers: deque[ReplicaMove] = deque()
+        self.busy_hash_shards: frozenset[ShardId] = frozenset()
         self.balancer = RangeBalancer()
         self._loads = LoadAverages()
         self._next_ms = self._now_ms = 0
@@ -49,6 +56,7 @@ class RangeBalanceScheduler:
         """Start to lead: forget all statistics and wait for new ones."""
         self.balancer = RangeBalancer(self.bounds)
         self._loads.clear()
+        self.busy_hash_shards = frozenset()
         self.leader_transfers.clear()
         self._next_ms = now_ms + self.first_ms
 
@@ -92,8 +100,9 @@ class RangeBalanceScheduler:
         if not may_plan:
             self.leader_transfers.clear()
             return
+        self._loads.retain({info.shard for info in changeset.shards()})
         balancer_shards = self._balancer_shards(changeset, view, is_excluded)
-        self._loads.retain({balancer_shard.shard for balancer_shard in balancer_shards})
+        self.busy_hash_shards = frozenset(own.shard for own in balancer_shards if own.is_on_ring)
         self.balancer.settings = replace(self.bounds, moves_per_node=changeset.tuning.moves_per_node)
         nodes, (_, busy) = _balancer_nodes(changeset, view), _plans(changeset)
         decision = self.balancer.decide(nodes, balancer_shards, busy, _replicas(changeset), now_ms)
@@ -121,10 +130,13 @@ class RangeBalanceScheduler:
     def _balancer_shards(
         self, changeset: Changeset, view: NodeView, is_excluded: Callable[[ShardId], bool]
     ) -> list[BalancerShard]:
-        """Return the shards of range tables with all plans applied."""
+        """Return the shards of range tables and the busy ones of hash tables, with all plans applied."""
         range_tables = {table.table for table in changeset.tables() if table.partitioner == Partitioner.RANGE}
         shards = [
-            info for info in changeset.shards() if info.table in range_tables and info.state != ShardState.DROPPING
+            info
+            for info in changeset.shards()
+            if info.state != ShardState.DROPPING
+            and (info.table in range_tables or self._loads.of(info.shard).requests_short >= BUSY_REQUESTS)
         ]
         plans, _ = _plans(changeset)
         splitting = {plan.shard for plan in changeset.splits()} | {plan.split.shard for plan in changeset.splits()}
@@ -133,9 +145,9 @@ class RangeBalanceScheduler:
         for info in shards:
             shard_plans = plans.get(info.shard, [])
             is_free = not shard_plans and info.shard not in splitting and not is_excluded(info.shard)
-            balancer_shards.append(
-                self._balancer_shard(info, shard_plans, is_free=is_free and _is_healthy(info, incarnations, view))
-            )
+            is_free = is_free and _is_healthy(info, incarnations, view)
+            is_on_ring = info.table not in range_tables
+            balancer_shards.append(self._balancer_shard(info, shard_plans, is_free=is_free, is_on_ring=is_on_ring))
         return balancer_shards
 
     def statistics(self) -> dict[str, dict[str, dict[str, float | bool | None]]]:
@@ -154,7 +166,9 @@ class RangeBalanceScheduler:
             "stays_ms": max(0, cooled_ms - now_ms),
         }
 
-    def _balancer_shard(self, info: ShardDescriptor, plans: list[ReplacePlan], *, is_free: bool) -> BalancerShard:
+    def _balancer_shard(
+        self, info: ShardDescriptor, plans: list[ReplacePlan], *, is_free: bool, is_on_ring: bool
+    ) -> BalancerShard:
         """Return the shard with its plans applied. Leadership moves with the replica."""
         voters: list[Member] = list(info.membership.voters)
         leader = info.leader_member()
@@ -166,7 +180,9 @@ class RangeBalanceScheduler:
         load = self._loads.of(info.shard)
         nodes = tuple(voter.node for voter in voters)
         led_by = leader.node if leader is not None else NodeId("")
-        return BalancerShard(info.shard, nodes, led_by, load.bytes, load.requests_short, load.requests_long, is_free)
+        return BalancerShard(
+            info.shard, nodes, led_by, load.bytes, load.requests_short, load.requests_long, is_free, is_on_ring
+        )
 
 
 def _node_load_row(splitting: ShareLoad, led: ShareLoad) -> dict[str, float | bool | None]:

@@ -1,22 +1,25 @@
 """Computes which replicas must move, and where, when nodes join, leave or change.
 
 The hash ring places every table, starting from the current replicas. Leaving nodes lose all of theirs. Others lose only
-what exceeds the bounds of fair shares (`Ring.reassign`). Started plans count as done, so no move is planned twice.
+what exceeds the bounds of fair shares (`Assignment`). Started plans count as done, so no move is planned twice.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from functools import lru_cache
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from zkv.core.coordinator.nodes.node_view import NodeView, RemovalCause, zone_of_node
-from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.nodes.node_view import NodeView, RemovalCause
+from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan, has_begun
-from zkv.core.placement.hash_ring import Ring, RingNode, token_of
-from zkv.core.placement.table_placement import ring_node, shard_token
+from zkv.core.placement.assignment import Assignment
+from zkv.core.placement.hash_ring import Ring
+from zkv.core.placement.table_placement import ring_of
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import Partitioner, TableInfo
-from zkv.ids import NodeId, ShardId
+from zkv.ids import NodeId, ShardId, TableId
+
+BALANCE_MOVES_MAX: Final = 500  # planned at a time; further ones follow as these finish
+_NODES_A_MOVE: Final = 50  # ranking so many nodes for a table takes as long as finding one move
 
 
 class Move(NamedTuple):
@@ -40,26 +43,86 @@ class ShardReplicas(NamedTuple):
     is_free: bool  # the shard is active and has no plan
 
 
-def wanted_moves(
-    changeset: Changeset, view: NodeView, *, balance: bool, pinned: Collection[ShardId] = ()
-) -> list[Move]:
-    """Return all wanted moves, most urgent first.
+def wanted_moves(index: ReplicaIndex, view: NodeView, *, balance: bool, pinned: Collection[int] = ()) -> list[Move]:
+    """Return the wanted moves, most urgent first. `index` has the shards of the view's changeset.
 
-    `balance`: nodes below their fair share get more replicas, but not those of the `pinned` shards.
+    `balance`: nodes below their fair share of a hash table get more replicas, but not those of the `pinned` shards.
+    Range tables are balanced by size and requests: see `range_balance`.
     """
-    plans: dict[ShardId, list[ReplacePlan]] = {}
-    for plan in changeset.operators():
-        info = changeset.shard(plan.shard)
-        if info is not None and not is_not_started(plan, info):
-            plans.setdefault(plan.shard, []).append(plan)
-    tables: dict[int, list[ShardReplicas]] = {}
-    for info in sorted(changeset.shards(), key=lambda info: info.start):
-        if info.state != ShardState.DROPPING:
-            tables.setdefault(info.table, []).append(_planned_replicas(info, plans.get(info.shard, [])))
-    moves: list[Move] = []
-    for table in changeset.tables():
-        moves += _moves_of(table, tables.get(table.table, []), view, pinned, balance=balance)
+    staying = [node for node in view.changeset.nodes() if view.keeps_replicas(node)]
+    if not staying:
+        return []
+    planner = _Planner(index, view, ring_of(staying), balance=balance)
+    moves = [move for table in view.changeset.tables() for move in planner.moves_of(table, pinned)]
     return sorted(moves, key=lambda move: (move.cause.rank, move.shard))
+
+
+class _Planner:
+    """One computation of moves. It looks closely only at the shards that are affected by a change."""
+
+    def __init__(self, index: ReplicaIndex, view: NodeView, ring: Ring, *, balance: bool) -> None:
+        self._index = index
+        self._view = view
+        self._ring = ring
+        self._balance = balance
+        self._moves_left = BALANCE_MOVES_MAX
+        self._plans: dict[ShardId, list[ReplacePlan]] = {}  # without those that may still be replaced by others
+        for plan in view.changeset.operators():
+            info = index.shards.get(plan.shard)
+            if info is not None and not is_not_started(plan, info):
+                self._plans.setdefault(plan.shard, []).append(plan)
+        self._affected: dict[TableId, set[ShardId]] = {}
+        for shard in (*self._plans, *self._irregular_shards()):
+            self._affected.setdefault(index.shards[shard].table, set()).add(shard)
+
+    def moves_of(self, table: TableInfo, pinned: Collection[int]) -> list[Move]:
+        """Return the moves of one table."""
+        loads, affected = self._index.tables.get(table.table), self._affected.get(table.table, set())
+        is_balanced = self._balance and table.partitioner == Partitioner.HASH and self._moves_left > 0
+        if loads is None or not (affected or is_balanced):
+            return []
+        assignment = Assignment(self._ring, loads, table.replicas)
+        for shard in affected:
+            planned, causes = self._planned(shard)
+            kept = _kept_nodes(planned, causes, self._view)
+            is_spread = planned.is_free and self._spreads(table.replicas)
+            assignment.put(shard, _one_per_zone(kept, self._ring.zones) if is_spread else kept)
+        assignment.fill(affected)
+        if is_balanced and (count := assignment.rebalance(self._moves_left, pinned)):
+            self._moves_left -= count + len(self._ring.nodes) // _NODES_A_MOVE
+        moves: list[Move] = []
+        for number, nodes in assignment.changed.items():
+            planned, causes = self._planned(ShardId(number))
+            moves += _moves_in(planned, causes, tuple(map(NodeId, nodes)), self._view) if planned.is_free else []
+        return moves
+
+    def _spreads(self, replicas: int) -> bool:
+        """Whether a shard with two replicas in one zone loses one of them."""
+        return self._balance and len(self._ring.zone_nodes) >= replicas
+
+    def _irregular_shards(self) -> list[ShardId]:
+        """Return the shards with a voter that must leave, with too few voters, or with two in one zone."""
+        changeset, ring, lost = self._view.changeset, self._ring, self._view.lost_replicas
+        disks = {node.node: node.incarnation for node in changeset.nodes() if node.node in ring.nodes}
+        wanted = {table.table: min(table.replicas, len(disks)) for table in changeset.tables()}
+        shards, zones = self._index.shards.values(), ring.zones
+        found = [
+            info.shard
+            for info in shards
+            for voter in info.membership.voters
+            if disks.get(voter.node) != voter.incarnation or voter.replica in lost
+        ]
+        found += [info.shard for info in shards if len(info.membership.voters) < wanted[info.table]]
+        for table in changeset.tables() if len(ring.zone_nodes) < len(zones) else ():
+            loads = self._index.tables.get(table.table)
+            if loads is not None and self._spreads(table.replicas):
+                found += map(ShardId, loads.twice_in_a_zone(zones))
+        return found
+
+    def _planned(self, shard: ShardId) -> tuple[ShardReplicas, dict[Member, RemovalCause]]:
+        """Return the replicas of the shard once its plans are done, and why some of them must leave."""
+        planned = _planned_replicas(self._index.shards[shard], self._plans.get(shard, ()))
+        return planned, {member: cause for member in planned.members if (cause := self._view.removal_cause(member))}
 
 
 def is_not_started(plan: ReplacePlan, info: ShardDescriptor) -> bool:
@@ -76,45 +139,6 @@ def _planned_replicas(info: ShardDescriptor, plans: Sequence[ReplacePlan]) -> Sh
     return ShardReplicas(info, tuple(members), is_free=not plans and info.state == ShardState.ACTIVE)
 
 
-def _moves_of(
-    table: TableInfo,
-    planned_shards: list[ShardReplicas],
-    view: NodeView,
-    pinned: Collection[ShardId],
-    *,
-    balance: bool,
-) -> list[Move]:
-    staying = tuple(
-        sorted((node for node in view.changeset.nodes() if view.keeps_replicas(node)), key=lambda node: node.node)
-    )
-    if not staying or not planned_shards:
-        return []
-    zones = {node.node: zone_of_node(node) for node in view.changeset.nodes()}
-    causes = [
-        {member: cause for member in planned.members if (cause := view.removal_cause(member))}
-        for planned in planned_shards
-    ]
-    kept = [_kept_nodes(planned, cause, view) for planned, cause in zip(planned_shards, causes, strict=True)]
-    if balance and len({zones[node.node] for node in staying}) >= table.replicas:
-        kept = [
-            _one_per_zone(nodes, zones) if planned.is_free else nodes
-            for planned, nodes in zip(planned_shards, kept, strict=True)
-        ]
-    is_hashed = table.partitioner == Partitioner.HASH
-    is_apart = all(len(nodes) == len(planned.members) for planned, nodes in zip(planned_shards, kept, strict=True))
-    is_short = any(len(nodes) < min(table.replicas, len(staying)) for nodes in kept)
-    if not is_hashed and is_apart and not is_short and not any(causes):
-        return []  # range tables are balanced by size and requests: see `range_balance`
-    tokens = [_token(table, planned.info) for planned in planned_shards]
-    fixed = [position for position, planned in enumerate(planned_shards) if planned.info.shard in pinned]
-    ring = _ring(tuple(map(ring_node, staying)))
-    wanted = ring.reassign(tokens, kept, table.replicas, even=balance and is_hashed, fixed=fixed)
-    moves: list[Move] = []
-    for planned, leaving, nodes in zip(planned_shards, causes, wanted, strict=True):
-        moves += _moves_in(planned, leaving, tuple(map(NodeId, nodes)), view) if planned.is_free else []
-    return moves
-
-
 def _kept_nodes(planned: ShardReplicas, causes: Mapping[Member, RemovalCause], view: NodeView) -> tuple[NodeId, ...]:
     """Return the nodes that keep the shard. The replacement of a leaving node takes its place."""
     nodes: list[NodeId] = [member.node for member in planned.members if member not in causes]
@@ -126,7 +150,7 @@ def _kept_nodes(planned: ShardReplicas, causes: Mapping[Member, RemovalCause], v
     return tuple(nodes)
 
 
-def _one_per_zone(nodes: tuple[NodeId, ...], zones: Mapping[NodeId, str]) -> tuple[NodeId, ...]:
+def _one_per_zone(nodes: tuple[NodeId, ...], zones: Mapping[str, str]) -> tuple[NodeId, ...]:
     """Return the first node of each zone. The other replicas must move to other zones."""
     first: dict[str, NodeId] = {}
     for node in nodes:
@@ -161,15 +185,3 @@ def is_possible(move: Move, info: ShardDescriptor, view: NodeView) -> bool:
     if move.target is None or not view.receives(move.target):
         return False
     return move.cause.is_repair or all(view.is_up(voter.node) for voter in info.membership.voters)
-
-
-def _token(table: TableInfo, info: ShardDescriptor) -> int:
-    """Return the shard's position on the ring. Shards of range tables have a pseudo-random one."""
-    if table.partitioner == Partitioner.HASH:
-        return shard_token(table.table, info.start)
-    return token_of(b"shard %d" % info.shard)
-
-
-@lru_cache(maxsize=8)
-def _ring(nodes: tuple[RingNode, ...]) -> Ring:
-    return Ring(nodes)

@@ -12,10 +12,13 @@ from zkv import limits
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.node_view import NodeView
 from zkv.core.coordinator.operators.replace import update_replace_plans
+from zkv.core.coordinator.schedulers.node_splits import NodeSplits
 from zkv.core.coordinator.schedulers.range_balance import RangeBalanceScheduler
+from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
 from zkv.core.coordinator.schedulers.replica_targets import Move, is_not_started, is_possible, wanted_moves
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan, has_begun, roll_back
+from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import NodeAdminState, NodeInfo, NodeState, Partitioner
@@ -23,7 +26,7 @@ from zkv.ids import NodeId, ShardId
 
 # the pause between two computations is PLAN_PAUSE_MS for each 1,000 shards
 PLAN_PAUSE_SHARDS: Final = 1_000
-PLAN_PAUSE_MS: Final = 3_000  # computing 1,000 shards over 50 nodes takes about 0.4 s
+PLAN_PAUSE_MS: Final = 100  # computing 50,000 shards over 1,000 nodes takes about 0.1 s
 # time without node changes before balancing, so that several joins cause one move of each share
 STABLE_MS: Final = 3_000
 PIN_MS: Final = 600_000  # the balancer moves no replica of a shard for this time after an administrator moved one
@@ -33,7 +36,7 @@ EXCLUDE_MS: Final = 60_000  # a shard is excluded for this time after an adminis
 class ReplicaScheduler:
     """Schedules replica plans. `dead`: nodes declared dead at the last `update_nodes`."""
 
-    def __init__(self, liveness: Liveness) -> None:
+    def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
         self.dead: frozenset[NodeId] = frozenset()
         self._liveness = liveness
         self._stable_from_ms = 0
@@ -42,6 +45,8 @@ class ReplicaScheduler:
         self._silent_since_ms: dict[NodeId, int] = {}  # only nodes that are down
         self._excluded_until_ms: dict[ShardId, int] = {}  # shards with a cancelled plan
         self._pinned_until_ms: dict[ShardId, int] = {}  # shards with a replica that an administrator has moved
+        self._index = ReplicaIndex()
+        self._node_splits = NodeSplits(state, self._index)
         # inputs and result of the last computation
         self._planned_moves: tuple[object, list[Move] | None] = (None, None)
         self._next_ms = 0  # in a large cluster, the time of the next computation
@@ -57,6 +62,7 @@ class ReplicaScheduler:
         self._pinned_until_ms.clear()
         self._is_stable = self._is_due = False
         self._planned_moves = (None, None)
+        self._node_splits.clear()
         self.range_balance.begin(self._liveness.now_ms)
 
     def update_nodes(self, nodes: dict[NodeId, NodeInfo], grace_ms: int) -> bool:
@@ -90,6 +96,7 @@ class ReplicaScheduler:
         moves = self.moves(changeset, view)
         if moves is not None:
             self._plan(changeset, view, moves)
+        self._node_splits.schedule(changeset, self.is_excluded)
         self.range_balance.schedule(
             changeset, view, self.is_excluded, self._liveness.now_ms, may_plan=self._may_balance(changeset, view)
         )
@@ -103,34 +110,42 @@ class ReplicaScheduler:
         The result is cached until one of its inputs changes. Leaders change often and are no input.
         """
         nodes = tuple(changeset.nodes())
-        shards = [
-            (info.shard, info.start, info.membership, info.state, changeset.replicas_of(info))
-            for info in changeset.shards()
-        ]
-        lost, pinned = frozenset(view.lost_replicas), frozenset(self._pinned_until_ms)
-        conditions = (self._is_stable, changeset.tuning.balance, self.dead, lost, pinned)
-        basis = (nodes, conditions, shards, changeset.operators())
+        is_complete = self._index.update(changeset.shards())
+        lost, held_back = frozenset(view.lost_replicas), (*self._pinned_until_ms, None, *self._excluded_until_ms)
+        conditions = (self._is_stable, changeset.tuning.balance, self.dead, lost, held_back)
+        basis = (nodes, conditions, self._index.version, changeset.tables(), changeset.operators())
         if basis == self._planned_moves[0]:
             return self._planned_moves[1]
         now_ms = self._liveness.now_ms
-        if now_ms < self._next_ms:
+        if now_ms < self._next_ms or not is_complete:
             self._is_due = True
             return None
-        self._next_ms = now_ms + len(shards) // PLAN_PAUSE_SHARDS * PLAN_PAUSE_MS
+        self._next_ms = now_ms + len(self._index.shards) // PLAN_PAUSE_SHARDS * PLAN_PAUSE_MS
         self._planned_moves = (basis, self._plan_moves(changeset, view))
         return self._planned_moves[1]
 
+    def preview(self, view: NodeView, *, balance: bool) -> list[Move]:
+        """Return the moves for a changeset that will not be committed."""
+        while not self._index.update(view.changeset.shards()):
+            pass
+        return wanted_moves(self._index, view, balance=balance)
+
     def _plan_moves(self, changeset: Changeset, view: NodeView) -> list[Move] | None:
-        """Compute the moves: first from leaving nodes and to short shards, and only then for balance."""
+        """Compute the moves: first from leaving nodes and to short shards, and only then for balance.
+
+        A hash table that needs more shards for the nodes gets them first, so that no large shard moves in vain.
+        """
+        self._node_splits.clear()
         if any(not view.keeps_replicas(node) for node in changeset.nodes()) or (
             self._is_stable and _is_short(changeset)
         ):
-            moves = wanted_moves(changeset, view, balance=False)
+            moves = wanted_moves(self._index, view, balance=False)
             if any(move.target is not None for move in moves):
                 return moves
         if not self._may_balance(changeset, view):
             return None
-        return wanted_moves(changeset, view, balance=True, pinned=self._pinned_until_ms)
+        waiting = self._node_splits.find(view, self.is_excluded)
+        return wanted_moves(self._index, view, balance=True, pinned=waiting.union(self._pinned_until_ms))
 
     def cancel(self, changeset: Changeset, plan: ReplacePlan) -> None:
         """Cancel a plan, undo its changes and exclude its shard for EXCLUDE_MS. See `may_cancel`."""

@@ -24,6 +24,7 @@ from zkv.errors import (
     NotPossible,
     Overloaded,
     ProtocolError,
+    QuotaExceeded,
     SnapshotGone,
     StartError,
     StorageError,
@@ -63,6 +64,7 @@ if TYPE_CHECKING:
     from zkv.core.client.operations import Receipt
     from zkv.core.client.operations import VersionedValue as Entry
     from zkv.core.client.queues.queue import DeadLetter, QueueCounts
+    from zkv.core.client.quotas import TableQuota
     from zkv.core.client.scan import VersionedRow
     from zkv.core.client.spread import spread, spread_splits
     from zkv.core.client.tables import TableChange, TableEntry
@@ -128,6 +130,7 @@ __all__ = [
     "ProtocolError",
     "Queue",
     "QueueCounts",
+    "QuotaExceeded",
     "Receipt",
     "ResultFuture",
     "ScanIterator",
@@ -140,6 +143,7 @@ __all__ = [
     "TableChange",
     "TableEntry",
     "TableExists",
+    "TableQuota",
     "TableScan",
     "TableTransaction",
     "TableWatch",
@@ -184,6 +188,7 @@ _NAMES: Final = {
     "zkv.core.client.codecs": ("Codec",),
     "zkv.core.client.operations": ("Receipt",),
     "zkv.core.client.queues.queue": ("DeadLetter", "QueueCounts"),
+    "zkv.core.client.quotas": ("TableQuota",),
     "zkv.core.client.scan": ("VersionedRow",),
     "zkv.core.client.spread": ("spread", "spread_splits"),
     "zkv.core.client.tables": ("TableChange", "TableEntry"),

@@ -91,6 +91,12 @@ class TooLarge(ZkvError):
     advice = "send less at once"
 
 
+class QuotaExceeded(ZkvError):
+    """The table is above its quota, and the write would add bytes. Reads and deletions still work."""
+
+    advice = "delete rows, or raise the quota with `zkv table set NAME --max-bytes N`"
+
+
 class NoSuchTable(ZkvError):
     """The table does not exist."""
 

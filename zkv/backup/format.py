@@ -15,11 +15,13 @@ from msgspec import Meta
 from zkv import limits
 from zkv.core.access.rules import Role, User
 from zkv.core.message import Message
+from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.commands import Bound, Count, Key, Value
 from zkv.core.shardmap.messages import Name, Partitioner
 from zkv.errors import InvalidRequest
 
 MAGIC: Final = b"zkv backup 1\n"
+MAGIC_2: Final = b"zkv backup 2\n"  # of a backup with something that release 0.2.0 cannot restore
 _NAME: Final = b"zkv backup "
 _LEVEL: Final = 1  # of zlib; higher ones are several times slower
 _SAMPLE_BYTES: Final = 32 * 1024  # show whether to compress the rest, which takes most of the time of a backup
@@ -56,6 +58,12 @@ class Header(Message, tag=1, frozen=True, gc=False):
     access: ArchivedAccess = ArchivedAccess()
 
 
+class HeaderWithQuotas(Header, tag=9, frozen=True, gc=False):
+    """The header of a cluster that has quotas."""
+
+    quotas: tuple[Quota, ...] = ()
+
+
 class ArchivedRow(Message, frozen=True, gc=False):
     """`ttl_ms`: the time that the row had left; 0: it has no TTL."""
 
@@ -79,7 +87,7 @@ class End(Message, tag=3, frozen=True, gc=False):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decoder: msgspec.msgpack.Decoder[Header | Rows | End] = msgspec.msgpack.Decoder(Header | Rows | End)
+_decoder: msgspec.msgpack.Decoder[Header | Rows | End] = msgspec.msgpack.Decoder(Header | HeaderWithQuotas | Rows | End)
 
 
 class ArchiveWriter:
@@ -89,7 +97,7 @@ class ArchiveWriter:
         self.rows = 0
         self._file = file
         self._checksum = 0
-        file.write(MAGIC)
+        file.write(MAGIC_2 if isinstance(header, HeaderWithQuotas) else MAGIC)
         self._write(header)
 
     def write(self, table: int, rows: tuple[ArchivedRow, ...]) -> None:
@@ -115,7 +123,7 @@ class ArchiveWriter:
 def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Rows]]:
     """The header, and all rows. The iterator ends only after a valid End. Both raise InvalidRequest."""
     magic = file.read(len(MAGIC))
-    if magic != MAGIC:
+    if magic not in (MAGIC, MAGIC_2):
         is_other = magic.startswith(_NAME)
         what = "the backup has another format version" if is_other else "the file is not a backup of zkv"
         advice = (

@@ -10,7 +10,17 @@ import typer
 from msgspec import structs
 
 import zkv
-from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, ArchiveWriter, Header, Rows, read_archive
+from zkv.backup.format import (
+    ArchivedAccess,
+    ArchivedRow,
+    ArchivedTable,
+    ArchiveWriter,
+    Header,
+    HeaderWithQuotas,
+    Rows,
+    read_archive,
+)
+from zkv.backup.quotas import archived_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.tables import archived_table, create_table, raise_versions, restored_version_floor
 from zkv.backup.users import archived_access, restore_access
@@ -58,8 +68,16 @@ def backup(
         with client.snapshot() as view:
             tables = tuple([archived_table(info, pins) for info, pins in view.contents.tables.values()])
             header = Header(created_s, view.contents.newest, tables, access or ArchivedAccess())
+            header = _with_quotas(client, header)
             rows = _write_archive(path, header, view)
     _report(f"saved to {path}" if path != "-" else "saved", path, header, rows, as_json=as_json and path != "-")
+
+
+def _with_quotas(client: zkv.Client, header: Header) -> Header:
+    quotas = archived_quotas(client, {table.name for table in header.tables})
+    if quotas is None:
+        note("zkv: quotas are not saved: no coordinator replies")
+    return HeaderWithQuotas(**structs.asdict(header), quotas=quotas) if quotas else header
 
 
 def _write_archive(path: str, header: Header, view: Snapshot) -> int:
@@ -96,10 +114,13 @@ def restore(
             header, pieces = read_archive(file)
             total = sum(len(piece.rows) for piece in _reported(pieces, report))
         header = header if users else structs.replace(header, access=ArchivedAccess())
+        quotas = header.quotas if isinstance(header, HeaderWithQuotas) else ()
         with o.connected(address, timeout) as client:
             present = _present_tables(client, header.tables, replace=replace)
             restore_access(client, header.access, replace=replace)  # first: gateways then require a login for the rows
             _prepare_tables(client, header, present, timeout, replace=replace)
+            with _incomplete_after_failure():
+                restore_quotas(client, quotas, with_limits=False)
         file.seek(0)
         interruption = InterruptFlag()
         with _incomplete_after_failure(), CallbackClient(address, timeout_s=timeout) as driver, interruption:
@@ -113,6 +134,9 @@ def restore(
     if interruption.is_set:
         note(f"zkv: interrupted; {_INCOMPLETE}")
         raise typer.Exit(o.INTERRUPTED)
+    if quotas:
+        with _incomplete_after_failure(), o.connected(address, timeout) as client:
+            restore_quotas(client, quotas, with_limits=True)
     _report("restored", path, header, total, as_json=as_json)
 
 

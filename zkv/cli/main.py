@@ -30,6 +30,7 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.NotPossible: FAILED,
     errors.Overloaded: FAILED,
     errors.ProtocolError: FAILED,
+    errors.QuotaExceeded: FAILED,
     errors.SnapshotGone: FAILED,
     errors.StartError: FAILED,
     errors.StorageError: Exit.STORAGE,

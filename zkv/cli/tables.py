@@ -1,5 +1,6 @@
-"""Commands that list and change tables: tables, table create|drop|split|merge|show."""
+"""Commands that list and change tables: tables, table create|set|drop|split|merge|show."""
 
+import re
 from collections.abc import Sequence
 from typing import Annotated, Literal, NamedTuple
 
@@ -7,7 +8,7 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.render import print_json, show_rows
+from zkv.cli.render import human_bytes, print_json, show_rows
 from zkv.cli.status import load_cluster_view, show_shards, table_named
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
@@ -16,7 +17,9 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import border_at, key_in_slot
 from zkv.monitoring.cluster_view import Row
 
-app = typer.Typer(help="Create, drop, split, merge and show tables.", no_args_is_help=True)
+app = typer.Typer(help="Create, limit, drop, split, merge and show tables.", no_args_is_help=True)
+
+_UNITS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12, "ki": 2**10, "mi": 2**20, "gi": 2**30, "ti": 2**40}
 
 NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="Name of the table.")]
 SlotOption = Annotated[
@@ -76,6 +79,39 @@ def create(
             delimiter=o.argument_bytes(delimiter) if delimiter is not None else None,
             if_not_exists=if_not_exists,
         )
+
+
+def _byte_count(text: str) -> int:
+    found = re.fullmatch(r"([0-9]{1,19}) ?((?:[kmgt]i?)?)b?", text.lower())
+    if found is None:
+        raise typer.BadParameter("give a number of bytes, such as 1000000, 200MB or 2GiB")
+    return int(found[1]) * _UNITS[found[2]]
+
+
+@app.command("set")
+def set_quota(
+    name: NameArgument,
+    max_bytes: Annotated[
+        int | None,
+        typer.Option(
+            help="Quota for keys and values, such as 200MB or 2GiB; 0: none.", metavar="N", parser=_byte_count
+        ),
+    ] = None,
+    when_full: Annotated[
+        Literal["refuse", "evict", "evict-ttl"] | None,
+        typer.Option(help="Above the quota: refuse writes (default), evict rows, or evict only rows with a TTL."),
+    ] = None,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+) -> None:
+    """Set the quota of a table.
+
+    Replicas do not count. An option that is not given keeps its value.
+
+    Example: zkv table set events --max-bytes 200MB --when-full evict
+    """
+    with o.connected(address, timeout) as client:
+        client.set_quota(name, max_bytes, when_full)
 
 
 @app.command()
@@ -204,7 +240,17 @@ def show(
 
 
 def _table_cells(rows: list[Row]) -> list[Row]:
-    """The column `delimiter` is shown if a table has one."""
+    """The column `delimiter` is shown if a table has one, and so is `quota`."""
     headings = {"led": "with leader", "below_replicas": "under-replicated"}
     hidden = set() if any(row["delimiter"] for row in rows) else {"delimiter"}
+    if any("max_bytes" in row for row in rows):
+        rows = [row | {"quota": _quota_cell(row)} for row in rows]
+        hidden |= {"max_bytes", "when_full", "used_bytes"}
     return [{headings.get(name, name): value for name, value in row.items() if name not in hidden} for row in rows]
+
+
+def _quota_cell(row: Row) -> str | None:
+    used, limit = row.get("used_bytes"), row.get("max_bytes")
+    if not isinstance(used, int) or not isinstance(limit, int):
+        return None
+    return f"{human_bytes(used)} of {human_bytes(limit)}, {row['when_full']}"

@@ -109,6 +109,8 @@ class AsyncClient:
     mdelete = _request(calls.mdelete)
     receipt = _request(calls.receipt)
     drop_table = _request(calls.drop_table)
+    set_quota = _request(calls.set_quota)
+    quotas = _steps(calls.StepCalls.quotas)
     merge_shards = _request(calls.merge_shards)
     split_table = _request(calls.split_table)
     move_replica = _request(calls.move_replica)

@@ -74,6 +74,7 @@ class Code(IntEnum):
     DuplicateKey = 11000
     InterruptedAtShutdown = 11600
     Interrupted = 11601
+    OutOfDiskSpace = 14031
 
 
 class DocumentError(ZkvError):

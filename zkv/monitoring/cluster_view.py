@@ -231,6 +231,7 @@ class ClusterView:
             "led": sum(self.live.leader(shard) is not None for shard in shards),
             "below_replicas": sum(shard.shard in self.under_replicated for shard in shards),
             "keys": None if None in counts else sum(count or 0 for count in counts),
+            **self.coordinator.quotas.get(table.name, {}),
         }
 
 

@@ -74,6 +74,7 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     hot_above: float = 0.0
     hot_keys: tuple[int, ...] = ()
     one_group: tuple[int, ...] = ()
+    quotas: dict[str, dict[str, int | str]] = {}
 
 
 class LatencySummary(msgspec.Struct, frozen=True):

@@ -9,6 +9,7 @@ from zkv.sim.expiry import check_expiry
 from zkv.sim.mixed_transactions import check_transactions
 from zkv.sim.processes.client import SimClient
 from zkv.sim.queues import check_queues
+from zkv.sim.quotas import check_quotas
 from zkv.sim.transfers import check_transfers
 from zkv.sim.workload import ClientWorkload
 
@@ -26,5 +27,7 @@ def check_loads(
         failures += check_expiry(world, clients[0], expiring, wait_us)
     if queues := [load.queue for load in loads if load.queue is not None]:
         failures += check_queues(world, clients[0], queues, wait_us)
+    if caches := [load.cache for load in loads if load.cache is not None]:
+        failures += check_quotas(world, clients[0], caches, wait_us)
     consumers = [load.consumer for load in loads if load.consumer is not None]
     return failures + check_changefeeds(world, clients, consumers, calls)

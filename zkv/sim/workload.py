@@ -23,6 +23,7 @@ from zkv.sim.faults.swarm import Swarm
 from zkv.sim.mixed_transactions import MixedTransactions
 from zkv.sim.processes.client import PagedScan, RecordedCall, SimClient
 from zkv.sim.queues import QueueLoad
+from zkv.sim.quotas import CacheLoad
 from zkv.sim.transfers import Transfers
 
 TABLES = ("scattered", "ordered")
@@ -48,7 +49,7 @@ class ClientWorkload:
     "levels" uses other `w` and `r` levels. "haste" sets short deadlines. "pages" scans a set in small pages.
     "transactions" transfers amounts between accounts, and reads and writes a few rows in many ways. "changefeeds" reads
     the changes of a table. "expiry" takes locks, writes rows with a TTL, and waits for changes. "queue" puts and
-    claims the jobs of work queues.
+    claims the jobs of work queues. "quota" lets the first client write a cache.
     """
 
     def __init__(
@@ -86,7 +87,8 @@ class ClientWorkload:
         self.mixed = MixedTransactions(world, client, pause_us) if "transactions" in kinds else None
         self.expiry = ExpiryLoad(world, client, swarm.clock_rate_max) if "expiry" in kinds else None
         self.queue = QueueLoad(world, client, swarm) if "queue" in kinds else None
-        scheduled = (self.transfers, self.mixed, self.expiry, self.queue)
+        self.cache = CacheLoad(world, client) if "quota" in kinds and client.name == "client1" else None
+        scheduled = (self.cache, self.transfers, self.mixed, self.expiry, self.queue)
         self._schedules = [load.schedule for load in scheduled if load is not None]
         watched = world.rng(f"watched table {client.name}").choice(TABLES)
         self.consumer = Consumer(world, client, watched) if "changefeeds" in kinds else None

@@ -21,6 +21,7 @@ from zkv.core.protocol.coordinator_group import (
 )
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
+from zkv.core.protocol.quotas import QuotaAnswer, UseReply, UseReport
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import BadFrame
 from zkv.wire.version_handshake import decode_incompatible_hello
@@ -28,13 +29,13 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 ToNode: TypeAlias = ClientFrame | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion
-NodeFrame = m.Register | ReplicaReport | m.ShardStatsReport | m.UnreachablePeers | PolicyAnswer
+NodeFrame = m.Register | ReplicaReport | m.ShardStatsReport | m.UnreachablePeers | PolicyAnswer | UseReport
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
 SessionFrame = m.Hello | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 NodeReply = m.Registered | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader
-FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand
-AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | PolicyAnswer | NotLeader
+FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | UseReply
+AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | PolicyAnswer | NotLeader
 ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses
 Broadcast = MapDelta | MapVersion | CoordinatorAddresses
 

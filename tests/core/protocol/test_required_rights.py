@@ -16,6 +16,7 @@ from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
+from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.changefeed.messages import ReadChanges
@@ -66,6 +67,9 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.DropTableById(1, "orders", 2), TABLE_ADMINS),
     (m.SplitTable(1, "orders", b"k"), TABLE_ADMINS),
     (m.MergeTable(1, "orders", b"k"), TABLE_ADMINS),
+    (SetQuota(1, ("orders",), 5, None), TABLE_ADMINS),
+    (SetQuota(1, ("orders", "logs"), 5, None), ADMINS),
+    (QuotaRequest(1), USERS),
     (m.SetSplitThresholds(1, 0), ADMINS),
     (m.SetMergeThresholds(1, 0), ADMINS),
     (m.ChangeNode(1, NODE, "drain"), ADMINS),

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete
 from zkv.errors import TooLarge
@@ -22,6 +23,7 @@ class MemoryRows:
         self.expires_at = {}
         self.now_ms = 0
         self.version = 0
+        self.quota = Quota("redis-0")
         self.commits = self.loads = self.snapshots = 0
 
     async def between(self):
@@ -80,6 +82,14 @@ class MemoryRows:
     async def names(self, database, start, limit):
         rows = sorted((one.key, row.value) for one in self.rows if one.database == database and (row := self._get(one)))
         return [name for key, row in rows if (name := r.name_of(key, row, r.now_ms()))], 0
+
+    async def quotas(self, timeout_s):
+        return [(self.quota, 0)]
+
+    async def set_quotas(self, max_bytes, when_full, label):
+        old = self.quota
+        order = (old.when_full, old.label) if when_full is None else (when_full, label)
+        self.quota = Quota(old.name, old.max_bytes if max_bytes is None else max_bytes, *order)
 
     async def flush(self, databases):
         for address in [one for one in self.rows if one.database in databases] if databases else ():

@@ -13,6 +13,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
+from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.messages import MapSnapshot, Name, Partitioner
 from zkv.errors import InvalidRequest
@@ -90,6 +91,19 @@ def merge_shards(name: str, at: Bytes) -> AdminRequest[None]:
     It ends when the map shows one shard. If no shard begins at `at`, nothing changes.
     """
     return AdminRequest(m.MergeTable(0, _table_name(name), key_bytes(at)))
+
+
+def set_quota(
+    names: Iterable[str], max_bytes: int | None, when_full: WhenFull | None, label: str = ""
+) -> AdminRequest[None]:
+    """Change the quota of each of these tables, all at once. None: keep the current value. `label`: see Quota."""
+    limit = None if max_bytes is None else _number(max_bytes, "the bytes of a quota")
+    return AdminRequest(SetQuota(0, tuple(map(_table_name, names)), limit, when_full, label))
+
+
+def quotas() -> AdminRequest[QuotaAnswer]:
+    """Read all quotas. A coordinator of release 0.2.0 has none."""
+    return AdminRequest(QuotaRequest(0))
 
 
 def set_merge_size(size: int) -> AdminRequest[None]:

@@ -16,6 +16,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
@@ -180,8 +181,8 @@ class AdminCalls:
         call.next_ms = now_ms + (0 if at_once else pause_ms(call.redirects, 0, self._rng))
         return True
 
-    def plan_received(self, answer: m.PlanAnswer) -> None:
-        """A coordinator has computed a plan."""
+    def result_received(self, answer: m.PlanAnswer | QuotaAnswer) -> None:
+        """A coordinator has computed a plan, or listed the quotas."""
         call = self._in_flight.get(answer.id)
         if call is not None:
             self._results.complete(call.request.token, answer)
@@ -256,11 +257,19 @@ class AdminCalls:
             coordinator = self._endpoints.coordinator() or coordinator
         if isinstance(command, PolicyRequest):
             command = PolicyRequest(0, self._rules.version)
+        elif isinstance(command, m.DropTable | SetQuota | QuotaRequest) and not coordinator.protocol:
+            self._outbox.add_message(coordinator.address, m.Hello(0, versions.PROTOCOL_VERSION, 0))
+            call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its Welcome is on the way, or was lost
+            return
+        elif isinstance(command, QuotaRequest) and coordinator.protocol < versions.QUOTAS_SINCE:
+            self._results.complete(call.request.token, QuotaAnswer(0, ()))
+            self._forget(call)
+            return
+        elif isinstance(command, SetQuota) and coordinator.protocol < versions.QUOTAS_SINCE:
+            what = f"quotas need protocol {versions.QUOTAS_SINCE} everywhere: upgrade the coordinators first"
+            self._end(call, errors.NotPossible(what, effect="unknown" if call.maybe_applied else "none"))
+            return
         elif isinstance(command, m.DropTable):
-            if not coordinator.protocol:  # its Welcome is on the way, or was lost
-                self._outbox.add_message(coordinator.address, m.Hello(0, versions.PROTOCOL_VERSION, 0))
-                call.next_ms = now_ms + pause_ms(1, 0, self._rng)
-                return
             command = self._drop_command(call, command, coordinator, now_ms)
         number = self._new_id()
         self._in_flight[number] = call
@@ -316,7 +325,7 @@ class AdminCalls:
         if rejection is not None and isinstance(call.request.command, PolicyRequest):
             return rejection
         if call.maybe_applied or self._awaits_reply(call):
-            effect: Effect = "unknown" if call.request.command is not None and not call.finds_table else "none"
+            effect: Effect = "unknown" if _changes(call.request.command) and not call.finds_table else "none"
             detail = f": {call.detail}" if call.detail else ""
             what = "no success" if detail else "no answer from a coordinator"
             return Timeout(f"{what} within {waited}{detail}", effect=effect)
@@ -330,3 +339,7 @@ class AdminCalls:
     def _new_id(self) -> int:
         self._next_id += 1
         return self._next_id
+
+
+def _changes(command: AdminCommand | None) -> bool:
+    return command is not None and not isinstance(command, QuotaRequest)

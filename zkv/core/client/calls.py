@@ -14,6 +14,7 @@ from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Level, Receipt, Value, VersionedValue
+from zkv.core.client.quotas import TableQuota, quota_change, table_quotas
 from zkv.core.client.range_delete import RangeDelete
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.steps import Steps, result_of
@@ -138,6 +139,17 @@ def receipt(request: KeyRequest[T], *, timeout_s: Duration | None = None) -> Cal
 def drop_table(name: str, *, timeout_s: Duration | None = None) -> Call[None]:
     """Drop a table and all its rows. Raises NoSuchTable if there is none."""
     return admin.drop_table(name), timeout_s
+
+
+def set_quota(
+    name: str, max_bytes: int | None = None, when_full: str | None = None, *, timeout_s: Duration | None = None
+) -> Call[None]:
+    """Limit the bytes of a table's keys and values; 0: no limit. None: keep the present setting.
+
+    `when_full`: "refuse" (the default) raises QuotaExceeded for writes that add bytes. "evict" deletes rows: those with
+    a TTL by their expiry time, then the oldest writes. "evict-ttl" deletes only rows with a TTL, and then refuses.
+    """
+    return quota_change([name], max_bytes, when_full), timeout_s
 
 
 def merge_shards(name: str, at: Bytes, *, timeout_s: Duration | None = None) -> Call[None]:
@@ -276,6 +288,10 @@ class StepCalls:
             return sorted([table.name for table in (yield from result_of(admin.shard_map())).tables])
 
         return read(), timeout_s
+
+    def quotas(self, *, timeout_s: Duration | None = None) -> StepsCall[dict[str, TableQuota]]:
+        """Return the quota of each table that has one, by name."""
+        return table_quotas(), timeout_s
 
     def access_rules(self, *, timeout_s: Duration | None = None) -> StepsCall[AccessRules]:
         """Return the users and roles. Raises AccessDeniedError without the right to administer the cluster."""

@@ -8,6 +8,7 @@ from typing import Final
 
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
+from zkv.core.client.quotas import kept
 from zkv.core.client.steps import Steps, TimeLimited, result_of
 from zkv.core.client.transactions.waiting import wait_for_row
 from zkv.errors import ConditionFailed, InvalidRequest, Timeout, ZkvError
@@ -148,7 +149,9 @@ class LockState(Renewable):
             raise lost_lock(self.name)
         self._expires_ms = min(self._expires_ms, began_ms + ttl_ms)  # it can take effect without a reply
         try:
-            yield from result_of(ops.expire(self.name, ttl_ms / 1_000, table=self._table, if_version=token))
+            yield from result_of(
+                kept(ops.expire(self.name, ttl_ms / 1_000, table=self._table, if_version=token), "a lock")
+            )
         except ConditionFailed as error:
             self._lost_token = token
             raise lost_lock(self.name, error.version) from error
@@ -174,7 +177,8 @@ class LockState(Renewable):
         """One attempt. Returns None if the lock is held now, else the version of its row; 0: there may be none."""
         began_ms, ttl_s = self._clock(), self.ttl_ms / 1_000
         try:
-            token = yield from result_of(ops.put(self.name, owner, table=self._table, if_absent=True, ttl_s=ttl_s))
+            put = ops.put(self.name, owner, table=self._table, if_absent=True, ttl_s=ttl_s)
+            token = yield from result_of(kept(put, "a lock"))
             is_recent = self._clock() - began_ms <= self.ttl_ms // 2
         except ConditionFailed as taken:
             if not may_hold:

@@ -23,6 +23,7 @@ from zkv.core.client.state import ClientState
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.commands import (
+    ABOVE_QUOTA,
     EFFECT_DONE,
     EFFECT_NONE,
     EFFECT_UNKNOWN,
@@ -37,7 +38,7 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
-from zkv.errors import NoSuchTable
+from zkv.errors import NoSuchTable, QuotaExceeded
 
 _LAST_WAIT_MS: Final = 300  # less time is not worth another request
 _DIVIDED_PARTS_MAX: Final = 16  # a refused group with more reads probably has many small rows, and stays together
@@ -138,6 +139,8 @@ class ReplyHandler:
         rule = RULES[rejection.reason]
         if rejection.reason is Reason.WRONG_CLUSTER:
             rule = self._reject_endpoint(attempt.address, rule)
+        elif rejection.reason is Reason.DISK_FULL and rejection.detail.startswith(ABOVE_QUOTA):
+            rule = rule._replace(error=QuotaExceeded)
         learnt = rejection.descriptor is not None and self._map_cache.learn(rejection.descriptor)
         if rule.refresh_map:
             self._map_cache.request_refresh(now_ms, attempt.address)
@@ -182,7 +185,7 @@ class ReplyHandler:
                 self._renumber(part, rule, rejection, now_ms)
             case RetryAction.HALVE:
                 self._halve(part, rule, rejection, now_ms, shared=shared)
-            case RetryAction.FAIL if shared and rejection.reason is Reason.DISK_FULL and _only_deletes(part):
+            case RetryAction.FAIL if shared and _may_pass_alone(part, rejection, rule):
                 part.alone = True  # a full node accepts deletes, but rejects a group that also has other writes
                 self._routing.place(part, now_ms)
             case RetryAction.FAIL if rejection.reason is Reason.WRONG_CLUSTER and effect_of(part) == "none":
@@ -235,5 +238,8 @@ class ReplyHandler:
         return endpoint is not None and endpoint.usable and endpoint.address != attempt.address
 
 
-def _only_deletes(part: SubRequest) -> bool:
-    return all(type(item) is Delete for item in part.items)
+def _may_pass_alone(part: SubRequest, rejection: Rejected, rule: RetryRule) -> bool:
+    """A full disk accepts deletes, and a full table all that does not add bytes."""
+    if rule.error is QuotaExceeded:
+        return True
+    return rejection.reason is Reason.DISK_FULL and all(type(item) is Delete for item in part.items)

@@ -8,6 +8,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
+from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, TRANSACTIONS_SINCE
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
@@ -36,6 +37,8 @@ AdminCommand = (
     | m.RecoverShard
     | MoveReplica
     | MoveLeadership
+    | SetQuota
+    | QuotaRequest
     | PolicyRequest
     | PolicyChange
 )
@@ -138,9 +141,10 @@ class AtomicRequest(KeyRequest[T_co]):
 
     `commit_shard` and `participants`: see AtomicBatch. They are set for the parts of a transaction over several shards.
     `is_unchanged`: it is a wait for which the leader had no change near the deadline (see `wait_probes`).
+    `kept`: what the batch writes that must not be evicted, such as "a lock"; "": any table will do.
     """
 
-    __slots__ = ("commit_shard", "is_unchanged", "participants")
+    __slots__ = ("commit_shard", "is_unchanged", "kept", "participants")
     is_atomic: ClassVar[bool] = True
     protocol: ClassVar[int] = TRANSACTIONS_SINCE
 
@@ -159,6 +163,7 @@ class AtomicRequest(KeyRequest[T_co]):
         self.commit_shard: CommitShard | None = None
         self.participants: tuple[Participant, ...] = ()
         self.is_unchanged = False
+        self.kept = ""
 
     @property
     def role(self) -> BatchRole:

@@ -29,6 +29,7 @@ from zkv.core.protocol.connection_string import Credentials
 from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
 from zkv.core.protocol.key_migration import KeyStepAnswer
+from zkv.core.protocol.quotas import QuotaAnswer
 from zkv.core.raft.ready import Rng
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import AccessDeniedError, InvalidRequest, Unavailable, ZkvError
@@ -36,7 +37,7 @@ from zkv.errors import AccessDeniedError, InvalidRequest, Unavailable, ZkvError
 LOGIN_ADVICE: Final = "give a user and its password, as in zkv://USER:PASSWORD@HOST:PORT"
 CLOSED: Final = "the client was closed before an answer arrived"
 
-AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | PolicyAnswer | NotLeader
+AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | PolicyAnswer | NotLeader
 ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses
 
 
@@ -160,8 +161,8 @@ class Router:
                 self._admin.rejected(message, now_ms)
             case NotLeader():
                 self._on_redirect(endpoint, message, now_ms)
-            case m.PlanAnswer():
-                self._admin.plan_received(message)
+            case m.PlanAnswer() | QuotaAnswer():
+                self._admin.result_received(message)
             case PolicyAnswer():
                 self._admin.policy_received(message)
             case m.StatusAnswer():

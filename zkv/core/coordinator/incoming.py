@@ -4,14 +4,15 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyChange, PolicyRequest, UserRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
+from zkv.core.protocol.quotas import QuotaRequest, SetQuota, UseReport
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeMessage = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators
-PendingMessage = TableMessage | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership
+PendingMessage = TableMessage | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
 AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard
-NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | m.ShardStatsReport | m.UnreachablePeers
+NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | m.ShardStatsReport | m.UnreachablePeers | UseReport
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer
-ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | AdminMessage
+ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | QuotaRequest | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest
 AdmittedMessage = ClientMessage | NodeMessage | RecoveryMessage  # `CoordinatorAccess` handles the others
 IncomingMessage = AdmittedMessage | AccessMessage  # without the group's own traffic

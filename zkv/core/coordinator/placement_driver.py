@@ -19,6 +19,7 @@ from zkv.core.coordinator.nodes.node_view import NodeView
 from zkv.core.coordinator.nodes.reachability import Reachability
 from zkv.core.coordinator.nodes.registry import NodeRegistry
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports, has_unfinished_changes
+from zkv.core.coordinator.nodes.table_sizes import TableSizes
 from zkv.core.coordinator.operators.dispatcher import OrderDispatcher
 from zkv.core.coordinator.operators.merge import MergeTimeouts
 from zkv.core.coordinator.operators.recovery import recovery_messages
@@ -39,6 +40,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo, NotLeader
+from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, UseReport
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
@@ -80,6 +82,7 @@ class PlacementDriver:
         self.liveness = Liveness(now_ms, now_ms)
         self.reachability = Reachability(self.liveness)
         self.reports = ReplicaReports()
+        self.table_sizes = TableSizes(state, self.liveness)
         self.node_registry = NodeRegistry(state, self.liveness, self.reports)
         self.dispatcher = OrderDispatcher(state, self.reports, self.liveness, self.node_registry.lost_replicas)
         self.leader_scheduler = LeaderScheduler()
@@ -153,6 +156,7 @@ class PlacementDriver:
         self.reports.clear()
         self.split_scheduler.clear()
         self.merge_scheduler.clear()
+        self.table_sizes.clear()
         self.dispatcher.clear()
         self.node_registry.clear()
 
@@ -185,6 +189,7 @@ class PlacementDriver:
         if not self._leading:
             return
         self._outbox += self.access.publisher.due(self.state.access)
+        self._outbox += self.table_sizes.due()
         self.reachability.update(self.state.map.shards.values())
         is_changed = self._has_changes or self.liveness.differs(self.state.map.nodes.values())
         self._has_changes = is_changed or self._has_pending_work()
@@ -219,6 +224,7 @@ class PlacementDriver:
             self.liveness.start()  # while there was no map, no node was connected
         for node in command.delta.dropped_nodes:
             self.node_registry.forget(node)
+        self.table_sizes.map_changed(command.delta)
         self._last_deltas = [command.delta]
         self._broadcasts += self._last_deltas
         self._beacon_at_ms = self.liveness.now_ms + BEACON_MS
@@ -284,6 +290,10 @@ class PlacementDriver:
                 self.replica_scheduler.range_balance.record_stats(message.sizes)
                 if self._leading and self.split_scheduler.record_stats(message.sizes, self.state, self.liveness.now_ms):
                     self._has_changes = True
+            case QuotaRequest():
+                self._outbox.append((source, QuotaAnswer(message.id, self.table_sizes.quotas())))
+            case UseReport():
+                self._outbox += [(source, self.table_sizes.record(source, message))] if self._leading else []
             case m.UnreachablePeers():
                 self.reachability.record(message)
             case m.Register() | m.NodeHeartbeat() | m.ReplicaDeleted():
@@ -298,6 +308,7 @@ class PlacementDriver:
         match message:
             case m.Register():
                 self._outbox.extend(self.node_registry.register(source, message))
+                self.table_sizes.node_registered(source)
             case m.NodeHeartbeat():
                 self._outbox.extend(self.node_registry.heartbeat(source, message))
                 self.first_versions.record(message)
@@ -345,6 +356,7 @@ class PlacementDriver:
             **self.replica_scheduler.range_balance.statistics(),
             **self.split_scheduler.statistics(self.state),
             **(self.search.findings(self.liveness.now_ms) if not self.state.map.version else {}),
+            **self.table_sizes.statistics(),
             **self._gauges(),
         }
         return m.StatusAnswer(request.id, msgspec.msgpack.encode(statistics))
@@ -376,6 +388,7 @@ class PlacementDriver:
         remove_dropped_tables(changeset, self.state, self.dispatcher.drops, self.first_versions)
         is_stable, now_ms = self.replica_scheduler.is_stable, self.liveness.now_ms
         update_tables(changeset, self.requests.tables, self.default_table, now_ms, is_stable=is_stable)
+        self.requests.quotas.apply_to(changeset)
         return changeset.command()
 
     def _node_view(self, changeset: Changeset) -> NodeView:

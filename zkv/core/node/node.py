@@ -28,6 +28,7 @@ from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.pending_requests import ReplyRoute, add_to_peers, peer_address, to_clients
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.periodic.work import PeriodicWork
+from zkv.core.node.quotas.node_quotas import NodeQuotas
 from zkv.core.node.registration import CoordinatorSession, NodeIdentity
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.rolled_back import check_rolled_back, notify_rolled_back
@@ -48,6 +49,7 @@ from zkv.core.protocol.frames import (
     ReplicaRolledBack,
     RequestFrame,
 )
+from zkv.core.protocol.quotas import UseReply
 from zkv.core.protocol.released_names import with_released_names
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.raft.messages import AppendReply, AppendRequest, TimeoutNow, VoteReply, VoteRequest
@@ -77,7 +79,7 @@ _TURN_MS = 5  # the longest turn with only reads
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 CoordinatorReply = m.Registered | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer
-CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand
+CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply
 
 
 class Node:
@@ -119,6 +121,7 @@ class Node:
             splitting_shards=self._split_proposer.waiting,
             protocol_of=self.links.protocol_of,
         )
+        self.quotas = NodeQuotas(self.host, rows, self.follower, self.service, self.links.protocol_of)
         sender = StatusSender(self.host, identity.node, lambda: self.follower.map, self._leader_cache)
         self.transactions = TransactionResolver(self.host, sender, self.service)
         self.snapshot_streams = SnapshotStreams(self.host, self.row_counter.bytes_of, self.links.protocol_of)
@@ -234,8 +237,11 @@ class Node:
 
     def from_coordinator(self, message: CoordinatorMessage) -> None:
         """Handle one message of the coordinator."""
-        self._coordinator_spoke = True
         self._count(message)
+        if isinstance(message, UseReply):
+            self.quotas.on_reply(message)
+            return
+        self._coordinator_spoke = True
         match message:
             case m.Registered():
                 self._on_registered(message)
@@ -285,6 +291,8 @@ class Node:
         host, service = self.host, self.service
         self._ended_turn_ms, self.continues_turn = host.now_ms, False
         self.transactions.run()
+        if self.quotas.is_active:
+            self._out.coordinator += self.quotas.run()
         if self.pending.queues:
             service.reads.serve_all_confirmed()
             service.propose()
@@ -294,6 +302,8 @@ class Node:
             for address in self._hibernation_monitor.run(host, self.addresses):
                 host.effects.messages.setdefault(address, [])  # an empty frame, if there is no other message
         effects, needed_snapshots = host.turn()
+        if self.quotas.is_active:
+            self.quotas.meter.add(effects.changes)
         if service.reads.waiters:
             service.reads.rows_changed(effects.changes)
         for hosted, member in needed_snapshots:
@@ -328,6 +338,7 @@ class Node:
             self._hibernation_monitor.due_ms,
             self.merge_driver.next_ms(),
             self.transactions.next_ms(),
+            self.quotas.next_ms(),
         )
         if self.snapshot_streams.busy:
             due_ms = min(due_ms, self.host.now_ms + _SNAPSHOT_TURN_MS)

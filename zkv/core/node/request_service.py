@@ -27,6 +27,7 @@ from zkv.core.node.pending_requests import (
     ShardRequestQueue,
 )
 from zkv.core.node.pending_writes import PendingWrites
+from zkv.core.node.quotas.limited_table import LimitedTable
 from zkv.core.node.read_service import ReadService
 from zkv.core.node.read_views.read_views import ReadViews
 from zkv.core.node.shard_clocks import ShardClocks
@@ -57,7 +58,7 @@ from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, PinnedR
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import WaitForChange
-from zkv.ids import ClientId, NodeId, ShardId
+from zkv.ids import ClientId, NodeId, ShardId, TableId
 
 _SWEEP_MS = 50
 _EVICT_MS = 1_000
@@ -92,6 +93,7 @@ class RequestService:
         self.clocks = ShardClocks(host, pending.answer, self.read_views, protocol_of)
         self.reads = ReadService(host, pending, self.clocks)
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
+        self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
         self._host = host
         self._pending = pending
         self._reply = pending.answer
@@ -186,6 +188,10 @@ class RequestService:
         disk_full_reason = "the leader's disk is full" if self.disk_full else refusals.others_full(hosted)
         if disk_full_reason and not needs_no_space(group):
             self.refuse(group, route, Reason.DISK_FULL, disk_full_reason)
+            return
+        table = self.guarded_tables.get(machine.descriptor.table) if self.guarded_tables else None
+        if table is not None and (refusal := table.refusal(machine, group, size)) is not None:
+            self.refuse(group, route, refusal.reason, refusal.detail, retry_ms=refusal.retry_ms)
             return
         if not machine.sessions.known(ClientId(group.client)):
             self._reply(route, machine.sessions.expired(group))
@@ -292,6 +298,10 @@ class RequestService:
         """Whether `propose` has writes to propose, or other nodes must get requests."""
         return bool(self._shards_with_writes or self.forwards)
 
+    def is_paused(self, shard: ShardId) -> bool:
+        """Whether writes to the shard wait for a split or a snapshot."""
+        return shard in self._splitting_shards or shard in self.read_views
+
     def awaits_entry(self, shard: ShardId) -> bool:
         """Whether writes to the shard are proposed in this turn, or requests wait for its locks."""
         queue = self._pending.queues.get(shard)
@@ -307,7 +317,7 @@ class RequestService:
                     self.clocks.accepted(write.group)
         queues, self._shards_with_writes = self._shards_with_writes, {}
         for shard, queue in queues.items():
-            if shard in self._splitting_shards or shard in self.read_views:
+            if self.is_paused(shard):
                 self._shards_with_writes[shard] = queue
                 continue
             hosted = self._host.hosted.get(shard)

@@ -15,6 +15,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
+from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 
 SaslData = Annotated[bytes, Meta(max_length=MESSAGE_BYTES_MAX)]
 Token = Annotated[bytes, Meta(max_length=64)]
@@ -91,7 +92,8 @@ PolicyChange = PutUser | RemoveUser | ChangeGrant
 DropFrame = m.DropTable | m.DropTableById
 TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeFrame = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | m.RecoverMap | m.RecoverShard
-AdminFrame = TableFrame | ChangeFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyRequest | PolicyChange
+SettingFrame = ChangeFrame | SetQuota | QuotaRequest
+AdminFrame = TableFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyRequest | PolicyChange
 ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | AdminFrame
 
 

@@ -27,6 +27,9 @@ _NONCE_MAX: Final = 2**128
 _EVENTS_MAX: Final = 1_000
 _SHOWN: Final = (  # fields of commands that the audit log contains
     "name",
+    "names",
+    "max_bytes",
+    "when_full",
     "action",
     "node",
     "replacement",

@@ -17,6 +17,7 @@ from zkv.core.protocol.coordinator_group import (
 from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
+from zkv.core.protocol.quotas import QuotaRequest, SetQuota, UseReport
 from zkv.core.shard.atomic_batch import AtomicGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
@@ -39,12 +40,14 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     a.UserRequest: Sender.ANY,  # the request inside needs its own right
     m.MapRequest: Sender.USER,
     m.StatsRequest: Sender.USER,
+    QuotaRequest: Sender.USER,
     RequestFrame: Sender.USER,  # each group needs its own right
     m.CreateTable: Right.ADMIN,
     m.DropTable: Right.ADMIN,
     m.DropTableById: Right.ADMIN,
     m.SplitTable: Right.ADMIN,
     m.MergeTable: Right.ADMIN,
+    SetQuota: Right.ADMIN,
     m.SetSplitThresholds: Right.ADMIN,
     m.SetMergeThresholds: Right.ADMIN,
     m.ChangeNode: Right.ADMIN,
@@ -69,6 +72,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.VersionedDeletion: Sender.SERVER,
     m.ShardStatsReport: Sender.SERVER,
     m.UnreachablePeers: Sender.SERVER,
+    UseReport: Sender.SERVER,
     PeerFrame: Sender.SERVER,
     SetKeyStep: Sender.SERVER,
     CoordinatorHello: Sender.SERVER,
@@ -95,6 +99,8 @@ _OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable)
 
 def table_of(message: Message) -> str:
     """Return the table on which the message needs its right. All others need it on the cluster."""
+    if isinstance(message, SetQuota) and len(message.names) == 1:
+        return message.names[0]
     return message.name if isinstance(message, _OF_A_TABLE) else CLUSTER
 
 

@@ -19,6 +19,7 @@ RECOVERY_SINCE: Final = 3  # first version that can continue a shard with a sing
 MOVES_SINCE: Final = 3  # first version whose coordinators move a replica or the leadership to a named node
 MAP_RECOVERY_SINCE: Final = 3  # first version in which nodes send their map to a coordinator without one
 ACCESS_SINCE: Final = 3  # first version with users and roles
+QUOTAS_SINCE: Final = 4  # first version with quotas and eviction
 VERSION_FLOOR_SINCE: Final = 4  # first version in which a table continues the versions of a dropped one
 DROP_BY_ID_SINCE: Final = 4  # first version whose coordinators drop a table by its id
 INCREMENT_TTL_SINCE: Final = 4  # first version with an increment that gives a new counter a TTL

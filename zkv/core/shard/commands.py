@@ -261,6 +261,8 @@ EFFECT_NONE, EFFECT_DONE, EFFECT_UNKNOWN = 0, 1, 2
 
 # The detail of OVERLOADED for a read whose rows do not fit beside the other replies of a turn
 REPLY_LIMIT: Final = "the reply limit for this client is reached; retry"
+# The start of the detail of DISK_FULL for a full table. Clients of protocol 3 cannot decode another reason.
+ABOVE_QUOTA: Final = "the table is above its quota"
 
 
 class Rejected(Message, tag=4, frozen=True, gc=False):

@@ -30,6 +30,7 @@ from zkv.core.shard.commands import (
     WriteGroup,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.eviction import evicted_keys
 from zkv.core.shard.expiry.deletions import ExpiryDeletions
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.expiry.merged_rows import has_expiry_times, rebased, shifted
@@ -148,6 +149,8 @@ class ShardStateMachine:
                 if self.merging.state.frozen is None:  # as for EVICT
                     retention = decode_set_retention(entry.payload)
                     self.history.set_retention(retention, self.descriptor.range_version, self.counter)
+            case EntryKind.EVICT_ROWS:
+                self._evict_rows(entry.payload, changes)
             case EntryKind.NOOP:
                 pass
             case _:
@@ -297,6 +300,14 @@ class ShardStateMachine:
         if self.history.keep_ms or self.expirations.in_rows:
             self.counter += 1
         self.rows.change(changes, key, self.counter, None)
+
+    def _evict_rows(self, payload: bytes, changes: WriteBatch) -> None:
+        """A frozen shard ignores the entry, as in `_resolve`."""
+        if self.merging.state.frozen is None:
+            read, is_locked = partial(self.rows.stored, changes), self.transactions.is_locked
+            for key in evicted_keys(payload, self.descriptor.range_version, read, is_locked):
+                self.counter += 1
+                self.rows.change(changes, key, self.counter, None)
 
     def _resolve(self, payload: bytes, changes: WriteBatch) -> None:
         """End transactions. A frozen shard ignores the entry, because its state must not change while it is copied."""

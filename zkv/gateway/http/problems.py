@@ -44,6 +44,7 @@ _STATUSES: Final[dict[type[ZkvError], HTTPStatus]] = {
     errors.NotPossible: HTTPStatus.CONFLICT,
     errors.ConditionFailed: HTTPStatus.PRECONDITION_FAILED,
     errors.TooLarge: HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+    errors.QuotaExceeded: HTTPStatus.INSUFFICIENT_STORAGE,
     errors.Overloaded: HTTPStatus.TOO_MANY_REQUESTS,
     errors.Unavailable: HTTPStatus.SERVICE_UNAVAILABLE,
     errors.Timeout: HTTPStatus.GATEWAY_TIMEOUT,

@@ -4,7 +4,17 @@ from enum import Enum
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.errors import AccessDeniedError, Conflict, InvalidRequest, Overloaded, Timeout, TooLarge, Unavailable, ZkvError
+from zkv.errors import (
+    AccessDeniedError,
+    Conflict,
+    InvalidRequest,
+    Overloaded,
+    QuotaExceeded,
+    Timeout,
+    TooLarge,
+    Unavailable,
+    ZkvError,
+)
 from zkv.gateway.mongo.owners import Killed
 
 _CODES: Final[dict[type[ZkvError], Code]] = {
@@ -13,6 +23,7 @@ _CODES: Final[dict[type[ZkvError], Code]] = {
     Unavailable: Code.HostUnreachable,
     Timeout: Code.HostUnreachable,
     Overloaded: Code.IngressRequestRateLimitExceeded,
+    QuotaExceeded: Code.OutOfDiskSpace,
     Conflict: Code.WriteConflict,
     TooLarge: Code.BSONObjectTooLarge,
     InvalidRequest: Code.BadValue,

@@ -7,12 +7,14 @@ from typing import Any, Final, TypeVar
 
 from zkv.budget import Charge, no_memory
 from zkv.client.aio import AsyncClient
+from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, ReplyInfo
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.client.transactions.waiting import wait_for_row
+from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
 from zkv.core.shard.key_layout import unpack_row
@@ -33,7 +35,7 @@ from zkv.gateway.redis.data.store import (
 from zkv.gateway.redis.data.used_rows import NAME_BYTES, ROW_BYTES
 from zkv.gateway.redis.data.view import too_much_data
 from zkv.gateway.redis.table_drops import TableDrops
-from zkv.gateway.redis.tables import create_table, has_table, scan_pages, table_name
+from zkv.gateway.redis.tables import DATABASES, create_table, has_table, scan_pages, table_name
 from zkv.limits import SMALL_WORK_BYTES
 from zkv.net import machine
 
@@ -307,6 +309,15 @@ class ClusterRows:
             if error.effect != "none":
                 raise
         await TableDrops(self._client).drop(databases)
+
+    async def quotas(self, timeout_s: float) -> Sequence[tuple[Quota, int]]:
+        """See Rows.quotas."""
+        return (await self._client.ask(admin.quotas(), timeout_s=timeout_s)).tables
+
+    async def set_quotas(self, max_bytes: int | None, when_full: WhenFull | None, label: str) -> None:
+        """See Rows.set_quotas."""
+        change = admin.set_quota(map(table_name, range(DATABASES)), max_bytes, when_full, label)
+        await self._client.ask(change, timeout_s=limits.REQUEST_S)
 
     async def _emptying(self, databases: Sequence[int]) -> list[Placed]:
         """The operations that delete all keys. Raises TooLarge."""

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 from zlib import crc32
 
 from zkv.documents.meter import tick
-from zkv.errors import Overloaded, StorageError, Timeout, Unavailable, ZkvError
+from zkv.errors import Overloaded, QuotaExceeded, StorageError, Timeout, Unavailable, ZkvError
 from zkv.gateway.large_replies import LargeReplies
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.attempts import Attempts
@@ -298,6 +298,8 @@ def error_reply(error: ZkvError) -> RedisError:
     """The reply for an error of the store. Clients repeat a command after LOADING, but not after UNKNOWN."""
     if error.effect != "none":
         return RedisError(f"UNKNOWN zkv: {error.what}; the write may have been done")
+    if isinstance(error, QuotaExceeded):
+        return RedisError("OOM command not allowed when used memory > 'maxmemory'.")
     if isinstance(error, StorageError) or (isinstance(error, Overloaded) and "disk" in error.what):
         return RedisError(f"OOM command not allowed: {error.what}")
     return RedisError(f"LOADING zkv: {error.what}")

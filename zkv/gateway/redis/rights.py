@@ -86,6 +86,11 @@ class Rights:
         """Check that the client may listen (READ) or publish (WRITE). Raises RedisError."""
         self._require(right, (CHANNELS_TABLE,))
 
+    def require_admin(self, name: str) -> None:
+        """Check that the client administers all databases, for the command `name`. Raises RedisError."""
+        if self.access.has_users:
+            self._require(Right.ADMIN, _TABLES[:DATABASES], name)
+
     def may_read(self, database: int) -> bool:
         """Whether the client may read a database."""
         return self.access.permits(self.login, Right.READ, _TABLES[database])

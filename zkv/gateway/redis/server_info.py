@@ -5,6 +5,7 @@ from collections.abc import Callable, Set
 from typing import Final
 
 import zkv
+from zkv.gateway.redis.maxmemory import MaxMemory, Memory
 from zkv.gateway.redis.replies import Verbatim
 from zkv.net import machine
 
@@ -24,12 +25,13 @@ SETTINGS: Final = {
 class ServerInfo:
     """The figures of INFO. `connections`: the present number of clients."""
 
-    def __init__(self, port: int, connections: Callable[[], int]) -> None:
+    def __init__(self, port: int, connections: Callable[[], int], maxmemory: MaxMemory) -> None:
+        self.maxmemory = maxmemory
         self._port = port
         self._connections = connections
         self._began_s = machine.wall_s()
 
-    def text(self, wanted: Set[str], keys: int) -> Verbatim:
+    def text(self, wanted: Set[str], keys: int, memory: Memory) -> Verbatim:
         """The sections by name; none: all."""
         uptime_s = int(machine.wall_s() - self._began_s)
         sections: dict[str, dict[str, object]] = {
@@ -45,11 +47,12 @@ class ServerInfo:
             },
             "clients": {"connected_clients": self._connections(), "blocked_clients": 0},
             "memory": {
-                "used_memory": 0,
-                "used_memory_human": "0B",
+                "used_memory": memory.used_bytes,
+                "used_memory_human": _human(memory.used_bytes),
                 "used_memory_peak_human": "0B",
-                "maxmemory": 0,
-                "maxmemory_policy": "noeviction",
+                "maxmemory": memory.max_bytes,
+                "maxmemory_human": _human(memory.max_bytes),
+                "maxmemory_policy": memory.policy,
             },
             "persistence": {"loading": 0, "aof_enabled": 1},
             "stats": {"total_connections_received": self._connections()},
@@ -65,3 +68,8 @@ class ServerInfo:
             for name in chosen
         ]
         return Verbatim("\r\n".join(blocks))
+
+
+def _human(size: int) -> str:
+    power = min(max(size.bit_length() - 1, 0) // 10, 5)
+    return f"{size / 1024**power:.2f}{' KMGTP'[power]}" if power else f"{size}B"

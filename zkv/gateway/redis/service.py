@@ -10,6 +10,7 @@ from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.connection import RedisConnection, Start
 from zkv.gateway.redis.data.store import Rows
 from zkv.gateway.redis.execution import Executor
+from zkv.gateway.redis.maxmemory import MaxMemory
 from zkv.gateway.redis.peers import Peers
 from zkv.gateway.redis.plain_strings import PlainStrings
 from zkv.gateway.redis.pubsub import Channels, LocalRelay, Relay
@@ -53,7 +54,7 @@ class RedisServer:
         self._start = start
         self.connections = self._access.connections.of("redis")
         self._sessions = Sessions()
-        self._info = ServerInfo(port, lambda: len(self.connections))
+        self._info = ServerInfo(port, lambda: len(self.connections), MaxMemory(rows))
 
     def connection(self) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""

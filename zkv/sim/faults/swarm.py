@@ -55,6 +55,7 @@ CONDITIONS = (
     "transactions",
     "changefeeds",
     "expiry",  # locks, rows with a TTL, and waits
+    "quota",  # a cache with a tiny quota
     "queue",  # workers of work queues that pause and fail
 )
 FAULT_KINDS = TIMED_FAULTS + CONDITIONS
@@ -68,7 +69,7 @@ _FACTOR = {
     "failed flush": 3,
 }  # factor on the time between faults
 # Factor on the probability of a kind that impairs most other cluster-wide faults, or that tests only clients.
-_RARE = {"lost map": 0.2, "queue": 0.4}
+_RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4}
 _SMALL_LIMITS = {
     "APPEND_BYTES_MAX": (150, 1_000),
     "INFLIGHT_BYTES_PER_PEER_MAX": (400, 4_000),
@@ -77,6 +78,7 @@ _SMALL_LIMITS = {
     "SNAPSHOT_CHUNK_BYTES": (60, 500),
     "SESSIONS_PER_SHARD_MAX": (2, 4),
     "WINDOW_SEQUENCES": (8, 40),
+    "EVICTION_SAMPLE_ROWS": (4, 16),
 }
 
 

@@ -24,6 +24,7 @@ import msgspec
 
 from zkv import limits
 from zkv.core.client import operations as ops
+from zkv.core.client.quotas import kept
 from zkv.core.client.request import LINEARIZABLE, WAIT, WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
 from zkv.core.client.steps import Steps, result_of
@@ -142,7 +143,7 @@ class QueueRows:
     def batch(self, *operations: AtomicOperation) -> AtomicRequest[Sequence[object] | None]:
         """The request for an atomic batch. Its result is that of each operation, or None if a condition fails."""
         size = sum(map(operation_bytes, operations))
-        return AtomicRequest(WRITE, self.table, MAJORITY, operations, _results, size, single=False)
+        return kept(AtomicRequest(WRITE, self.table, MAJORITY, operations, _results, size, single=False), "a queue")
 
     def change(self, conditions: Sequence[CheckVersion | CheckRange]) -> AtomicRequest[bool]:
         """The request that waits until one of the conditions does not hold."""

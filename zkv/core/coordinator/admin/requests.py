@@ -9,6 +9,7 @@ from zkv.core.coordinator.admin.merges import MergeRequests
 from zkv.core.coordinator.admin.moves import MoveRequests
 from zkv.core.coordinator.admin.nodes import NodeRequests
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequests
+from zkv.core.coordinator.admin.quotas import QuotaRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
 from zkv.core.coordinator.admin.tables import TableRequests
 from zkv.core.coordinator.admin.users import UserRequests
@@ -24,6 +25,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import ChangeGrant, PutUser, RemoveUser
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
+from zkv.core.protocol.quotas import SetQuota
 from zkv.core.raft.ready import Rng
 
 
@@ -48,6 +50,7 @@ class AdminRequests:
         self.coordinators = CoordinatorRequests(state)
         self.moves = MoveRequests(state, replica_scheduler, leader_scheduler, view)
         self.users = UserRequests(state, rng)
+        self.quotas = QuotaRequests(state)
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
             self.splits,
@@ -56,6 +59,7 @@ class AdminRequests:
             self.coordinators,
             self.moves,
             self.users,
+            self.quotas,
         )
 
     def __len__(self) -> int:
@@ -64,6 +68,7 @@ class AdminRequests:
     def set_protocols(self, protocols: Callable[[], Mapping[str, int]]) -> None:
         """`protocols` returns the protocol version of each process, see `stated_protocols`."""
         self.tables.protocols = self.tables.first_versions.protocols = self.moves.protocols = protocols
+        self.quotas.protocols = protocols
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
         """Keep a request until its reply is due. Return an error if there are too many."""
@@ -76,6 +81,8 @@ class AdminRequests:
                 return self.merges.submit(source, message, now_ms)
             case MoveReplica() | MoveLeadership():
                 return self.moves.submit(source, message, now_ms)
+            case SetQuota():
+                return self.quotas.submit(source, message, now_ms)
             case ChangeCoordinators():
                 return self.coordinators.submit(source, message, now_ms)
             case PutUser() | RemoveUser() | ChangeGrant():

@@ -38,15 +38,17 @@ def is_supported(request: CreateTable, protocols: Mapping[str, int]) -> bool:
     return not request.delimiter or all(protocol >= DELIMITERS_SINCE for protocol in protocols.values())
 
 
-def unsupported_reason(protocols: Mapping[str, int], waited_ms: int, what: str = "a delimiter") -> str:
+def unsupported_reason(
+    protocols: Mapping[str, int], waited_ms: int, what: str = "a delimiter", since: int = DELIMITERS_SINCE
+) -> str:
     """Return why `what` is not possible in this cluster. Empty: wait for the versions of all processes."""
-    outdated = sorted(name for name, protocol in protocols.items() if 0 < protocol < DELIMITERS_SINCE)
+    outdated = sorted(name for name, protocol in protocols.items() if 0 < protocol < since)
     if outdated:
-        return f"{what} needs protocol {DELIMITERS_SINCE} everywhere: upgrade {', '.join(outdated)} first"
+        return f"{what} needs protocol {since} everywhere: upgrade {', '.join(outdated)} first"
     silent = sorted(name for name, protocol in protocols.items() if not protocol)
     if waited_ms < STATED_MS:
         return ""
     return (
-        f"{what} needs protocol {DELIMITERS_SINCE} everywhere, and the version of {', '.join(silent)} is unknown: "
+        f"{what} needs protocol {since} everywhere, and the version of {', '.join(silent)} is unknown: "
         "start or remove it first"
     )

@@ -18,6 +18,7 @@ from zkv.core.coordinator.state.state import (
     encode,
 )
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
+from zkv.core.protocol.quotas import Quota, Quotas
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, NodeInfo, TableInfo
@@ -51,6 +52,7 @@ class Changeset:
         self._bounds: dict[str, int] = {}
         self._forgotten: dict[TableId, None] = {}
         self._coordinators: tuple[CoordinatorInfo, ...] = ()
+        self._quotas: Quotas | None = None
         self._access: AccessPolicy | None = None
         self._version_floor: int | None = None
 
@@ -211,6 +213,11 @@ class Changeset:
         if version != self.version_floor:
             self._version_floor = version
 
+    def put_quotas(self, quotas: Iterable[Quota]) -> None:
+        """Replace all quotas. They get the version of this command."""
+        tables = tuple(sorted(quotas, key=lambda quota: quota.name))
+        self._quotas = Quotas(self._state.map.version + 1, tables) if tables != self._state.quotas.tables else None
+
     def finish_split(self, plan: SplitPlan) -> None:
         """Remove a finished split plan."""
         self._finished_splits[plan.id] = None
@@ -293,6 +300,7 @@ class Changeset:
             merges=tuple(plan for number, plan in self._merges.items() if number not in self._finished_merges),
             finished_merges=tuple(self._finished_merges),
             access=self._access,
+            quotas=self._quotas,
             version_floor=self._version_floor,
             **self._bounds,
         )

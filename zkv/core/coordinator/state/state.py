@@ -16,6 +16,7 @@ from zkv.core.coordinator.state.replace_plan import ReplacePlan
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.message import Message
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
+from zkv.core.protocol.quotas import Quotas
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, NodeInfo, Partitioner, TableInfo
@@ -30,6 +31,7 @@ _TABLE, _NODE, _SHARD, _OPERATOR, _SETTINGS, _SPLIT = b"ct", b"cn", b"cs", b"co"
 _MERGE: Final = b"cj"
 _ACCESS: Final = b"ca"
 _VERSION_FLOOR: Final = b"cv"
+_QUOTAS: Final = b"ck"
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recoveries of its map
@@ -119,6 +121,7 @@ class MapCommand(Message, frozen=True, gc=False):
     hot_ms: int | None = None
     access: AccessPolicy | None = None
     version_floor: int | None = None
+    quotas: Quotas | None = None
 
     def bounds(self) -> dict[str, int]:
         """Return the changed thresholds by name."""
@@ -145,13 +148,14 @@ _split = msgspec.msgpack.Decoder(SplitPlan)
 _merge = msgspec.msgpack.Decoder(MergePlan)
 _tuning = msgspec.msgpack.Decoder(ClusterSettings)
 _group = msgspec.msgpack.Decoder(tuple[CoordinatorInfo, ...])
+_quotas = msgspec.msgpack.Decoder(Quotas)
 _access = msgspec.msgpack.Decoder(AccessPolicy)
 
 
 def encode_command(command: MapCommand) -> bytes:
-    """Encode a log entry. Without `version_floor`, coordinators of protocol version 3 can decode it."""
+    """Encode a log entry. Without `version_floor` and `quotas`, coordinators of protocol version 3 can decode it."""
     fields = msgspec.structs.astuple(command)
-    return encode(fields if command.version_floor is not None else fields[:-1])
+    return encode(fields[:-2] if command.version_floor is None and command.quotas is None else fields)
 
 
 def decode_command(payload: bytes) -> MapCommand:
@@ -179,6 +183,7 @@ class CoordinatorState:
         self.merges: dict[int, MergePlan] = {}
         self.thresholds = SplitMergeThresholds()
         self.access = AccessPolicy()
+        self.quotas = Quotas()
         self.version_floor: int | None = None  # see `first_versions`
 
     @classmethod
@@ -205,6 +210,8 @@ class CoordinatorState:
                     state.coordinators = {info.name: info for info in _group.decode(value)}
                 case b"ca":
                     state.access = _access.decode(value)
+                case b"ck":
+                    state.quotas = _quotas.decode(value)
                 case b"cv":
                     state.version_floor = int.from_bytes(value, "big")
                 case b"ct":
@@ -281,6 +288,7 @@ class CoordinatorState:
             self.merges.pop(done, None)
         self.thresholds = self.thresholds._replace(**command.bounds())
         self.access = command.access or self.access
+        self.quotas = command.quotas or self.quotas
         if command.version_floor is not None:
             self.version_floor = command.version_floor
         return True
@@ -322,6 +330,8 @@ class CoordinatorState:
             changes[_GROUP] = encode(command.coordinators)
         changes.update((prefixed_key(_MERGE, merge.id), encode(merge)) for merge in command.merges)
         changes.update((prefixed_key(_MERGE, number), None) for number in command.finished_merges)
+        if command.quotas is not None:
+            changes[_QUOTAS] = encode(command.quotas)
         if command.access is not None:
             changes[_ACCESS] = encode(command.access)
         if command.version_floor is not None:

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
+from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
 
 Placed = tuple[int, AtomicOperation]  # number of the database, operation
@@ -81,6 +82,12 @@ class Rows(Protocol):
 
     async def flush(self, databases: Sequence[int]) -> None:
         """Delete all keys of these databases, however many they have."""
+
+    async def quotas(self, timeout_s: float) -> Sequence[tuple[Quota, int]]:
+        """The quotas of all tables, each with the bytes of its table."""
+
+    async def set_quotas(self, max_bytes: int | None, when_full: WhenFull | None, label: str) -> None:
+        """Change the quota of each database. None: unchanged."""
 
 
 def version_of(row: StoredRow | None) -> int:

@@ -1,0 +1,133 @@
+"""Quotas on real processes, through each interface."""
+
+import json
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pymongo
+import pytest
+import redis
+
+import zkv
+from tests.cluster.waits import wait_until
+from zkv.cli.main import run
+from zkv.testing import Cluster
+
+pytestmark = pytest.mark.cluster
+VALUE = bytes(1_000)
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster(nodes=1, gateways=1) as running:
+        yield running
+
+
+@pytest.fixture
+def client(cluster: Cluster) -> Iterator[zkv.Client]:
+    with cluster.client(timeout_s=30) as connected:
+        yield connected
+
+
+def until_refused(write: Callable[[int], object], error: type[Exception]) -> Exception:
+    refusals: list[Exception] = []
+    numbers = iter(range(10**6))
+
+    def is_refused() -> bool:
+        try:
+            write(next(numbers))
+        except error as refusal:
+            refusals.append(refusal)
+        return bool(refusals)
+
+    wait_until(is_refused, "a write is refused")
+    return refusals[0]
+
+
+def test_a_full_table_refuses_writes_but_not_deletions(cluster: Cluster, client: zkv.Client, capsys) -> None:
+    client.create_table("full", shards=1)
+    assert run(["table", "set", "full", "--max-bytes", "2kB", "--address", cluster.address]) == 0
+    client.mput(dict.fromkeys("abcd", VALUE), table="full")
+    refusal = until_refused(lambda number: client.put(str(number), "", table="full"), zkv.QuotaExceeded)
+    assert refusal.effect == "none"
+    with pytest.raises(urllib.error.HTTPError) as http:
+        urllib.request.urlopen(urllib.request.Request(f"{cluster.http_url}/v1/tables/full/keys/k", b"v", method="PUT"))
+    with http.value as reply:
+        assert reply.code == 507
+    put, delete = (
+        client.ask(zkv.requests.put("k", "v", table="full")),
+        client.ask(zkv.requests.delete("a", table="full")),
+    )
+    assert delete.result()
+    with pytest.raises(zkv.QuotaExceeded):
+        put.result()
+    assert run(["table", "show", "full", "--json", "--address", cluster.address]) == 0
+    shown = json.loads(capsys.readouterr().out)
+    assert (shown["max_bytes"], shown["when_full"]) == client.quotas()["full"][:2] == (2_000, "refuse")
+    client.set_quota("full", 0)
+    wait_until(lambda: bool(client.put("k", "v", table="full")), "the table accepts writes")
+
+
+def test_locks_leases_and_queues_refuse_a_table_that_evicts(client: zkv.Client) -> None:
+    client.create_table("evicting", "range", delimiter="/")
+    used = client.queue("jobs", table="evicting")
+    used.put(1)
+    client.set_quota("evicting", 10**9, "evict")
+    with client.lease() as lease:
+        for call in (
+            client.lock("l", table="evicting").acquire,
+            lambda: lease.put("k", "v", table="evicting"),
+            lambda: used.put(2),
+            client.queue("jobs", table="evicting").counts,
+        ):
+            with pytest.raises(zkv.NotPossible, match="evicts rows"):
+                call()
+
+
+@pytest.mark.release
+def test_redis_evicts_whole_keys_or_replies_oom(cluster: Cluster, client: zkv.Client) -> None:
+    with redis.Redis.from_url(cluster.redis_url) as cache:
+        cache.config_set("maxmemory", "200k", "maxmemory-policy", "allkeys-lru")
+        for number in range(30):
+            cache.rpush(f"list {number}", *[VALUE] * 20)
+        wait_until(lambda: cache.dbsize() <= 10 and 0 < cache.info("memory")["used_memory"] <= 200_000, "evictions")
+        assert cache.exists("list 29")
+        assert [len(cache.lrange(key, 0, -1)) for key in cache.keys("*")] in ([20] * count for count in range(7, 11))
+        cache.config_set("maxmemory", "1k", "maxmemory-policy", "noeviction")
+        until_refused(lambda number: cache.set(number, 1), redis.exceptions.OutOfMemoryError)
+        assert (cache.lpop("list 29"), cache.expire("list 29", 100), cache.pipeline().watch("absent")) == (
+            VALUE,
+            True,
+            True,
+        )
+        assert cache.delete("list 29") == 1
+        assert client.quotas()["redis-15"] == (1_000, "refuse", 0)
+        cache.config_set("maxmemory", 0)
+
+
+@pytest.mark.release
+def test_documents_can_be_deleted_from_a_full_table(cluster: Cluster, client: zkv.Client) -> None:
+    with pymongo.MongoClient(cluster.mongo_uri) as mongo:
+        people = mongo.shop.people
+        people.insert_many([{"_id": f"old {number}"} for number in range(3)])
+        client.set_quota("documents", 10)
+        refusal = until_refused(lambda number: people.insert_one({"_id": number}), pymongo.errors.OperationFailure)
+        assert refusal.code == 14031
+        assert people.delete_one({"_id": "old 1"}).deleted_count == 1
+        mongo.drop_database("shop")
+        client.set_quota("documents", 0)
+
+
+@pytest.mark.release
+def test_a_backup_has_the_quotas(cluster: Cluster, client: zkv.Client, tmp_path: Path) -> None:
+    client.create_table("saved", shards=1)
+    client.mput(dict.fromkeys("abcd", VALUE), table="saved")
+    client.set_quota("saved", 2_000, "evict-ttl")
+    file = str(tmp_path / "backup")
+    assert run(["backup", file, "--address", cluster.address]) == 0
+    with Cluster(nodes=1) as other, other.client() as restored:
+        assert run(["restore", file, "--address", other.address]) == 0
+        assert restored.quotas()["saved"][:2] == (2_000, "evict-ttl")
+        assert len(list(restored.scan(table="saved"))) == 4

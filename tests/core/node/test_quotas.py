@@ -1,0 +1,191 @@
+"""Quotas on three nodes. The test is their coordinator: it replies to each report with the sum of that report."""
+
+import pytest
+from msgspec import structs
+
+from tests.core.node.test_request_service import ME, results
+from tests.core.node.three_nodes import SHARD, Trio
+from tests.core.shard.atomic_groups import as_part, atomic_group
+from zkv import limits
+from zkv.core.node.conditions import Turn
+from zkv.core.node.quotas.node_quotas import VALID_MS
+from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UseReply, UseReport, WhenFull
+from zkv.core.raft.messages import Entry, EntryKind
+from zkv.core.shard import eviction
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
+from zkv.core.shard.commands import ABOVE_QUOTA, MAJORITY, Delete, Increment, Put, Reason, Rejected
+from zkv.core.shard.key_layout import SPACE_BYTES
+from zkv.core.shard.space_map import scan
+from zkv.core.shard.transactions.records import CommitShard
+from zkv.core.shardmap import known_tables
+from zkv.core.shardmap.known_tables import layout_of
+from zkv.documents.store import keys as document_keys
+from zkv.gateway.http.transactions import REQUESTS_TABLE
+from zkv.gateway.redis import tables as redis_tables
+from zkv.gateway.redis.data import rows as redis_rows
+from zkv.ids import TableId
+
+VALUE = bytes(88)  # with a key of three bytes and the header, a row has 100 bytes
+HOUR_MS = 3_600_000
+
+
+class Limited(Trio):
+    """`is_silent`: the coordinator does not reply. `used`: the last sum."""
+
+    def __init__(self, max_bytes: int, when_full: WhenFull, name: str = "default") -> None:
+        self.name = name
+        super().__init__()
+        self.is_silent, self.used, self._sequence = False, 0, 1
+        self.watch = self._reply
+        self.first = self.leader()
+        for machine in self.machines.values():
+            machine.node.from_coordinator(UseReply(0, Quotas(1, (Quota(name, max_bytes, when_full),))))
+
+    def map(self):
+        whole = super().map()
+        return structs.replace(whole, tables=(structs.replace(whole.tables[0], name=self.name),))
+
+    def _reply(self, name: str, turn: Turn) -> None:
+        for report in [one for one in turn.coordinator if isinstance(one, UseReport) and not self.is_silent]:
+            sums = tuple([TableUse(TableId(1), one.size, one.size * one.can_evict) for one in report.shards])
+            self.used = sums[0].size if sums else self.used
+            self.machines[name].node.from_coordinator(UseReply(report.number, None, sums))
+
+    def batch(self, *operations: AtomicOperation):
+        first, self._sequence = self._sequence, self._sequence + len(operations)
+        return atomic_group(first, SHARD, 1, 5_000, ME, first, 1, MAJORITY, False, operations)
+
+    def write(self, *operations: AtomicOperation):
+        return self.answer(self.first, self.batch(*operations))[0]
+
+    def is_refused(self, *operations: AtomicOperation) -> bool:
+        reply = self.write(*operations)
+        if not isinstance(reply, Rejected):
+            return False
+        assert (reply.reason, reply.effect, reply.detail.startswith(ABOVE_QUOTA)) == (Reason.DISK_FULL, 0, True)
+        return True
+
+    def settled_keys(self) -> list[bytes]:
+        """The keys after some reports. They are the same on all replicas."""
+        self.pass_ms(2_500, 25)
+        machines = [(one.rows, one.node.host.hosted[SHARD].machine) for one in self.machines.values()]
+        found = [[key[SPACE_BYTES:] for key, _ in scan(engine, machine.row_ranges())] for engine, machine in machines]
+        assert found[0] == found[1] == found[2]
+        return found[0]
+
+
+def puts(numbers) -> list[Put]:
+    return [Put(b"%03d" % number, VALUE) for number in numbers]
+
+
+def test_a_full_table_accepts_only_what_adds_no_bytes() -> None:
+    trio = Limited(1_000, WhenFull.REFUSE)
+    assert not trio.is_refused(*puts(range(13)))
+    assert (len(trio.settled_keys()), trio.used) == (13, 1_300)
+    assert trio.is_refused(Put(b"new", b""))
+    assert trio.is_refused(Put(b"000", VALUE + b"x"))
+    assert trio.is_refused(Increment(b"counter", 1))
+    assert trio.is_refused(Delete(b"absent"), Put(b"new", b""))
+    assert trio.is_refused(Delete(b"000"), Delete(b"000"), Put(b"new", bytes(70_000)))
+    assert not trio.is_refused(Put(b"000", VALUE), CheckVersion(b"absent", 0))
+    assert not trio.is_refused(Delete(b"000"), Put(b"moved", VALUE))
+    assert not trio.is_refused(Delete(b"moved"), Delete(b"001"), Delete(b"002"))
+    assert (len(trio.settled_keys()), trio.used) == (10, 1_000)
+    assert not trio.is_refused(Put(b"new", b""))
+
+
+def test_batches_that_delete_a_row_cannot_grow_a_full_table_for_ever() -> None:
+    trio = Limited(100, WhenFull.REFUSE)
+    trio.write(*puts(range(9)))
+    trio.settled_keys()
+    refused = [trio.is_refused(Delete(b"%03d" % number), Put(b"n%d" % number, bytes(30_000))) for number in range(4)]
+    assert refused == [False, False, True, True]
+
+
+@pytest.mark.parametrize("when_full", [WhenFull.REFUSE, WhenFull.EVICT])
+def test_without_a_coordinator_a_refusal_stays_and_eviction_stops(when_full: WhenFull) -> None:
+    trio = Limited(1_000, when_full)
+    trio.write(*puts(range(12)))
+    before = len(trio.settled_keys())
+    trio.is_silent = True
+    trio.pass_ms(2 * VALID_MS, 25)
+    is_refused = trio.is_refused(*puts(range(20, 30)))
+    assert (is_refused, len(trio.settled_keys()) - before) == (
+        (True, 0) if when_full is WhenFull.REFUSE else (False, 10)
+    )
+
+
+def test_rows_are_evicted_by_their_expiry_times_and_then_by_age() -> None:
+    trio = Limited(1_000, WhenFull.EVICT)
+    trio.write(*puts(range(8, 0, -1)), PutWithTtl(b"far", VALUE, 2 * HOUR_MS), PutWithTtl(b"near", VALUE, HOUR_MS))
+    assert trio.settled_keys() == [*[one.key for one in puts(range(1, 9))], b"far"]
+    trio.write(*puts([20, 21, 22, 23]))
+    assert trio.settled_keys() == [one.key for one in puts([1, 2, 3, 4, 5, 6, 20, 21, 22, 23])]
+
+
+def test_samples_reach_the_whole_shard(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "EVICTION_SAMPLE_ROWS", 8)
+    trio = Limited(5_000, WhenFull.EVICT_TTL)
+    trio.write(*puts(range(50)), *[PutWithTtl(key, VALUE, HOUR_MS) for key in (b"0", b"025x", b"z")])
+    assert trio.settled_keys() == [one.key for one in puts(range(50))]
+
+
+def test_a_table_without_rows_to_evict_refuses() -> None:
+    trio = Limited(500, WhenFull.EVICT_TTL)
+    trio.write(*puts(range(6)), PutWithTtl(b"ttl", VALUE, HOUR_MS))
+    assert len(trio.settled_keys()) == 6
+    assert trio.is_refused(Put(b"new", VALUE))
+    assert not trio.is_refused(ExtendTtl(b"003", HOUR_MS))
+    assert b"003" not in trio.settled_keys()
+
+
+def test_an_entry_keeps_rows_that_have_changed_or_are_locked() -> None:
+    trio = Limited(10**9, WhenFull.EVICT_TTL)
+    keys = (b"same", b"written", b"persisted", b"locked")
+    versions = results(trio.write(*[PutWithTtl(key, VALUE, HOUR_MS) for key in keys]))
+    trio.write(PutWithTtl(b"written", VALUE, HOUR_MS), ExtendTtl(b"persisted", 0))
+    part = as_part(trio.batch(CheckVersion(b"locked", versions[3])), commit_shard=CommitShard(TableId(9), b"k", 1, 1))
+    trio.answer(trio.first, part)
+    machine, changes = trio.machines[trio.first].node.host.hosted[SHARD].machine, {}
+    for range_version, deleted in ((2, []), (1, [b"same"])):
+        payload = eviction.encode(eviction.EvictRows(range_version, True, tuple(zip(keys, versions, strict=True))))
+        machine.apply(
+            Entry(machine.applied.term, machine.applied.index + 1, EntryKind.EVICT_ROWS, payload), changes, None
+        )
+        assert [key[SPACE_BYTES:] for key in changes] == deleted
+
+
+def redis_list(key: bytes, generation: bytes, pages: int) -> list[Put]:
+    head = b"l" + bytes(8) + redis_rows._pack((generation, [], None))
+    assert redis_rows.generation_of(head) == generation
+    page_rows = [Put(redis_rows.page_key(key, generation, 0, number), bytes(500)) for number in range(pages)]
+    return [*page_rows, Put(redis_rows.head_key(key), head)]
+
+
+def test_the_pages_of_a_redis_key_go_with_its_head_and_never_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    trio = Limited(8_000, WhenFull.EVICT, "redis-0")
+    old, new = redis_list(b"{a}old", b"11111111", 10), redis_list(b"{a}new", b"22222222", 10)
+    trio.write(*new[:-1])
+    monkeypatch.setattr(limits, "BATCH_OPERATIONS_MAX", 4)
+    trio.write(*old, new[-1])
+    assert trio.settled_keys() == sorted(one.key for one in new)
+
+
+def test_the_known_tables_are_those_of_the_gateways() -> None:
+    names = [redis_tables.table_name(number) for number in range(redis_tables.DATABASES + 1)]
+    assert [name for name in names if not known_tables.is_redis_database(name)] == names[-1:]
+    assert all(
+        map(known_tables.never_evicted, (names[-1], redis_tables.CHANNELS_TABLE, REQUESTS_TABLE, document_keys.TABLE))
+    )
+    redis, head = layout_of(names[0]), redis_rows.head_key(b"p")
+    assert redis.is_bookkeeping(head, redis_rows.encode_marker(5))
+    assert not redis.is_dependent(head)
+    assert not redis.dependents(head, redis_rows.encode_string(b"\x93\xc4\x08" + bytes(20)))
+    for bucket in (*document_keys.bucket_prefixes(b"a" * 16, is_sharded=True), b"a" * 16 + b"/"):
+        kinds = (document_keys.DOCUMENT, document_keys.ENTRY, document_keys.SESSION, document_keys.DESCRIPTION)
+        assert [layout_of("documents").is_bookkeeping(bucket + kind, b"") for kind in kinds] == [
+            False,
+            False,
+            True,
+            True,
+        ]

@@ -1,0 +1,33 @@
+"""Faults in quotas and eviction."""
+
+from tests.mutants.mutant import Edit, Mutant
+
+_QUOTAS = "zkv/core/node/quotas/"
+
+FAULTS = (
+    Mutant(
+        "size of a shard ignores the old row",
+        "53",
+        "a cache is evicted far below its quota",
+        (Edit(_QUOTAS + "shard_size.py", " - row_bytes(key, get(key))", ""),),
+        seeds=5,
+        include=("quota", "quiet"),
+    ),
+    Mutant(
+        "rows without a TTL are always evicted",
+        "53",
+        "a table that evicts only rows with a TTL loses others",
+        (Edit(_QUOTAS + "node_quotas.py", "table.quota.when_full is WhenFull.EVICT_TTL", "False"),),
+        seeds=10,
+        include=("quota", "quiet"),
+    ),
+    Mutant(
+        "eviction ignores locks",
+        "53",
+        "a row vanishes under a prepared transaction",
+        (Edit("zkv/core/shard/eviction.py", " or is_locked(key)", ""),),
+        seeds=0,
+        tests=("tests/core/node/test_quotas.py",),
+        why="the leader skips locked rows too, so the lock must begin between its choice and the entry",
+    ),
+)

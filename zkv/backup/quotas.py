@@ -1,0 +1,26 @@
+"""The quotas in a backup. A restore sets them after the rows, so that none is refused or evicted before."""
+
+from collections.abc import Container, Iterable
+
+import zkv
+from zkv.core.client import admin
+from zkv.core.protocol.quotas import Quota
+from zkv.core.shardmap.known_tables import is_redis_database
+from zkv.errors import Timeout, Unavailable
+
+_TIMEOUT_S = 5.0  # rows can be saved without a coordinator
+
+
+def archived_quotas(client: zkv.Client, tables: Container[str]) -> tuple[Quota, ...] | None:
+    """The quotas of these tables, and of the Redis databases. None: no coordinator replies."""
+    try:
+        found = client.ask(admin.quotas(), timeout_s=_TIMEOUT_S).result().tables
+    except (Timeout, Unavailable):
+        return None
+    return tuple([quota for quota, _ in found if quota.name in tables or is_redis_database(quota.name)])
+
+
+def restore_quotas(client: zkv.Client, quotas: Iterable[Quota], *, with_limits: bool) -> None:
+    """Set the quotas, or first only remove the limits that they replace."""
+    for quota in quotas:
+        client.ask(admin.set_quota([quota.name], quota.max_bytes * with_limits, quota.when_full, quota.label)).result()

@@ -1,0 +1,83 @@
+"""Requests that change quotas. The map shows only whether a table evicts, so that clients need not ask."""
+
+from collections.abc import Callable, Mapping
+
+from msgspec import structs
+
+from zkv import limits
+from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
+from zkv.core.coordinator.admin.table_options import unsupported_reason
+from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol.messages import AdminError, AdminOk
+from zkv.core.protocol.quotas import Quota, SetQuota, WhenFull
+from zkv.core.protocol.versions import QUOTAS_SINCE
+from zkv.core.shard.commands import EFFECT_NONE
+from zkv.core.shardmap.creation_options import with_eviction
+from zkv.core.shardmap.known_tables import is_redis_database, never_evicted
+
+
+class QuotaRequests(PendingRequests[SetQuota]):
+    """Pending changes of quotas. `protocols`: the protocol version of each process, see `stated_protocols`."""
+
+    limit = 100
+    kind = "changes of quotas"
+
+    def __init__(self, state: CoordinatorState) -> None:
+        super().__init__(state)
+        self.protocols: Callable[[], Mapping[str, int]] = dict
+
+    def apply_to(self, changeset: Changeset) -> None:
+        """Follow the oldest request, forget the quotas of dropped tables, and mark the tables that evict."""
+        quotas = {quota.name: quota for quota in self._state.quotas.tables}
+        request = next((pending.request for pending in self._pending.values()), None)
+        if request is not None and self._is_supported() and self._refusal(request) is None:
+            quotas = self._changed(request)
+        tables = changeset.tables()
+        names = {table.name for table in tables} if quotas else set()
+        changeset.put_quotas([one for name, one in quotas.items() if name in names or is_redis_database(name)])
+        for table in tables:
+            evicts = table.name in quotas and quotas[table.name].evicts
+            if evicts != table.evicts:
+                changeset.put_table(structs.replace(table, nonce=with_eviction(table.nonce, evicts=evicts)))
+
+    def _changed(self, request: SetQuota) -> dict[str, Quota]:
+        """All quotas after the request."""
+        quotas = {quota.name: quota for quota in self._state.quotas.tables}
+        for name in request.names:
+            quota = quotas.pop(name, Quota(name))
+            if request.max_bytes is not None:
+                quota = structs.replace(quota, max_bytes=request.max_bytes)
+            if request.when_full is not None:
+                quota = structs.replace(quota, when_full=request.when_full, label=request.label)
+            if quota != Quota(name):
+                quotas[name] = quota
+        return quotas
+
+    def _is_supported(self) -> bool:
+        """Before the first quota, each process must have stated its version. Then one that is down does not matter."""
+        if self._state.quotas.version:
+            return True
+        return self._state.version_floor is not None and all(one >= QUOTAS_SINCE for one in self.protocols().values())
+
+    def _refusal(self, request: SetQuota) -> AdminError | None:
+        for name in request.names:
+            if self._state.map.table(name) is None and not is_redis_database(name):
+                return AdminError(request.id, "NoSuchTable", f"there is no table {name!r}", EFFECT_NONE)
+            if request.when_full not in (None, WhenFull.REFUSE) and (rows := never_evicted(name)):
+                what = f"table {name} has {rows}, which must not be evicted: use `refuse`"
+                return AdminError(request.id, "InvalidRequest", what, EFFECT_NONE)
+        if len(self._changed(request)) > limits.QUOTAS_MAX:
+            return AdminError(request.id, "TooLarge", f"at most {limits.QUOTAS_MAX} tables have a quota", EFFECT_NONE)
+        return None
+
+    def _result(self, pending: PendingRequest[SetQuota], now_ms: int) -> AdminReply | None:
+        request = pending.request
+        if (refusal := self._refusal(request)) is not None:
+            return refusal
+        if set(self._changed(request).values()) == set(self._state.quotas.tables):
+            return AdminOk(request.id, self._state.map.version)
+        if self._is_supported():
+            return None
+        reason = unsupported_reason(self.protocols(), now_ms - pending.since_ms, "a quota", QUOTAS_SINCE)
+        return AdminError(request.id, "NotPossible", reason, EFFECT_NONE) if reason else None

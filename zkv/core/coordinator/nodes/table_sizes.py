@@ -1,0 +1,112 @@
+"""Sums the sizes that leaders report for tables with a quota, and sends the quotas to the nodes.
+
+The sums are running sums: a report costs as much as it has shards. A size counts only for the range that the map shows,
+so no row counts twice during a split, a merge or a change of leader (rule 53).
+"""
+
+from collections import Counter
+from typing import Final, NamedTuple
+
+from zkv.core.coordinator.nodes.liveness import Liveness
+from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.message import Message
+from zkv.core.protocol.quotas import Quota, ShardUse, TableUse, UseReply, UseReport
+from zkv.core.protocol.versions import QUOTAS_SINCE
+from zkv.core.shardmap.messages import MapDelta
+from zkv.ids import ShardId, TableId
+
+RESEND_MS: Final = 500
+
+
+class _Counted(NamedTuple):
+    table: TableId
+    use: ShardUse
+
+
+class TableSizes:
+    """The last reported size of each shard, and the sums of each table."""
+
+    def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
+        self._state = state
+        self._liveness = liveness
+        self._shards: dict[ShardId, _Counted] = {}
+        self._sizes = Counter[TableId]()
+        self._evictable = Counter[TableId]()
+        self._confirmed: dict[bytes, int] = {}  # the version of the quotas at each connection
+        self._limited: set[str] = set()
+        self._sent_version = 0
+        self._send_at_ms = 0
+
+    def clear(self) -> None:
+        """Forget all reports."""
+        for known in (self._shards, self._sizes, self._evictable, self._confirmed):
+            known.clear()
+
+    def record(self, source: bytes, report: UseReport) -> UseReply:
+        """Count a node's shards. Returns the sums of their tables."""
+        quotas, tables = self._state.quotas, dict[TableId, None]()
+        self._confirmed[source] = report.version
+        if report.version != quotas.version:
+            return UseReply(report.number, quotas)
+        for use in report.shards:
+            info = self._state.map.shards.get(use.shard)
+            if info is not None:
+                tables[info.table] = None
+                self._count(use.shard, _Counted(info.table, use) if use.range_version == info.range_version else None)
+        sums = tuple([TableUse(table, self._sizes[table], self._evictable[table]) for table in tables])
+        return UseReply(report.number, None, sums)
+
+    def map_changed(self, delta: MapDelta) -> None:
+        """Forget the sizes of ranges that the map has no more."""
+        for shard in delta.dropped_shards:
+            self._count(shard, None)
+        for info in delta.shards:
+            if info.shard in self._shards and self._shards[info.shard].use.range_version != info.range_version:
+                self._count(info.shard, None)
+        for table in delta.dropped_tables:
+            del self._sizes[table], self._evictable[table]
+
+    def due(self) -> list[tuple[bytes, Message]]:
+        """The quotas for the nodes that have not confirmed them: a new version at once, then after each RESEND_MS."""
+        quotas, now_ms = self._state.quotas, self._liveness.now_ms
+        if not quotas.version or (quotas.version == self._sent_version and now_ms < self._send_at_ms):
+            return []
+        if quotas.version != self._sent_version:
+            self._forget_unlimited()
+        self._sent_version, self._send_at_ms = quotas.version, now_ms + RESEND_MS
+        sources = [one.source for one in self._liveness.connections.values() if one.protocol >= QUOTAS_SINCE]
+        self._confirmed = {source: self._confirmed.get(source, 0) for source in sources}
+        return [(source, UseReply(0, quotas)) for source in sources if self._confirmed[source] != quotas.version]
+
+    def node_registered(self, source: bytes) -> None:
+        """The node may have restarted, without its quotas."""
+        self._confirmed.pop(source, None)
+
+    def quotas(self) -> tuple[tuple[Quota, int], ...]:
+        """Each quota with the bytes of its table; 0 without a limit, because then no node counts them."""
+        tables = [(quota, self._state.map.table(quota.name)) for quota in self._state.quotas.tables]
+        return tuple([(quota, self._sizes[table.table] if table is not None else 0) for quota, table in tables])
+
+    def statistics(self) -> dict[str, dict[str, dict[str, int | str]]]:
+        """The quotas with a limit, for the status of the coordinator."""
+        rows: dict[str, dict[str, int | str]] = {
+            quota.name: {"max_bytes": quota.max_bytes, "when_full": quota.when_full.text, "used_bytes": size}
+            for quota, size in self.quotas()
+            if quota.max_bytes
+        }
+        return {"quotas": rows}
+
+    def _forget_unlimited(self) -> None:
+        """Nodes do not report a table without a limit, so its sizes would be outdated under the next one."""
+        before, self._limited = self._limited, {quota.name for quota in self._state.quotas.tables if quota.max_bytes}
+        for table in filter(None, map(self._state.map.table, before - self._limited)):
+            for info in self._state.map.shards_of(table.table):
+                self._count(info.shard, None)
+
+    def _count(self, shard: ShardId, new: _Counted | None) -> None:
+        for sign, counted in ((-1, self._shards.pop(shard, None)), (1, new)):
+            if counted is not None:
+                self._sizes[counted.table] += sign * counted.use.size
+                self._evictable[counted.table] += sign * counted.use.size * counted.use.can_evict
+        if new is not None:
+            self._shards[shard] = new

@@ -1,0 +1,96 @@
+"""Finds the rows of a shard that are evicted next.
+
+It reads a sample of adjacent rows, and takes the first quarter of them in the order of eviction. The next sample begins
+where this one has ended. So the memory and the work for each evicted row do not grow with the shard.
+"""
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from zkv import limits
+from zkv.core.node.quotas.shard_size import SLICE_ROWS, row_bytes, scan_now
+from zkv.core.shard.key_layout import (
+    FLAGS_AT,
+    HAS_EXPIRY,
+    LARGE_PIECE,
+    ROW_HEADER_BYTES,
+    SPACE_BYTES,
+    TTL_BYTES,
+    VERSION_BYTES,
+    expiry_of,
+)
+from zkv.core.shard.space_map import read_slice
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.known_tables import Layout
+
+_SAMPLE_BYTES: Final = 32 * 1024 * 1024
+_PART: Final = 4
+_AFTER_ALL_TTLS: Final = 2**63
+
+
+class Candidate(NamedTuple):
+    """A row as it was read. The lowest `rank` is evicted first. `key`: its partition key."""
+
+    rank: int
+    key: bytes
+    version: int
+    size: int
+
+
+def value_of(stored: bytes) -> bytes:
+    """The value of a stored row."""
+    return stored[ROW_HEADER_BYTES + (TTL_BYTES if stored[FLAGS_AT] & HAS_EXPIRY else 0) :]
+
+
+class Candidates:
+    """`found`: the candidates of the last sample; the first is at the end. `needs_ttl`: only rows with a TTL are.
+
+    `barren_bytes`: of the samples without a candidate since the last one that had any.
+    """
+
+    def __init__(self, machine: ShardStateMachine, layout: Layout, *, needs_ttl: bool) -> None:
+        self.found: list[Candidate] = []
+        self.barren_bytes = 0
+        self.needs_ttl = needs_ttl
+        self._machine = machine
+        self._layout = layout
+        self._start = machine.descriptor.start
+        self._rows: Iterator[tuple[bytes, bytes]] | None = None
+        self._sample: list[Candidate] = []
+        self._row_count = self._bytes = 0
+
+    def read(self) -> bool:
+        """Read the next rows. Returns whether that has completed a sample."""
+        machine = self._machine
+        if self._rows is None:
+            own, ranges = machine.descriptor, machine.spaces.ranges
+            before = ranges(own.start, self._start) if self._start != own.start else []
+            self._rows = scan_now(machine.rows.engine, [*ranges(self._start, own.end), *before])
+        rows, has_more = read_slice(self._rows, min(SLICE_ROWS, limits.EVICTION_SAMPLE_ROWS))
+        self._add(rows)
+        if has_more and self._row_count < limits.EVICTION_SAMPLE_ROWS and self._bytes < _SAMPLE_BYTES:
+            return False
+        self._start = rows[-1][0][SPACE_BYTES:] if has_more else self._start
+        self._sample.sort()
+        self.found = self._sample[: -(-len(self._sample) // _PART)][::-1]
+        self.barren_bytes = 0 if self.found else self.barren_bytes + self._bytes
+        self.end_sample()
+        return True
+
+    def end_sample(self) -> None:
+        """Drop the sample in progress. Its scan keeps the engine from freeing old data."""
+        self._rows, self._sample, self._row_count, self._bytes = None, [], 0, 0
+
+    def _add(self, rows: list[tuple[bytes, bytes]]) -> None:
+        self._row_count += len(rows)
+        is_dependent, add = self._layout.is_dependent, self._sample.append
+        for engine_key, stored in rows:
+            key, flags, size = engine_key[SPACE_BYTES:], stored[FLAGS_AT], row_bytes(engine_key, stored)
+            self._bytes += size
+            if flags & LARGE_PIECE or is_dependent(key):
+                continue
+            version = int.from_bytes(stored[:VERSION_BYTES], "big")
+            if flags & HAS_EXPIRY:
+                add(Candidate(expiry_of(stored), key, version, size))
+            elif not self.needs_ttl:
+                add(Candidate(_AFTER_ALL_TTLS + version, key, version, size))

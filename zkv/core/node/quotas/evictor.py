@@ -1,0 +1,141 @@
+"""Evicts rows of one led shard until its share of the table's excess is deleted (rule 53).
+
+The dependents of a row, such as the pages of a Redis collection, follow in later entries, and only if that row is gone.
+So no value is half evicted. If the leader fails in between, they are ordinary garbage.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from zkv import limits
+from zkv.core.node.quotas.candidates import Candidates, value_of
+from zkv.core.node.quotas.shard_size import ShardSize, row_bytes
+from zkv.core.shard.eviction import EvictRows
+from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES
+from zkv.core.shard.space_map import read_slice, scan
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.known_tables import Layout
+from zkv.core.shardmap.partitioner import after_prefix
+
+_ENTRY_KEY_BYTES: Final = 256 * 1024
+_ENTRIES_MAX: Final = 4  # that are not applied yet
+_CANDIDATES_MS: Final = 30_000  # older candidates would pass over rows that expire earlier
+_SEARCH_AGAIN_MS: Final = 1_000  # at least, after a search of the whole shard has found nothing
+
+Propose = Callable[[EvictRows], int]  # returns the index of the entry; 0: it cannot be proposed now
+
+
+class Evictor:
+    """`debt`: the bytes to evict. `evicted`: those of all proposed entries. `can_evict` False: no row was found."""
+
+    def __init__(
+        self, machine: ShardStateMachine, size: ShardSize, layout: Layout, propose: Propose, *, needs_ttl: bool
+    ) -> None:
+        self.debt = self.evicted = 0
+        self.can_evict = True
+        self._machine = machine
+        self._size = size
+        self._layout = layout
+        self._propose = propose
+        self._candidates = Candidates(machine, layout, needs_ttl=needs_ttl)
+        self._entries: list[tuple[int, int]] = []  # the index and the bytes of each one that is not applied
+        self._owners: list[tuple[bytes, bytes]] = []  # evicted keys, with the prefixes of their dependents
+        self._found_ms = self._began_ms = self._search_at_ms = self._searched_index = 0
+
+    @property
+    def pending_bytes(self) -> int:
+        """The bytes that proposed entries are going to delete."""
+        return sum([size for index, size in self._entries if index > self._machine.applied.index])
+
+    def owe(self, debt: int) -> None:
+        """Replace the debt."""
+        self.debt = debt
+        if debt <= 0 and self.can_evict:
+            self._candidates.end_sample()
+
+    def step(self, now_ms: int) -> bool:
+        """Read some rows, or propose an entry. Returns False if there is nothing to do now."""
+        self._entries = [one for one in self._entries if one[0] > self._machine.applied.index]
+        if self._owners:
+            return not self._entries and self._evict_dependents()
+        if not self.can_evict:
+            is_changed = self._machine.applied.index != self._searched_index
+            return is_changed and now_ms >= self._search_at_ms and self._search(now_ms)
+        if self.debt <= 0:
+            return False
+        if not self._candidates.found or now_ms - self._found_ms > _CANDIDATES_MS:
+            return self._search(now_ms)
+        return len(self._entries) < _ENTRIES_MAX and self._evict()
+
+    def _search(self, now_ms: int) -> bool:
+        candidates = self._candidates
+        self._began_ms = self._began_ms or now_ms
+        if not candidates.read():
+            return True
+        if candidates.found:
+            self.can_evict, self._found_ms, self._began_ms = True, now_ms, 0
+        elif not candidates.barren_bytes:  # the shard is empty
+            self.can_evict, self.debt, self._began_ms = True, 0, 0
+        elif candidates.barren_bytes >= self._size.size:
+            self._searched_index = self._machine.applied.index
+            self._search_at_ms = now_ms + _SEARCH_AGAIN_MS + 10 * (now_ms - self._began_ms)
+            self.can_evict, self.debt, self._began_ms, candidates.barren_bytes = False, 0, 0, 0
+        return True
+
+    def _evict(self) -> bool:
+        found, is_locked = self._candidates.found, self._machine.transactions.is_locked
+        rows: list[tuple[bytes, int]] = []
+        size = key_bytes = 0
+        while found and size < self.debt and len(rows) < limits.BATCH_OPERATIONS_MAX and key_bytes < _ENTRY_KEY_BYTES:
+            one = found.pop()
+            stored = self._machine.rows.stored({}, one.key)
+            if stored is None or int.from_bytes(stored[:VERSION_BYTES], "big") != one.version or is_locked(one.key):
+                continue
+            rows.append((one.key, one.version))
+            size += one.size + self._add_dependents(one.key, stored)
+            key_bytes += len(one.key)
+        is_proposed = self._add_entry(rows, size, needs_ttl=self._candidates.needs_ttl)
+        if is_proposed:
+            self.debt -= size
+            self.evicted += size
+        return is_proposed
+
+    def _add_dependents(self, key: bytes, stored: bytes) -> int:
+        """Remember the dependents of a row. Returns their bytes, or the whole debt if they are too many to count."""
+        prefix = self._prefix(key, stored)
+        if not prefix:
+            return 0
+        rows, has_more = self._dependents(prefix)
+        self._owners += [(key, prefix)] if rows else []
+        size = sum([row_bytes(*row) for row in rows])
+        return max(size, self.debt) if has_more else size
+
+    def _evict_dependents(self) -> bool:
+        rows: list[tuple[bytes, bytes]] = []
+        has_more = False
+        while self._owners and not has_more and len(rows) < limits.BATCH_OPERATIONS_MAX:
+            key, prefix = self._owners[-1]
+            stored = self._machine.rows.stored({}, key)
+            if stored is None or self._prefix(key, stored) != prefix:
+                some, has_more = self._dependents(prefix, limits.BATCH_OPERATIONS_MAX - len(rows))
+                rows += some
+            if not has_more:
+                self._owners.pop()
+        versions = [(key[SPACE_BYTES:], int.from_bytes(stored[:VERSION_BYTES], "big")) for key, stored in rows]
+        return self._add_entry(versions, sum([row_bytes(*row) for row in rows]), needs_ttl=False)
+
+    def _prefix(self, key: bytes, stored: bytes) -> bytes:
+        return self._layout.dependents(key, value_of(stored))
+
+    def _dependents(
+        self, prefix: bytes, most: int = limits.BATCH_OPERATIONS_MAX
+    ) -> tuple[list[tuple[bytes, bytes]], bool]:
+        machine, own = self._machine, self._machine.descriptor
+        end = min(filter(None, (after_prefix(prefix), own.end)), default=b"")
+        return read_slice(scan(machine.rows.engine, machine.spaces.ranges(max(prefix, own.start), end)), most)
+
+    def _add_entry(self, rows: list[tuple[bytes, int]], size: int, *, needs_ttl: bool) -> bool:
+        index = self._propose(EvictRows(self._machine.descriptor.range_version, needs_ttl, tuple(rows))) if rows else 0
+        if index:
+            self._entries.append((index, size))
+        return bool(index)

@@ -1,0 +1,75 @@
+"""Which writes a table accepts while it is above its quota: those that add no bytes."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from zkv.core.node.quotas.candidates import value_of
+from zkv.core.shard.atomic_batch import (
+    AtomicGroup,
+    AtomicOperation,
+    CheckRange,
+    CheckVersion,
+    ExtendTtl,
+    IncrementWithTtl,
+    PutWithTtl,
+    RaiseVersion,
+    ReleaseLocks,
+)
+from zkv.core.shard.commands import Delete, Increment, Put, PutIf
+from zkv.core.shard.groups import WritingGroup
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.known_tables import Layout
+
+_CREDIT_BYTES: Final = 64 * 1024
+
+
+class FullTable:
+    """Decides for one table at one node.
+
+    A batch that moves a row, such as the claim of a job, can add a few bytes. Without it, a full queue would stay full.
+    Such batches use up a credit, which deletions restore.
+    """
+
+    def __init__(self, layout: Layout) -> None:
+        self._layout = layout
+        self._credit = _CREDIT_BYTES
+
+    def accepts(self, machine: ShardStateMachine, group: WritingGroup) -> bool:
+        """Whether each atomic batch or single operation of the group may be written. Rows are read without the turn."""
+        batches: Sequence[Sequence[AtomicOperation]]
+        if isinstance(group, AtomicGroup):
+            batches = [batch.operations for batch in group.batches]
+        else:
+            batches = [(operation,) for operation in group.operations]
+        credit = self._credit
+        for operations in batches:
+            growth, deletes = self._growth(machine, operations)
+            if growth > (credit if deletes else 0):
+                return False
+            credit = min(credit - growth, _CREDIT_BYTES)
+        self._credit = credit
+        return True
+
+    def _growth(self, machine: ShardStateMachine, operations: Sequence[AtomicOperation]) -> tuple[int, bool]:
+        """The bytes of keys and values that the operations add, and whether they delete a row."""
+        sizes: dict[bytes, int] = {}
+        growth, deletes = 0, False
+        for one in operations:
+            if isinstance(one, CheckVersion | CheckRange | ExtendTtl | RaiseVersion | ReleaseLocks):
+                continue
+            if not isinstance(one, Put | PutIf | PutWithTtl | Delete | Increment | IncrementWithTtl):
+                growth += len(one.key) + len(getattr(one, "value", b""))  # it writes a new row
+                continue
+            key = one.key
+            if key not in sizes:
+                stored = machine.rows.get({}, machine.partition(key))
+                sizes[key] = 0 if stored is None else len(key) + len(value_of(stored))
+            before = sizes[key]
+            if isinstance(one, Delete):
+                sizes[key], deletes = 0, deletes or before > 0
+            elif isinstance(one, Increment | IncrementWithTtl):
+                sizes[key] = before or (0 if self._layout.is_bookkeeping(key, b"") else len(key) + 1)
+            elif not self._layout.is_bookkeeping(key, one.value):
+                sizes[key] = len(key) + len(one.value)
+            growth += sizes[key] - before
+        return growth, deletes

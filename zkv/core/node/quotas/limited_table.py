@@ -1,0 +1,119 @@
+"""A table with a quota, as one node sees it: its led shards, and what the coordinator has last reported of all."""
+
+from typing import Final, NamedTuple
+
+from zkv.core.node.quotas.evictor import Evictor
+from zkv.core.node.quotas.full_table import FullTable
+from zkv.core.node.quotas.shard_size import ShardSize
+from zkv.core.node.refusals import Refusal
+from zkv.core.protocol.quotas import Quota, ShardUse, TableUse
+from zkv.core.shard.commands import ABOVE_QUOTA, Reason
+from zkv.core.shard.groups import WritingGroup
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.known_tables import layout_of
+from zkv.ids import ShardId
+
+_SLOWED_ABOVE: Final = 1.05  # of the quota: writes then wait for evictions
+_SLOWED: Final = Refusal(Reason.OVERLOADED, "the table is written faster than its rows are evicted", 5)
+
+
+class LedShard(NamedTuple):
+    """A shard with one range, in one term of its leader. `evictor` None: the table does not evict."""
+
+    machine: ShardStateMachine
+    range_version: int
+    term: int
+    size: ShardSize
+    evictor: Evictor | None
+
+
+class LimitedTable:
+    """`shards`: the led ones. `is_guarded`: writes need `refusal`."""
+
+    def __init__(self, quota: Quota) -> None:
+        self.quota = quota
+        self.layout = layout_of(quota.name)
+        self.shards: dict[ShardId, LedShard] = {}
+        self._use: TableUse | None = None
+        self._full = FullTable(self.layout)
+        self._reported: dict[ShardId, tuple[LedShard, int, int]] = {}  # its size and its evicted bytes at that time
+        self._written: int | None = None  # bytes since writes are slowed, plus half of those evicted before
+
+    @property
+    def excess(self) -> int:
+        """The bytes above the quota; 0 if they are not known."""
+        return max(self._use.size - self.quota.max_bytes, 0) if self._use is not None else 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether it is above the quota, and evicts nothing."""
+        return self.excess > 0 and not (self.quota.evicts and self._use is not None and self._use.evictable)
+
+    @property
+    def is_guarded(self) -> bool:
+        """See the class."""
+        return self.is_full or self._written is not None
+
+    @property
+    def unreported_bytes(self) -> int:
+        """By how much the shards have changed since the last report."""
+        before = {shard: size for shard, (_, size, _) in self._reported.items()}
+        return sum([abs(_size(led) - before.get(shard, 0)) for shard, led in self._counted().items()])
+
+    def report(self) -> list[ShardUse]:
+        """The counted shards. Rows whose eviction is proposed do not count, or they would be owed twice."""
+        self._reported = {shard: (led, _size(led), _evicted(led)) for shard, led in self._counted().items()}
+        return [
+            ShardUse(shard, led.range_version, size, led.evictor is None or led.evictor.can_evict)
+            for shard, (led, size, _) in self._reported.items()
+        ]
+
+    def on_reply(self, use: TableUse) -> None:
+        """The sums after the last report. Each shard owes a part of the excess, by its size."""
+        self._use, owes = use, False
+        for led, size, evicted in self._reported.values():
+            if led.evictor is not None and led.evictor.can_evict:
+                share = -(-self.excess * size // use.evictable) if use.evictable else 0
+                led.evictor.owe(min(share, size) - (led.evictor.evicted - evicted))
+                owes = owes or share > 0
+        if not owes or use.size <= self.quota.max_bytes * _SLOWED_ABOVE:
+            self._written = None
+        elif self._written is None:
+            self._written = self._evicted_bytes() // 2
+
+    def stop_evicting(self) -> None:
+        """The sums are too old. A refusal stays."""
+        self._written = None
+        for led in self.shards.values():
+            if led.evictor is not None:
+                led.evictor.owe(0)
+
+    def shards_changed(self) -> None:
+        """The count of evicted bytes has begun again."""
+        self._written = None
+
+    def refusal(self, machine: ShardStateMachine, group: WritingGroup, size: int) -> Refusal | None:
+        """Why a write of `size` bytes is not accepted now."""
+        if self._written is not None and self._written < self._evicted_bytes() // 2:
+            self._written += size
+            return None
+        if self._full.accepts(machine, group):
+            return None
+        if not self.is_full:
+            return _SLOWED
+        why = ", and has no row to evict" if self.quota.evicts else ""
+        return Refusal(Reason.DISK_FULL, f"{ABOVE_QUOTA} of {self.quota.max_bytes} bytes{why}: {self.quota.name}")
+
+    def _counted(self) -> dict[ShardId, LedShard]:
+        return {shard: led for shard, led in self.shards.items() if led.size.is_counted}
+
+    def _evicted_bytes(self) -> int:
+        return sum(map(_evicted, self.shards.values()))
+
+
+def _size(led: LedShard) -> int:
+    return max(led.size.size - (led.evictor.pending_bytes if led.evictor is not None else 0), 0)
+
+
+def _evicted(led: LedShard) -> int:
+    return led.evictor.evicted if led.evictor is not None else 0

@@ -1,0 +1,198 @@
+"""The quotas at one node: it reports the sizes of its led shards, and refuses or evicts by the reply (rule 53).
+
+A node keeps quotas only in memory. Without replies, the last refusal stays and eviction stops.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.quotas.evictor import Evictor
+from zkv.core.node.quotas.limited_table import LedShard, LimitedTable
+from zkv.core.node.quotas.shard_size import ChangeMeter, ShardSize
+from zkv.core.node.request_service import RequestService
+from zkv.core.protocol.quotas import Quota, Quotas, UseReply, UseReport, WhenFull
+from zkv.core.protocol.versions import QUOTAS_SINCE
+from zkv.core.raft.messages import EntryKind
+from zkv.core.raft.replica import Role
+from zkv.core.shard.eviction import EvictRows, encode
+from zkv.core.shard.key_layout import KvReader
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.follower import MapFollower
+from zkv.ids import NodeId, TableId
+
+REPORT_MS: Final = 1_000
+FAST_REPORT_MS: Final = 25  # while sizes change quickly
+VALID_MS: Final = 2_000  # of the sums in a reply, since its report
+_FAST_MS: Final = 3_000  # after a large excess: all nodes report equally often, so they evict in proportion
+_PARTS: Final = 64  # a change of the quota divided by this is large
+_STEPS: Final = 8  # of one turn; each takes about a millisecond
+_NEVER_MS: Final = 2**62
+
+Hosted = LocalReplica[ShardStateMachine]
+
+
+class NodeQuotas:
+    """`is_active`: the node must call `run` and `meter.add` in each turn."""
+
+    def __init__(
+        self,
+        host: MultiRaft[ShardStateMachine],
+        rows: KvReader,
+        follower: MapFollower,
+        service: RequestService,
+        protocol_of: Callable[[NodeId], int],
+    ) -> None:
+        self.is_active = False
+        self.tables: dict[TableId, LimitedTable] = {}
+        self.meter = ChangeMeter(rows, ())
+        self._host = host
+        self._rows = rows
+        self._service = service
+        self._follower = follower
+        self._protocol_of = protocol_of
+        self._version = 0
+        self._limits: dict[str, Quota] = {}
+        self._led: deque[tuple[Hosted, LedShard]] = deque()  # the one that works next is first
+        self._has_work = self._awaits_reply = False
+        self._number = 0
+        self._look_at_ms = self._report_at_ms = self._reported_ms = self._valid_until_ms = self._fast_until_ms = 0
+
+    def on_reply(self, reply: UseReply) -> None:
+        """The coordinator has sent new quotas, or the sums after a report."""
+        if reply.quotas is not None:
+            self._adopt(reply.quotas)
+            return
+        if not self._awaits_reply or reply.number != self._number:
+            return
+        self._awaits_reply, self._valid_until_ms = False, self._reported_ms + VALID_MS
+        self.is_active = bool(self._limits)  # only now is it certain that these are the present quotas
+        for use in [use for use in reply.tables if use.table in self.tables]:
+            table = self.tables[use.table]
+            table.on_reply(use)
+            if not table.is_full and table.excess > table.quota.max_bytes // _PARTS:
+                self._fast_until_ms = self._host.now_ms + _FAST_MS
+        self._update_guards()
+
+    def next_ms(self) -> int:
+        """When `run` must be called next."""
+        if not self.is_active:
+            return _NEVER_MS
+        if self._has_work:
+            return self._host.now_ms
+        return self._look_at_ms if self._wants_report() else max(self._look_at_ms, self._report_at_ms)
+
+    def run(self) -> list[UseReport]:
+        """Count and evict some rows. Returns the messages for the coordinator."""
+        now_ms, reports = self._host.now_ms, list[UseReport]()
+        if self._valid_until_ms and now_ms >= self._valid_until_ms:
+            self._valid_until_ms = 0
+            for table in self.tables.values():
+                table.stop_evicting()
+            self._update_guards()
+        if now_ms >= self._look_at_ms:
+            self._look_at_ms = now_ms + FAST_REPORT_MS
+            self._find_led_shards()
+            if now_ms >= self._report_at_ms or self._wants_report():
+                reports.append(self._report(now_ms))
+        self._work(now_ms)
+        return reports
+
+    def _adopt(self, quotas: Quotas) -> None:
+        """The next report confirms the version, also if it is not new."""
+        self._version, self._limits = quotas.version, {one.name: one for one in quotas.tables if one.max_bytes}
+        for table in self.tables.values():
+            table.stop_evicting()
+        self.is_active, self._awaits_reply, self._look_at_ms, self._report_at_ms = True, False, 0, 0
+
+    def _wants_report(self) -> bool:
+        if self._awaits_reply or self._follower.map is None:
+            return False
+        parts = _PARTS * max(len(self._follower.map.nodes), 1)
+        is_changed = any(one.unreported_bytes > one.quota.max_bytes // parts for one in self.tables.values())
+        return is_changed or self._host.now_ms < self._fast_until_ms
+
+    def _report(self, now_ms: int) -> UseReport:
+        self._number += 1
+        self._awaits_reply, self._reported_ms, self._report_at_ms = True, now_ms, now_ms + REPORT_MS
+        shards = tuple([use for table in self.tables.values() for use in table.report()])
+        return UseReport(self._number, self._version, shards)
+
+    def _find_led_shards(self) -> None:
+        known = self._follower.map.tables if self._follower.map is not None else {}
+        by_table: dict[TableId, list[Hosted]] = {}
+        for hosted in self._host.hosted.values():
+            if hosted.machine is not None and hosted.replica.role is Role.LEADER:
+                info = known.get(hosted.machine.descriptor.table)
+                if info is not None and info.name in self._limits:
+                    by_table.setdefault(info.table, []).append(hosted)
+        before = [led for table in self.tables.values() for led in table.shards.values()]
+        self.tables = {
+            table: self._table(table, self._limits[known[table].name], led) for table, led in by_table.items()
+        }
+        led_now = [led for table in self.tables.values() for led in table.shards.values()]
+        if before != led_now:
+            self._led = deque([(self._host.hosted[led.machine.descriptor.shard], led) for led in led_now])
+            self.meter = ChangeMeter(self._rows, [led.size for led in led_now])
+        self._update_guards()
+
+    def _table(self, table_id: TableId, quota: Quota, led: list[Hosted]) -> LimitedTable:
+        table = self.tables.get(table_id) or LimitedTable(quota)
+        same_order, table.quota = table.quota.when_full is quota.when_full, quota
+        before = table.shards if same_order else {}
+        table.shards = {one.shard: self._led_shard(table, one, before.get(one.shard)) for one in led}
+        if table.shards != before:
+            table.shards_changed()
+        return table
+
+    def _led_shard(self, table: LimitedTable, hosted: Hosted, known: LedShard | None) -> LedShard:
+        if known is not None and _is_current(hosted, known):
+            return known
+        machine = hosted.machine
+        assert machine is not None
+        size, needs_ttl = ShardSize(machine), table.quota.when_full is WhenFull.EVICT_TTL
+        propose = partial(self._propose, hosted)
+        evictor = Evictor(machine, size, table.layout, propose, needs_ttl=needs_ttl) if table.quota.evicts else None
+        return LedShard(machine, machine.descriptor.range_version, hosted.replica.term, size, evictor)
+
+    def _update_guards(self) -> None:
+        self._service.guarded_tables = {number: table for number, table in self.tables.items() if table.is_guarded}
+
+    def _work(self, now_ms: int) -> None:
+        """One shard works until it must wait, so few scans are open at a time."""
+        steps = waiting = 0
+        while steps < _STEPS and waiting < len(self._led):
+            hosted, led = self._led[0]
+            is_current = self._host.hosted.get(hosted.shard) is hosted and _is_current(hosted, led)
+            if is_current and not led.size.is_counted:
+                led.size.count()
+                steps += 1
+            elif is_current and led.evictor is not None and self._may_propose(hosted) and led.evictor.step(now_ms):
+                steps += 1
+            else:
+                waiting += 1
+                self._led.rotate(-1)
+        self._has_work = steps == _STEPS
+
+    def _may_propose(self, hosted: Hosted) -> bool:
+        machine = hosted.machine
+        is_frozen = machine is None or machine.merging.state.frozen is not None
+        return hosted.replica.is_current and not is_frozen and not self._service.is_paused(hosted.shard)
+
+    def _propose(self, hosted: Hosted, entry: EvictRows) -> int:
+        """All members must know the entry (rule 16)."""
+        replica = hosted.replica
+        others = [
+            one for one in (*replica.membership.voters, *replica.membership.learners) if one.replica != replica.id
+        ]
+        if any(0 < self._protocol_of(one.node) < QUOTAS_SINCE for one in others):
+            return 0
+        proposed = self._host.activate(hosted).propose(EntryKind.EVICT_ROWS, encode(entry))
+        return proposed.index if proposed is not None else 0
+
+
+def _is_current(hosted: Hosted, led: LedShard) -> bool:
+    is_same = hosted.machine is led.machine and led.machine.descriptor.range_version == led.range_version
+    return is_same and hosted.replica.role is Role.LEADER and hosted.replica.term == led.term

@@ -1,0 +1,59 @@
+"""The exact bytes of a led shard whose table has a quota: one count, and then each change.
+
+Each change costs a read of the old row. Other tables have only the estimates of `RowCounter`.
+"""
+
+from bisect import bisect
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from typing import Final
+
+from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, WriteBatch
+from zkv.core.shard.space_map import read_slice
+from zkv.core.shard.state_machine import ShardStateMachine
+
+SLICE_ROWS: Final = 1_000
+
+
+def row_bytes(engine_key: bytes, stored: bytes | None) -> int:
+    """The bytes of a row in a quota: its partition key, header and value."""
+    return 0 if stored is None else len(engine_key) - SPACE_BYTES + len(stored)
+
+
+def scan_now(engine: KvReader, ranges: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+    """The rows of all these ranges as they are at this call."""
+    return chain.from_iterable([engine.scan(start, end) for start, end in ranges])
+
+
+class ShardSize:
+    """The size of one range of a replica. `size` is complete if `is_counted`."""
+
+    def __init__(self, machine: ShardStateMachine) -> None:
+        self.ranges = machine.row_ranges()
+        self.size = 0
+        self.is_counted = False
+        self._rows = scan_now(machine.rows.engine, self.ranges)
+
+    def count(self) -> None:
+        """Count the next rows."""
+        rows, has_more = read_slice(self._rows, SLICE_ROWS)
+        self.size += sum([row_bytes(key, stored) for key, stored in rows])
+        self.is_counted = not has_more
+
+
+class ChangeMeter:
+    """Adds the changes of each turn to the sizes of their shards."""
+
+    def __init__(self, engine: KvReader, sizes: Iterable[ShardSize]) -> None:
+        self._engine = engine
+        ranges = sorted([(*one, size) for size in sizes for one in size.ranges], key=lambda one: one[0])
+        self._starts = [start for start, _, _ in ranges]
+        self._ranges = ranges
+
+    def add(self, changes: WriteBatch) -> None:
+        """Call it before the engine gets the changes."""
+        starts, ranges, get = self._starts, self._ranges, self._engine.get
+        for key, stored in changes.items() if starts else ():
+            place = bisect(starts, key) - 1
+            if place >= 0 and key < ranges[place][1]:
+                ranges[place][2].size += row_bytes(key, stored) - row_bytes(key, get(key))

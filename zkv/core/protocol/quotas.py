@@ -1,0 +1,110 @@
+"""Quotas: the limit of a table's bytes, and the messages that set it and report the use (rule 53).
+
+Protocol version 4.
+"""
+
+from enum import IntEnum
+from typing import Annotated
+
+from msgspec import Meta
+
+from zkv import limits
+from zkv.core.message import Message
+from zkv.core.shard.commands import Count
+from zkv.core.shardmap.messages import Name
+from zkv.ids import ShardId, TableId
+
+Label = Annotated[str, Meta(max_length=32)]
+
+
+class WhenFull(IntEnum):
+    """What a table does above its quota. The number is the wire format."""
+
+    REFUSE = 0  # writes that add bytes fail
+    EVICT = 1  # rows with a TTL are deleted in the order of their expiry times, then the others, oldest write first
+    EVICT_TTL = 2  # only rows with a TTL are deleted; without any, as REFUSE
+
+    @property
+    def text(self) -> str:
+        """The name that users see."""
+        return self.name.lower().replace("_", "-")
+
+
+class Quota(Message, frozen=True, gc=False):
+    """The quota of the table with this name. `max_bytes` 0: no limit. `label`: a gateway's name for `when_full`."""
+
+    name: Name
+    max_bytes: Count = 0
+    when_full: WhenFull = WhenFull.REFUSE
+    label: Label = ""
+
+    @property
+    def evicts(self) -> bool:
+        """Whether rows can be evicted."""
+        return self.max_bytes > 0 and self.when_full is not WhenFull.REFUSE
+
+
+class Quotas(Message, frozen=True, gc=False):
+    """All quotas, by name. `version`: that of the map command that has set them; 0: there never was one."""
+
+    version: int = 0
+    tables: tuple[Quota, ...] = ()
+
+
+class SetQuota(Message, tag=140, frozen=True, gc=False):
+    """Client to coordinator: change the quota of each of these tables. None: unchanged, with its `label`."""
+
+    id: int
+    names: Annotated[tuple[Name, ...], Meta(min_length=1, max_length=limits.QUOTAS_MAX)]
+    max_bytes: Count | None
+    when_full: WhenFull | None
+    label: Label = ""
+
+
+class QuotaRequest(Message, tag=141, frozen=True, gc=False):
+    """Client to coordinator: request all quotas."""
+
+    id: int
+
+
+class QuotaAnswer(Message, tag=142, frozen=True, gc=False):
+    """Each quota, with the bytes that its table has."""
+
+    id: int
+    tables: tuple[tuple[Quota, int], ...]
+
+
+class ShardUse(Message, frozen=True, gc=False):
+    """The bytes of a shard, by its leader. `can_evict` False: it has found no row to evict."""
+
+    shard: ShardId
+    range_version: int
+    size: int
+    can_evict: bool
+
+
+class UseReport(Message, tag=143, frozen=True, gc=False):
+    """Node to coordinator: the led shards of tables with a limit. `version`: of the quotas that the node has."""
+
+    number: int
+    version: int
+    shards: tuple[ShardUse, ...]
+
+
+class TableUse(Message, frozen=True, gc=False):
+    """The bytes of a table. `evictable`: of its shards that can evict."""
+
+    table: TableId
+    size: int
+    evictable: int
+
+
+class UseReply(Message, tag=144, frozen=True, gc=False):
+    """Coordinator to node: the tables of the report with this `number`; 0: of none.
+
+    `quotas` None: the node has the present version.
+    """
+
+    number: int
+    quotas: Quotas | None
+    tables: tuple[TableUse, ...] = ()

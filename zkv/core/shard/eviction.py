@@ -1,0 +1,41 @@
+"""The log entry that evicts rows from a table above its quota (rule 53). Protocol version 4.
+
+For readers and changefeeds, an evicted row has expired early. The shard clock does not move.
+"""
+
+from collections.abc import Callable, Iterator
+
+import msgspec
+
+from zkv.core.message import Message
+from zkv.core.shard.commands import Count
+from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, VERSION_BYTES
+from zkv.core.shard.row_writes import ReadRow
+
+
+class EvictRows(Message, frozen=True, gc=False):
+    """Log entry: delete each of these rows, by partition key, if it still has this version and is not locked.
+
+    `needs_ttl`: also keep a row that has lost its TTL. The entry has no effect on another range version.
+    """
+
+    range_version: int
+    needs_ttl: bool
+    rows: tuple[tuple[bytes, Count], ...]
+
+
+encode = msgspec.msgpack.Encoder().encode
+_decoder = msgspec.msgpack.Decoder(EvictRows)
+
+
+def evicted_keys(
+    payload: bytes, range_version: int, read: ReadRow, is_locked: Callable[[bytes], bool]
+) -> Iterator[bytes]:
+    """The partition keys of the rows that an EVICT_ROWS entry deletes."""
+    entry = _decoder.decode(payload)
+    for key, version in entry.rows if entry.range_version == range_version else ():
+        stored = read(key)
+        if stored is None or int.from_bytes(stored[:VERSION_BYTES], "big") != version or is_locked(key):
+            continue
+        if stored[FLAGS_AT] & HAS_EXPIRY or not entry.needs_ttl:
+            yield key

@@ -1,0 +1,67 @@
+"""What quotas must know of the tables of the gateways and of documents. Tests compare it with their key layouts."""
+
+import re
+from typing import Final
+
+_REDIS_DATABASE: Final = re.compile(r"redis-(\d|1[0-5])")
+_NEVER_EVICTED: Final = {
+    "documents": "documents and their index entries",
+    "http-requests": "the outcomes of requests with an Idempotency-Key",
+    "redis-16": "Redis's scripts and functions",
+    "redis-channels": "the addresses of gateways",
+}
+_REDIS_KIND_AT: Final = 5  # in a key, after the hash slot
+_REDIS_GENERATION: Final = slice(12, 20)  # in the head row of a collection
+_REDIS_WITH_PAGES: Final = b"\xc4\x08"  # before the generation: 8 bytes in msgpack
+_DOCUMENT_DATA: Final = re.compile(rb"[0-9a-f]{16,17}/[diou]")
+
+
+class Layout:
+    """The rows of a table. In this class, each row stands for itself."""
+
+    def is_dependent(self, key: bytes) -> bool:
+        """Whether the row is a part of another one's value. It is evicted only after that row."""
+        return False
+
+    def dependents(self, key: bytes, value: bytes) -> bytes:
+        """The prefix of the keys of this row's dependents; b"": it has none. No later value has the same prefix."""
+        return b""
+
+    def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
+        """Whether reads or deletions need to write this row, so that a full table accepts it."""
+        return False
+
+
+class _RedisLayout(Layout):
+    def is_dependent(self, key: bytes) -> bool:
+        return key.startswith(b"p", _REDIS_KIND_AT)
+
+    def dependents(self, key: bytes, value: bytes) -> bytes:
+        if value[:1] in b"sw" or not value.startswith(_REDIS_WITH_PAGES, _REDIS_GENERATION.start - 2):
+            return b""
+        return key[:_REDIS_KIND_AT] + b"p" + value[_REDIS_GENERATION]
+
+    def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
+        return key.startswith(b"h", _REDIS_KIND_AT) and len(value) == 9 and value[:1] == b"w"  # of a watched key
+
+
+class _DocumentLayout(Layout):
+    def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
+        return _DOCUMENT_DATA.match(key) is None
+
+
+def layout_of(table: str) -> Layout:
+    """The layout of the table with this name."""
+    if is_redis_database(table):
+        return _RedisLayout()
+    return _DocumentLayout() if table == "documents" else Layout()
+
+
+def is_redis_database(table: str) -> bool:
+    """Whether a gateway creates and drops the table as needed. So its quota does not depend on its existence."""
+    return _REDIS_DATABASE.fullmatch(table) is not None
+
+
+def never_evicted(table: str) -> str:
+    """What the table has that must not be evicted, or ""."""
+    return _NEVER_EVICTED.get(table, "")

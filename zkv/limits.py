@@ -3,9 +3,16 @@
 # Requests. Checked by the client and again by the node.
 KEY_BYTES_MAX = 4 * 1024  # of a key; above this: TooLarge
 VALUE_BYTES_MAX = 1024 * 1024  # of a value; above this: TooLarge
-BATCH_OPERATIONS_MAX = 1_000  # of one transaction, or of one request to a shard
-BATCH_BYTES_MAX = 4 * 1024 * 1024  # of the keys and values of one transaction, or of one request to a shard
-TRANSACTION_SHARDS_MAX = 64  # that one transaction uses
+BATCH_OPERATIONS_MAX = 1_000  # of one batch, and of one transaction on the same key
+BATCH_BYTES_MAX = 4 * 1024 * 1024  # of the keys and values of these operations
+TRANSACTION_OPERATIONS_MAX = 250_000  # reads and writes of one transaction; above this: TooLarge
+TRANSACTION_BYTES_MAX = 64 * 1024 * 1024  # of one transaction, with 24 for each operation; above this: TooLarge
+TRANSACTION_SHARDS_MAX = 4_096  # that one transaction uses; above this: TooLarge
+PART_OPERATIONS_MAX = BATCH_OPERATIONS_MAX  # a transaction with more is sent in parts of this size
+PART_BYTES_MAX = 1024 * 1024  # of one part, unless the operations on one key have more
+PART_MS = 50  # each part extends the time after which the locks of its transaction count as abandoned
+PARTS_MS_MAX = 30_000  # the most time that all parts add
+PREPARED_BYTES_PER_NODE_MAX = 256 * 1024 * 1024  # of prepared writes; above this, further parts get Overloaded
 PREPARED_PER_SHARD_MAX = 4_096  # transactions with locks; above this: Overloaded
 SCAN_PAGE_ROWS_MAX = 1_000  # of one page of a scan; the next page follows
 SCAN_PAGE_BYTES_MAX = 1024 * 1024  # of one page of a scan; a single row may be larger
@@ -47,6 +54,7 @@ FRAME_GROUPS_MAX = 4_096  # of requests to shards in one message
 
 # Sessions: the results that a shard keeps for each client, so that a retry is applied once (rules 12, 13).
 WINDOW_SEQUENCES = 4_096
+PARTS_WINDOW_SEQUENCES = 262_144  # of the sessions of transactions in parts
 # How far the timestamp of a client id may lie ahead of the leader's clock. It bounds how far a session floor can rise.
 CLIENT_ID_AHEAD_MS_MAX = 100 * 365 * 86_400_000
 SESSIONS_PER_SHARD_MAX = 4_096  # clients whose results a shard keeps for their retries
@@ -143,4 +151,5 @@ assert KEY_BYTES_MAX + VALUE_BYTES_MAX < BATCH_BYTES_MAX
 assert FRAME_BYTES_MAX <= SEND_BUFFER_BYTES_PER_CLIENT_MAX, "the largest reply must fit"
 assert 0 < RESUME_CREDIT_CHUNKS <= SNAPSHOT_CREDIT_CHUNKS
 assert REGISTER_MS * 4 < NODE_DOWN_MS
-assert BATCH_OPERATIONS_MAX <= WINDOW_SEQUENCES
+assert PART_OPERATIONS_MAX <= BATCH_OPERATIONS_MAX <= WINDOW_SEQUENCES
+assert TRANSACTION_OPERATIONS_MAX + 2 * TRANSACTION_SHARDS_MAX <= PARTS_WINDOW_SEQUENCES

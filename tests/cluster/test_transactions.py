@@ -166,7 +166,7 @@ WAYS_OUT: dict[str, Callable[[Transaction], object]] = {
     "failed read": lambda txn: txn.get("key", table="missing"),
     "cancel": lambda txn: txn.cancel(),
     "failed condition": lambda txn: txn.check("missing"),
-    "too large": lambda txn: [txn.put(str(number), "") for number in range(1_001)],
+    "too large": lambda txn: [txn.put(str(number), value) for value in [bytes(2**20)] for number in range(65)],
 }
 QUICK_WAYS = ("error of zkv", "cancel", "failed condition")
 

@@ -132,6 +132,9 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
                 assert client.put("rate", "0", ttl_s=600), "it delays no other write"
                 with pytest.raises(zkv.Unavailable, match="has not stated protocol 4"):
                     limited.result()
+                with pytest.raises(zkv.Unavailable, match="has not stated protocol 4") as refused:
+                    client.transact(lambda txn: [txn.put(f"many{one}", "") for one in range(2_000)], timeout_s=1)
+                assert refused.value.effect == "none"
             cluster.upgrade(name)
             if name in running:
                 loads.append(gateway_load(cluster, name, stack))

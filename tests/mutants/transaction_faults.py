@@ -6,6 +6,7 @@ _RARE = "few seeds have such a fault at that moment"
 _APPLY = "zkv/core/shard/atomic_apply.py"
 _LOCKS = "zkv/core/shard/transactions/locks.py"
 _SHARD_TESTS = ("tests/core/shard/test_transactions.py",)
+_PART_TESTS = ("tests/core/client/test_large_commits.py",)
 _SCENARIOS = ("tests/scenarios/test_scenarios.py",)
 
 FAULTS = (
@@ -13,7 +14,7 @@ FAULTS = (
         "transactions ignore locks",
         "26",
         "two transactions change what the other one relies on",
-        (Edit(_APPLY, "        if holders and", "        if not operations and"),),
+        (Edit(_APPLY, "        if holders:\n", "        if holders and not holders:\n"),),
         seeds=5,
         include=("transactions",),
     ),
@@ -90,7 +91,7 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/shard/transactions/locks.py",
-                "CommitRecord(record.key, tuple(left))",
+                "CommitRecord(record.key, remaining(record.participants, some))",
                 "CommitRecord(record.key, ())",
             ),
         ),
@@ -140,6 +141,47 @@ FAULTS = (
         ),
         seeds=0,
         tests=("tests/core/node/test_read_views.py",),
+        why=_RARE,
+    ),
+    Mutant(
+        "an entry ends several parts and applies one",
+        "54",
+        "a large transaction takes effect in part",
+        (Edit(_LOCKS, "[: 1 if is_committed else _DROPPED_PARTS]", "[:_DROPPED_PARTS]"),),
+        seeds=5,
+        include=("quiet", "transactions", "parts"),
+    ),
+    Mutant(
+        "a later outcome replaces the first one",
+        "54",
+        "a shard applies some parts and drops the others",
+        (Edit(_LOCKS, "        is_committed = self.decided.get(transaction, is_committed)\n", ""),),
+        seeds=0,
+        tests=("tests/core/shard/test_parts.py",),
+        why="it needs the drop of a table amid the parts",
+    ),
+    Mutant(
+        "a release is reported before the last part",
+        "30, 54",
+        "a snapshot lacks the parts that are not applied yet",
+        (
+            Edit(
+                "zkv/core/node/transactions/resolutions.py",
+                "if notice.transaction in hosted.machine.transactions.prepared:",
+                "if False:",
+            ),
+        ),
+        seeds=0,
+        tests=_PART_TESTS,
+        why=_RARE,
+    ),
+    Mutant(
+        "a changefeed begins amid the parts",
+        "54",
+        "a change stream reports an update as an insert",
+        (Edit(_LOCKS, "return any(self.decided.values())", "return any(self.decided.values()) and False"),),
+        seeds=0,
+        tests=_PART_TESTS,
         why=_RARE,
     ),
 )

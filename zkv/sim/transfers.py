@@ -1,13 +1,15 @@
 """Simulated transfers between accounts, by transactions over several shards and tables (rules 26 to 33).
 
 All accounts begin without a row, which counts as 0, so the balances always add up to 0. Each transfer also writes one
-marker row in each table. So the end of a run shows whether a transfer took effect in part. Some transactions prepare in
-one shard and never commit, as if their client had ended. Consistent snapshots must show whole transfers (rule 35).
+marker row in each table, or several if parts are tiny. So the end of a run shows whether a transfer took effect in
+part. Some transactions prepare in one shard and never commit, as if their client had ended. Consistent snapshots must
+show whole transfers (rule 35).
 """
 
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from zkv import limits
 from zkv.core.client import operations as op
 from zkv.core.client.operations import Receipt
 from zkv.core.client.request import WRITE, AtomicRequest
@@ -150,16 +152,18 @@ class Transfers:
 
     def _transfer(self, rows: dict[Account, Receipt[bytes | None]], deadline_ms: int) -> None:
         marker = MARKERS + f"{self._client.name}.{len(self.effects)}".encode()
+        has_parts = limits.PART_OPERATIONS_MAX < limits.BATCH_OPERATIONS_MAX
+        markers = [b"%b.%d" % (marker, one) for one in range(self._rng.randrange(1, 7))] if has_parts else [marker]
         amount = self._rng.randrange(1, 100)
-        writes: Operations = [(table, Put(marker, b"")) for table in _TABLES]
+        writes: Operations = [(table, Put(one, b"")) for table in _TABLES for one in markers]
         for place, ((table, key), row) in enumerate(rows.items()):
             change = -amount * (len(rows) - 1) if place == 0 else amount
             writes.append((table, Put(key, b"%d" % (_balance(row) + change))))
-        self.effects[marker] = "unknown"
+        self.effects |= dict.fromkeys(markers, "unknown")
 
         def on_result(result: object) -> None:
             self._open -= 1
-            self.effects[marker] = result.effect if isinstance(result, ZkvError) else "done"
+            self.effects |= dict.fromkeys(markers, result.effect if isinstance(result, ZkvError) else "done")
 
         self._client.send_admin(commit_request(_checks(rows), writes), deadline_ms, on_result)
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import get_args
 
 import pytest
+from msgspec import structs
 
 from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.access.rules import ALL_TABLES, AccessPolicy, AccessRules, Grant, Right, Role, User
@@ -18,7 +19,7 @@ from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
-from zkv.core.shard.atomic_batch import CheckVersion
+from zkv.core.shard.atomic_batch import CheckVersion, PartGroup
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
@@ -93,6 +94,7 @@ GROUP_REQUESTS: list[tuple[Group, set[str]]] = [
     (WriteGroup(*BATCH, (Put(b"k", b"v"),)), WRITERS),
     (atomic_group(*BATCH, (Put(b"k", b"v"),)), WRITERS),
     (atomic_group(*BATCH, (CheckVersion(b"k", 1),)), READERS),
+    (PartGroup(*structs.astuple(atomic_group(*BATCH, (Put(b"k", b"v"),))), 2), WRITERS),
     (ReadGroup(*GROUP, False, (b"k",)), READERS),
     (GetWithTtl(*GROUP, False, (b"k",)), READERS),
     (ScanGroup(*GROUP, False, b"", b"", b"", 1, False), READERS),

@@ -9,7 +9,7 @@ from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
-from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, TRANSACTIONS_SINCE
+from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, PARTS_SINCE, TRANSACTIONS_SINCE
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import InvalidRequest
@@ -195,6 +195,14 @@ class CounterRequest(AtomicRequest[T_co]):
 
     __slots__ = ()
     protocol: ClassVar[int] = INCREMENT_TTL_SINCE
+
+
+class PartRequest(AtomicRequest[T_co]):
+    """A part of a large transaction, or the release of its locks. `part_count`: see PartGroup."""
+
+    __slots__ = ("part_count",)
+    protocol: ClassVar[int] = PARTS_SINCE
+    part_count: int
 
 
 class CommitRequest(Request[T_co]):

@@ -26,12 +26,13 @@ class SequenceRange:
 
 
 class ClientSession:
-    """One client id and its numbers. Invariant: lowest <= every unanswered number < lowest + WINDOW_SEQUENCES."""
+    """One client id and its numbers. Invariant: lowest <= every unanswered number < lowest + window."""
 
-    __slots__ = ("_next", "_ranges", "client")
+    __slots__ = ("_next", "_ranges", "_window", "client")
 
-    def __init__(self, client: ClientId) -> None:
+    def __init__(self, client: ClientId, window: int = 0) -> None:
         self.client = client
+        self._window = window  # 0: WINDOW_SEQUENCES
         self._next = 1
         self._ranges: deque[SequenceRange] = deque()
 
@@ -45,7 +46,7 @@ class ClientSession:
 
     def room(self) -> int:
         """How many numbers can be allotted now."""
-        return self.lowest + limits.WINDOW_SEQUENCES - self._next
+        return self.lowest + (self._window or limits.WINDOW_SEQUENCES) - self._next
 
     @property
     def is_blocked(self) -> bool:
@@ -82,6 +83,7 @@ class ClientSessions:
         self._rng = rng
         self._wall_offset_ms = wall_ms - now_ms  # timestamps count from 1970, `now_ms` does not
         self.current = ClientSession(client_id(wall_ms, rng))
+        self._of_parts: ClientSession | None = None
 
     def open(self, now_ms: int) -> ClientSession:
         """The session for new numbers. A blocked session is replaced, so that one stuck write delays no others."""
@@ -89,7 +91,18 @@ class ClientSessions:
             self.renew(self.current, self.current.client, now_ms)
         return self.current
 
+    def for_parts(self, count: int, now_ms: int) -> ClientSession:
+        """A session with room for a large transaction. It is not the current one, so other writes need not wait."""
+        if self._of_parts is None or self._of_parts.room() < count:
+            self._of_parts = ClientSession(self._id_above(self.current.client, now_ms), limits.PARTS_WINDOW_SEQUENCES)
+        return self._of_parts
+
     def renew(self, expired: ClientSession, floor: bytes, now_ms: int) -> None:
         """A shard has evicted this session. New numbers come from a session created after the shard's floor."""
         if expired is self.current:
-            self.current = ClientSession(client_id(timestamp_above(floor, self._wall_offset_ms + now_ms), self._rng))
+            self.current = ClientSession(self._id_above(floor, now_ms))
+        elif expired is self._of_parts:
+            self._of_parts = ClientSession(self._id_above(floor, now_ms), limits.PARTS_WINDOW_SEQUENCES)
+
+    def _id_above(self, floor: bytes, now_ms: int) -> ClientId:
+        return client_id(timestamp_above(floor, self._wall_offset_ms + now_ms), self._rng)

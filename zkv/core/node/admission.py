@@ -1,9 +1,10 @@
 """Checks of write groups before a leader accepts them: their size, write level, need for disk space, and support."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from zkv import limits
-from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, TRANSACTIONS_SINCE, not_stated
+from zkv.core.multiraft.multiraft import LocalReplica
+from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, PARTS_SINCE, TRANSACTIONS_SINCE, not_stated
 from zkv.core.shard.atomic_apply import atomic_group_bytes, write_bytes
 from zkv.core.shard.atomic_batch import (
     Append,
@@ -12,6 +13,7 @@ from zkv.core.shard.atomic_batch import (
     CheckVersion,
     ExtendTtl,
     IncrementWithTtl,
+    PartGroup,
     PutWithTtl,
     ReleaseLocks,
 )
@@ -29,7 +31,7 @@ def group_bytes(machine: ShardStateMachine, group: WritingGroup) -> int:
     """Size of the keys and values in bytes, or -1 if a key is outside the shard's range."""
     if type(group) is WriteGroup:
         return write_bytes(group.operations, machine.descriptor, machine.partition)
-    assert type(group) is AtomicGroup
+    assert isinstance(group, AtomicGroup)
     return atomic_group_bytes(group, machine.descriptor, machine.partition)
 
 
@@ -73,6 +75,21 @@ def old_records_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
     return ""
 
 
+def locks_reject_reason(
+    group: AtomicGroup, machine: ShardStateMachine, hosted: Iterable[LocalReplica[ShardStateMachine]]
+) -> str:
+    """Why the shard or its node has no room for the locks of the group, or "" (rule 17)."""
+    if not group.prepares:
+        return ""
+    if len(machine.transactions.prepared) >= limits.PREPARED_PER_SHARD_MAX:
+        return "too many transactions have locks in the shard"
+    if type(group) is PartGroup:
+        size = sum([one.machine.transactions.size for one in hosted if one.machine is not None])
+        if size >= limits.PREPARED_BYTES_PER_NODE_MAX:
+            return f"the node has {size} bytes of prepared writes; the maximum is {limits.PREPARED_BYTES_PER_NODE_MAX}"
+    return ""
+
+
 def unsupported_reason(group: Group, descriptor: ShardDescriptor, me: NodeId, protocol_of: ProtocolOf) -> str:
     """Which member of the shard does not know groups of this kind, or "" if all do (rule 16)."""
     if not isinstance(group, AtomicGroup | ReadChanges):
@@ -86,5 +103,7 @@ def unsupported_reason(group: Group, descriptor: ShardDescriptor, me: NodeId, pr
 
 def protocol_needed(group: Group) -> int:
     """The first protocol that knows a group of transactions, expiry, waiting or changefeeds."""
+    if type(group) is PartGroup:
+        return PARTS_SINCE
     is_newer = isinstance(group, AtomicGroup) and IncrementWithTtl in map(type, group.operations)
     return INCREMENT_TTL_SINCE if is_newer else TRANSACTIONS_SINCE

@@ -12,6 +12,7 @@ from zkv.core.node import refusals
 from zkv.core.node.admission import (
     group_bytes,
     level_reject_reason,
+    locks_reject_reason,
     needs_no_space,
     old_records_reason,
     protocol_needed,
@@ -157,8 +158,8 @@ class RequestService:
             self.refuse(group, route, Reason.UNAVAILABLE, unsupported, retry_ms=_UNSUPPORTED_RETRY_MS)
         elif isinstance(group, ReadChanges):
             self.reads.accept(hosted, group, route)
-        elif group.prepares and len(machine.transactions.prepared) >= limits.PREPARED_PER_SHARD_MAX:
-            self.refuse(group, route, Reason.OVERLOADED, "too many transactions have locks in the shard", retry_ms=50)
+        elif reason := locks_reject_reason(group, machine, self._host.hosted.values()):
+            self.refuse(group, route, Reason.OVERLOADED, reason, retry_ms=50)
         elif reason := ttl_reject_reason(group):
             self.refuse(group, route, Reason.BAD_REQUEST, reason)
         elif reason := old_records_reason(group, machine):

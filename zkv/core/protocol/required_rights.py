@@ -18,7 +18,7 @@ from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota, UseReport
-from zkv.core.shard.atomic_batch import AtomicGroup, keys_written
+from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
@@ -83,6 +83,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
 GROUPS: Final[Mapping[type[Message], Right]] = {
     WriteGroup: Right.WRITE,
     AtomicGroup: Right.WRITE,  # READ if it has only conditions
+    PartGroup: Right.WRITE,  # likewise
     ReadGroup: Right.READ,
     GetWithTtl: Right.READ,
     ScanGroup: Right.READ,

@@ -24,6 +24,7 @@ VERSION_FLOOR_SINCE: Final = 4  # first version in which a table continues the v
 DROP_BY_ID_SINCE: Final = 4  # first version whose coordinators drop a table by its id
 INCREMENT_TTL_SINCE: Final = 4  # first version with an increment that gives a new counter a TTL
 EXPIRY_IN_ROWS_SINCE: Final = 4  # first version with expiry times in rows, and Expire entries
+PARTS_SINCE: Final = 4  # first version with transactions that have several parts for each shard
 APART_MAX: Final = 1
 
 
@@ -34,7 +35,7 @@ def is_compatible(protocol: int) -> bool:
 
 def not_stated(node: str, needed: int) -> str:
     """Return why a request waits for the upgrade of a node."""
-    feature = "an increment with a TTL needs" if needed == INCREMENT_TTL_SINCE else "transactions need"
+    feature = "transactions need" if needed == TRANSACTIONS_SINCE else "this request needs"
     return f"{node} has not stated protocol {needed}, which {feature}"
 
 

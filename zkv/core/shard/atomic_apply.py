@@ -38,7 +38,7 @@ from zkv.core.shard.key_layout import VERSION_BYTES, WriteBatch, pack_row
 from zkv.core.shard.row_writes import ReadRow, WriteOutcome
 from zkv.core.shard.shard_rows import KEEP_TTL, SAME_ROW, RowChange, ShardRows
 from zkv.core.shard.transactions.locks import TransactionTable
-from zkv.core.shard.transactions.records import CommitShard, PreparedWrites, TransactionId
+from zkv.core.shard.transactions.records import CommitShard, PreparedWrites, TransactionId, prepared_key
 
 SingleWrite = Operation | Append | RaiseVersion
 
@@ -91,35 +91,39 @@ class AtomicApplier:
         self._expirations = expirations
         self._deletions = deletions
 
-    def apply(self, client: bytes, batch: AtomicBatch, turn: WriteBatch) -> tuple[list[Result], list[RowChange]]:
+    def apply(
+        self, client: bytes, batch: AtomicBatch, turn: WriteBatch, part_count: int
+    ) -> tuple[list[Result], list[RowChange]]:
         """The results, and the changes that the caller must make. If one operation fails, the others have NOT_APPLIED.
 
         A part of a transaction fails at once if it meets a lock. So no transaction with locks waits for another.
+        `part_count`: see PartGroup; 0: the transaction is not large.
         """
         transactions, operations, commit = self._transactions, batch.operations, batch.commit_shard
         transaction = batch.transaction(client)
-        holders = transactions.holders(operations) if transactions.prepared else None
-        if holders and holders != {transaction}:
+        holders = transactions.holders(operations, transaction) if transactions.prepared else None
+        if holders:
             return [_LOCKED] * len(operations), []
+        record_key = b"" if commit is None else prepared_key(transaction, batch.first, part_count)
         if commit is not None and has_only_puts(operations):
-            self._prepare(turn, transaction, self._prepared_puts(commit, cast(tuple[Put, ...], operations)))
+            self._prepare(turn, record_key, self._prepared_puts(commit, cast(tuple[Put, ...], operations)))
             return [0] * len(operations), []
         overlay = Overlay(self._rows, turn)
         results = self._apply_all(operations, overlay)
         if type(results[0]) is Failed:  # then all are
             return results, []
         if commit is not None:
-            self._prepare(turn, transaction, self._prepared(batch, commit, overlay))
-            return [0 if type(result) is int else _without_version(result) for result in results], []
+            self._prepare(turn, record_key, self._prepared(batch, commit, overlay))
+            return [0 if part_count or type(result) is int else _without_version(result) for result in results], []
         if type(operations[0]) is ReleaseLocks:
-            transactions.take(TransactionId(client, operations[0].sequence))
+            transactions.abort(TransactionId(client, operations[0].sequence))
         if batch.participants:
             transactions.commit(transaction, min(map(self._first_key, operations)), batch.participants)
         return results, overlay.changes
 
-    def _prepare(self, turn: WriteBatch, transaction: TransactionId, held: PreparedWrites) -> None:
+    def _prepare(self, turn: WriteBatch, record_key: bytes, held: PreparedWrites) -> None:
         self._deletions.before_locks(turn, held)
-        self._transactions.prepare(transaction, held)
+        self._transactions.prepare(record_key, held)
 
     def _prepared_puts(self, commit: CommitShard, puts: tuple[Put, ...]) -> PreparedWrites:
         """As `_prepared`. Puts cannot fail, so they need not be tried first."""

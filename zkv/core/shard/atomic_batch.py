@@ -187,6 +187,16 @@ class AtomicGroup(Message, tag=4, frozen=True, gc=False):
         return tuple(chain.from_iterable([batch.operations for batch in self.batches]))
 
 
+class PartGroup(AtomicGroup, tag=20, frozen=True, gc=False):
+    """A part of a large transaction, or the release of its locks. `part_count`: the parts of the whole transaction.
+
+    A shard can get several parts, and keeps a record for each. All results of a prepared part are 0. The numbers stay
+    within PARTS_WINDOW_SEQUENCES.
+    """
+
+    part_count: Annotated[int, Meta(ge=1, le=limits.PARTS_WINDOW_SEQUENCES)]
+
+
 def appended_key(prefix: bytes, version: int) -> bytes:
     """The key of an appended row. Versions only rise (rule 15), so the keys of a prefix are in the order of writing."""
     return prefix + version.to_bytes(VERSION_BYTES, "big")

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from zkv.core.shard.atomic_batch import AtomicGroup, head_bytes
+from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, head_bytes
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.commands import (
     GROUP_BYTES,
@@ -19,7 +19,7 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, SnapshotReply
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
-WritingGroup = WriteGroup | AtomicGroup  # stands in a BATCH entry of the log
+WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
 ReadingGroup = ReadGroup | GetWithTtl | ScanGroup | WaitForChange | ReadChanges
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites  # for the leader of the shard
 Group = LeaderGroup | PinnedGroup
@@ -29,7 +29,7 @@ GroupReply = Written | Values | Page | Changed | Changes | SnapshotReply | Rejec
 def entry_bytes(group: WritingGroup) -> int:
     """Upper bound on the size of the group in a log entry, beside its keys and values."""
     size = GROUP_BYTES + OPERATION_BYTES * group.count
-    if type(group) is AtomicGroup:
+    if isinstance(group, AtomicGroup):
         size += sum([head_bytes(batch.commit_shard, batch.participants) for batch in group.batches])
     return size
 
@@ -38,5 +38,5 @@ def sequences_of(group: WritingGroup) -> Iterable[int]:
     """The sequence numbers of the operations, in order."""
     if type(group) is WriteGroup:
         return range(group.first, group.last + 1)
-    assert type(group) is AtomicGroup
+    assert isinstance(group, AtomicGroup)
     return [batch.first + place for batch in group.batches for place in range(len(batch.operations))]

@@ -15,7 +15,7 @@ from zkv.core.raft.messages import Entry, EntryKind, Membership
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records, split
 from zkv.core.shard.atomic_apply import NOT_APPLIED, AtomicApplier, SingleWrite
-from zkv.core.shard.atomic_batch import Append, AtomicGroup, RaiseVersion, appended_key, has_only_puts
+from zkv.core.shard.atomic_batch import Append, AtomicGroup, PartGroup, RaiseVersion, appended_key, has_only_puts
 from zkv.core.shard.changefeed.history import ChangeHistory
 from zkv.core.shard.changefeed.records import decode_set_retention
 from zkv.core.shard.commands import (
@@ -315,15 +315,14 @@ class ShardStateMachine:
             return
         entry = decode_resolve(payload)
         for transaction, is_committed in entry.outcomes:
-            held = self.transactions.take(transaction)
-            if held is not None and is_committed:
+            held = self.transactions.end_next(transaction, is_committed)
+            if held is not None:
                 self._apply_prepared(held, changes)
         for transaction in entry.aborted:
             if abort_undecided(self.transactions, self.sessions, transaction):
                 client = ClientId(transaction.client)
                 self._changed_sessions[client] = self.sessions.get(client)
-        for transaction, participant in entry.released:
-            self.transactions.release(transaction, participant)
+        self.transactions.release(entry.released)
 
     def _apply_prepared(self, held: PreparedWrites, changes: WriteBatch) -> None:
         ttls, last = dict(held.ttls), self.counter + len(held.writes)
@@ -361,11 +360,12 @@ class ShardStateMachine:
         # rejected groups too: the sessions must be the same on every replica, even after a restart
         self._changed_sessions[client] = session
         first, lowest = group.first, group.lowest
-        if first < session.lowest or group.last >= lowest + limits.WINDOW_SEQUENCES:
+        window = limits.PARTS_WINDOW_SEQUENCES if type(group) is PartGroup else limits.WINDOW_SEQUENCES
+        if first < session.lowest or group.last >= lowest + window:
             effect = EFFECT_UNKNOWN if group.retry else EFFECT_NONE
             return Rejected(group.id, Reason.WINDOW, effect, "the sequence numbers are outside the client's window")
         session.drop_below(lowest)
-        if type(group) is AtomicGroup:
+        if isinstance(group, AtomicGroup):
             return self._apply_atomic(group, session, changes)
         assert type(group) is WriteGroup
         if first > session.highest:
@@ -375,22 +375,25 @@ class ShardStateMachine:
         return self._apply_retry(group, session, changes)
 
     def _apply_atomic(self, group: AtomicGroup, session: Session, changes: WriteBatch) -> list[Result]:
-        """Apply each atomic batch once. Either all of its results are stored, or none."""
+        """Apply each atomic batch once. Its results are stored together; of a prepared part, only the first one."""
         results: list[Result] = []
+        part_count = group.part_count if type(group) is PartGroup else 0
         for batch in group.batches:
             first, operations = batch.first, batch.operations
             known = session.results(first, len(operations))
-            if known:  # of an aborted transaction, only the first result is stored
-                results += [known.get(first + place, NOT_APPLIED) for place in range(len(operations))]
+            if known:  # of an aborted transaction too, only the first result is stored
+                other = 0 if part_count and known.get(first) == 0 else NOT_APPLIED
+                results += [known.get(first + place, other) for place in range(len(operations))]
                 continue
             if not self.is_guarded and not batch.is_part and has_only_puts(operations):
                 found = self._apply_all(cast(tuple[Put, ...], operations), changes)
             else:
-                found, written = self.atomic.apply(group.client, batch, changes)
+                found, written = self.atomic.apply(group.client, batch, changes, part_count)
                 for change in written:
                     self.rows.change(changes, *change, last=self.counter)
                 self._update_guard()
-            session.store(first, tuple(found))
+            is_prepared_part = part_count and batch.commit_shard is not None and found[0] == 0
+            session.store(first, (0,) if is_prepared_part else tuple(found))
             results += found
         return results
 

@@ -71,7 +71,7 @@ def _open_transactions(nodes: Iterable[SimNode]) -> list[str]:
         f"shard {hosted.shard}: {process.name} still has transactions"
         for process in nodes
         for hosted in process.node.host.hosted.values()
-        if hosted.machine is not None and (hosted.machine.transactions.prepared or hosted.machine.transactions.commits)
+        if hosted.machine is not None and not hosted.machine.transactions.is_empty
     ]
 
 

@@ -7,12 +7,12 @@ from typing import Final
 
 from zkv.loads.kinds import LOADS
 from zkv.sim.environment.world import SECOND
-from zkv.sim.faults.swarm import CONDITIONS, TIMED_FAULTS, Swarm
+from zkv.sim.faults.swarm import CONDITIONS, TIMED_FAULTS, Swarm, draw_parts
 
 GATEWAY_FAULTS: Final = ("kill gateway", "pause gateway", "stop gateway")
 _CLIENT_LOADS: Final = tuple(name for name in LOADS if name != "resharding")
 _CALM_SHARE: Final = 0.5  # of the seeds have no faults of nodes or links, so that more commands succeed
-_CONDITIONS: Final = ("squeeze", "loss", "doubles", "reorder", "doze")
+_CONDITIONS: Final = ("squeeze", "loss", "doubles", "reorder", "doze", "parts")
 # The other conditions are loads of the native client. Fast clocks let rows expire early, which no gateway can prevent.
 _UNUSED: Final = ("clock jump", "clock leap", "creation", *(kind for kind in CONDITIONS if kind not in _CONDITIONS))
 
@@ -84,6 +84,7 @@ def with_gateways(
     sizes = rng("gateway limits")
     limits = {name: sizes.choice(values) for name, values in _ALWAYS.items()}
     limits |= {name: sizes.choice(values) for name, values in _SOMETIMES.items() if sizes.random() < 0.5}
+    limits |= draw_parts(rng, kinds)
     return replace(
         swarm,
         kinds=kinds,

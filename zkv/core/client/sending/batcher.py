@@ -10,7 +10,7 @@ from zkv import limits
 from zkv.core.client.attempts import Attempt, SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.endpoints import Endpoint, RequestTarget
-from zkv.core.client.request import ANY_REPLICA, READ, SCAN, WAIT, WATCH, WITH_TTL, WRITE, AtomicRequest
+from zkv.core.client.request import ANY_REPLICA, READ, SCAN, WAIT, WATCH, WITH_TTL, WRITE, AtomicRequest, PartRequest
 from zkv.core.client.retry_policy import WAIT_ATTEMPT_MS, attempt_ms
 from zkv.core.client.scan import ScanWindow, bounds, rows_asked
 from zkv.core.client.sending.frame_gate import FrameGate
@@ -18,7 +18,7 @@ from zkv.core.client.sending.shard_queue import LARGE_BYTES, ShardQueue, items_o
 from zkv.core.client.state import ClientState
 from zkv.core.protocol.messages import Hello
 from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, PROTOCOL_VERSION, TRANSACTIONS_SINCE
-from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PartGroup
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
@@ -142,6 +142,8 @@ class Batcher:
             session = first.sequences.session
             head = (attempt.id, info.shard, info.range_version, budget_ms, session.client)
             terms = (session.lowest, first.request.level, first.outcome_unknown)
+            if isinstance(first.request, PartRequest):
+                return PartGroup(*head, *terms, (_atomic_batch(first),), first.request.part_count)
             if first.request.is_atomic:
                 return AtomicGroup(*head, *terms, tuple(map(_atomic_batch, parts)))
             return WriteGroup(*head, first.first, *terms, cast(tuple[Operation, ...], items_of(parts)))

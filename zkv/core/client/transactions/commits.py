@@ -3,7 +3,7 @@
 Each shard gets one atomic batch. If there are several, all but one first prepare: they lock the keys and store the
 writes. Then the commit shard gets its batch, which is the commit. It is the shard of the first key of the transaction,
 in the order of tables and partition keys. So two transactions over the same two shards have the same commit shard, and
-one of them always gets through.
+one of them always gets through. `large_commits` commits the transactions that are too large for this.
 """
 
 from collections.abc import Sequence
@@ -12,7 +12,9 @@ from typing import cast
 from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, CounterRequest, InnerToken, ReplyInfo
 from zkv.core.client.state import ClientState
-from zkv.core.client.transactions.parts import Commit, Part, find_parts, map_version
+from zkv.core.client.transactions.large_commits import RELEASE_MS, LargeCommits, LargePart, with_reply
+from zkv.core.client.transactions.part_plan import needs_parts
+from zkv.core.client.transactions.parts import Commit, Part, find_parts, map_version, probe
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.client.transactions.validation import Validation, VersionRead, can_validate
 from zkv.core.shard.atomic_batch import IncrementWithTtl, ReleaseLocks, head_bytes
@@ -20,7 +22,7 @@ from zkv.core.shard.commands import MAJORITY, Failed
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import Timeout, ZkvError
 
-_RELEASE_MS = 1_000  # later, the shards end the locks by themselves
+_SHARDS_MAX = 64  # nodes of protocol 3 accept no more participants
 
 
 class Commits:
@@ -30,13 +32,13 @@ class Commits:
         self._map_cache, self._routing = state.map_cache, state.routing
         self._results, self._sessions = state.results, state.sessions
         self._waiting: list[Commit] = []  # for sequence numbers
+        self._large = LargeCommits(state, self._begin, self._probe)
 
     def submit(self, request: CommitRequest[object], now_ms: int) -> None:
         """Start a commit. `request.token` gets the result."""
         request.submitted_ms = now_ms
         if request.items and can_validate(request.items):
-            for read in Validation(request).reads(now_ms):
-                self._routing.place(SubRequest(read, read.items, read.size), now_ms)
+            self._read(Validation(request), now_ms)
         elif request.items:
             self._begin(Commit(request), now_ms)
         else:
@@ -44,20 +46,41 @@ class Commits:
 
     def next_ms(self) -> int:
         """When `advance` is due, if no reply arrives before."""
+        if self._large.planning or self._results.inner:
+            return 0
         return min([commit.request.deadline_ms for commit in self._waiting], default=NEVER)
 
     def advance(self, now_ms: int) -> None:
         """Continue the transactions whose batches have ended, or that can get sequence numbers now."""
+        if self._large.planning:
+            self._large.plan(now_ms)
         while self._results.inner:
             ended, self._results.inner = self._results.inner, []
             for token, result in ended:
                 if isinstance(token, Part):
                     self._ended(token, result, now_ms)
-                elif isinstance(token, VersionRead) and token.validation.add(token, result):
-                    self._results.complete(token.validation.request.token, token.validation.result())
+                elif isinstance(token, LargePart):
+                    self._large.ended(token, result, now_ms)
+                elif isinstance(token, VersionRead):
+                    self._was_read(token, result, now_ms)
         waiting, self._waiting = self._waiting, []
         for commit in waiting:
             self._begin(commit, now_ms)
+
+    def _read(self, validation: Validation, now_ms: int) -> None:
+        for read in validation.reads(now_ms):
+            self._routing.place(SubRequest(read, read.items, read.size), now_ms)
+
+    def _was_read(self, read: VersionRead, result: object, now_ms: int) -> None:
+        if read.validation.add(read, result):
+            self._results.complete(read.validation.request.token, read.validation.result())
+        else:
+            self._read(read.validation, now_ms)
+
+    def _probe(self, commit: Commit, place: int, now_ms: int) -> None:
+        """Begin again when the map has the shard of this operation."""
+        commit.begin(probe(commit, place))
+        self._send(commit.parts[0], now_ms)
 
     def _begin(self, commit: Commit, now_ms: int) -> None:
         """Find the shards by the present map, and send the first batches."""
@@ -65,9 +88,13 @@ class Commits:
             self._complete(commit, Timeout("the transaction could not begin in time", effect="none"))
             return
         shard_map = self._map_cache.map
-        parts = find_parts(commit, shard_map)
+        commit.is_probe = False
+        parts = None if needs_parts(commit.request) else find_parts(commit, shard_map)
         if isinstance(parts, ZkvError):
             self._complete(commit, parts)
+            return
+        if parts is None or len(parts) > _SHARDS_MAX:
+            self._large.begin(commit, now_ms)
             return
         if len(parts) > 1 and not self._number(parts, shard_map.version if shard_map is not None else 0, now_ms):
             self._waiting.append(commit)
@@ -93,13 +120,13 @@ class Commits:
 
     def _send(self, part: Part, now_ms: int) -> None:
         commit = part.commit
-        if len(commit.parts) == 1:
+        if len(commit.parts) == 1 and not commit.is_probe:
             size = commit.request.size
         else:
             size = sum(map(operation_bytes, part.operations)) + head_bytes(part.commit_shard, part.participants)
         kind = CounterRequest if IncrementWithTtl in map(type, part.operations) else AtomicRequest
         request: AtomicRequest[object] = kind(
-            WRITE, part.table, MAJORITY, part.operations, _with_reply, size, single=False
+            WRITE, part.table, MAJORITY, part.operations, with_reply, size, single=False
         )
         request.token, request.deadline_ms, request.submitted_ms = part, commit.request.deadline_ms, now_ms
         request.commit_shard, request.participants = part.commit_shard, part.participants
@@ -181,9 +208,9 @@ class Commits:
             return
         release = (ReleaseLocks(part.key, part.commit_shard.sequence),)
         request: AtomicRequest[object] = AtomicRequest(
-            WRITE, part.table, MAJORITY, release, _with_reply, 0, single=False
+            WRITE, part.table, MAJORITY, release, with_reply, 0, single=False
         )
-        request.token, request.deadline_ms, request.submitted_ms = InnerToken(), now_ms + _RELEASE_MS, now_ms
+        request.token, request.deadline_ms, request.submitted_ms = InnerToken(), now_ms + RELEASE_MS, now_ms
         sub_request = SubRequest(request, release, operation_bytes(release[0]))
         sub_request.sequences = session.allot(1)
         sub_request.first = sub_request.sequences.first
@@ -192,7 +219,3 @@ class Commits:
     def _complete(self, commit: Commit, result: object) -> None:
         commit.parts = ()  # without this cycle of references, the garbage collector has nothing to do
         self._results.complete(commit.request.token, result)
-
-
-def _with_reply(results: Sequence[object], reply: ReplyInfo) -> object:
-    return results, reply

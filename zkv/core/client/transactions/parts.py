@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-from zkv import limits
 from zkv.core.client.request import CommitRequest, InnerToken, ReplyInfo
 from zkv.core.client.session import SequenceRange
 from zkv.core.client.shard_lookup import extent
@@ -13,7 +12,7 @@ from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import partition_key, partition_of
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.errors import Conflict, InvalidRequest, NotPossible, ZkvError
+from zkv.errors import Conflict, InvalidRequest, ZkvError
 from zkv.ids import ShardId, TableId
 
 _NOT_APPLIED = Failed(ConditionError.NOT_APPLIED, 0)
@@ -127,11 +126,10 @@ class _Span:
 
 
 def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvError:
-    """The parts by the present map, in the order of tables and partition keys."""
-    commit.is_probe = False
+    """One part for each shard by the present map, in the order of tables and partition keys."""
     commit.map_version = map_version(shard_map)
     if shard_map is None:
-        return _probe(commit, 0)
+        return probe(commit, 0)
     only = _only_part(commit, shard_map)
     if only is not None:
         return [only]
@@ -141,7 +139,7 @@ def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvEr
         if table is None or table.name != name:
             table = shard_map.tables_by_name.get(name)
         if table is None:
-            return _probe(commit, place)
+            return probe(commit, place)
         if type(operation) is Put:  # the usual case, for speed
             start = partition_key(table.partitioner, operation.key)
             end = start + b"\0"
@@ -151,7 +149,7 @@ def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvEr
             start, end = extent(operation, table.partitioner)
         info = shard_map.locate(table.table, start)
         if info is None:
-            return _probe(commit, place)
+            return probe(commit, place)
         if info.end and not b"" < end <= info.end:
             return Conflict(f"a shard of table {name} was split after the transaction has read it")
         span = spans.get(info.shard)
@@ -160,9 +158,6 @@ def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvEr
         span.add(place, start, end)
         if isinstance(operation, Append):
             span.is_checked = False
-    if len(spans) > limits.TRANSACTION_SHARDS_MAX:
-        what = f"the transaction has keys in {len(spans)} shards; the maximum is {limits.TRANSACTION_SHARDS_MAX}"
-        return NotPossible(what, advice="use several transactions")
     if len(spans) > 1 and not all(span.is_checked for span in spans.values()):
         advice = "use only keys of one table that are equal up to its delimiter"
         return InvalidRequest("a transaction over several shards cannot append", advice=advice)
@@ -209,7 +204,7 @@ def _order(span: _Span) -> tuple[TableId, bytes]:
     return span.info.table, span.start
 
 
-def _probe(commit: Commit, place: int) -> list[Part]:
+def probe(commit: Commit, place: int) -> list[Part]:
     """A part with one condition on a key whose shard is unknown. It ends when the shard is known, or with an error."""
     commit.is_probe = True
     name, operation = commit.request.items[place]

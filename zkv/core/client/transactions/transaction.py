@@ -262,9 +262,9 @@ class TransactionBuffer:
 
         Rows that exist have each version only once. So they can be checked in several requests, after all else.
         """
-        checks, most = [*self._checks], limits.BATCH_OPERATIONS_MAX
+        checks, most = [*self._checks], limits.TRANSACTION_OPERATIONS_MAX
         batches = [checks]
-        if len(checks) > most:
+        if len(checks) > limits.BATCH_OPERATIONS_MAX:
             rows = [check for check in checks if _is_of_row(check[1])]
             batches = [[check for check in checks if not _is_of_row(check[1])]]
             batches += [rows[first : first + most] for first in range(0, len(rows), most)]
@@ -304,12 +304,7 @@ def commit_request(
     `failures`: other errors for some of `writes`, by their place.
     """
     items = (*reads, *writes)
-    if len(items) > limits.BATCH_OPERATIONS_MAX:
-        what = f"the transaction has {len(items)} operations; the maximum is {limits.BATCH_OPERATIONS_MAX}"
-        raise TooLarge(what)
-    size = sum([operation_bytes(operation) for _, operation in items])
-    if size > limits.BATCH_BYTES_MAX:
-        raise TooLarge(f"the transaction has {size} bytes; the maximum is {limits.BATCH_BYTES_MAX}")
+    size = transaction_bytes([operation for _, operation in items])
 
     def convert(results: Sequence[object], reply: ReplyInfo) -> ZkvError | None:
         if Failed not in map(type, results):
@@ -326,6 +321,22 @@ def commit_request(
         return Conflict("a row that the transaction has read was changed") if place < len(reads) else ops.failed(cause)
 
     return CommitRequest(items, convert, size)
+
+
+def transaction_bytes(operations: Sequence[AtomicOperation]) -> int:
+    """The size of a transaction with these operations. Raises TooLarge."""
+    require_transaction_size(len(operations), 0)
+    size = sum(map(operation_bytes, operations))
+    require_transaction_size(0, size)
+    return size
+
+
+def require_transaction_size(count: int, size: int) -> None:
+    """Raise TooLarge if no transaction can have so many operations or bytes."""
+    if count > limits.TRANSACTION_OPERATIONS_MAX:
+        raise TooLarge(f"the transaction has {count} operations; the maximum is {limits.TRANSACTION_OPERATIONS_MAX}")
+    if size > limits.TRANSACTION_BYTES_MAX:
+        raise TooLarge(f"the transaction has {size} bytes; the maximum is {limits.TRANSACTION_BYTES_MAX}")
 
 
 def scan_range(start: Bytes | None, end: Bytes | None, prefix: Bytes | None) -> tuple[bytes, bytes]:

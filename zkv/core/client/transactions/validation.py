@@ -6,23 +6,27 @@ has no such version: it can appear and be deleted again in between. A transactio
 """
 
 from collections.abc import Iterator, Sequence
+from typing import Final, cast
 
+from zkv import limits
 from zkv.core.client.request import LINEARIZABLE, READ, CommitRequest, InnerToken, KeyRequest, ReplyInfo
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import OPERATION_BYTES, ConditionError, Failed
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.errors import ZkvError
 
+_READS_MAX: Final = 4  # of a transaction at a time
+
 
 class VersionRead(InnerToken):
-    """The second read of the rows of one table."""
+    """The second read of some rows of one table. `places`: those of their checks in the transaction."""
 
-    __slots__ = ("table", "validation")
+    __slots__ = ("places", "validation")
 
-    def __init__(self, validation: "Validation", table: str) -> None:
+    def __init__(self, validation: "Validation", places: Sequence[int]) -> None:
         super().__init__()
         self.validation = validation
-        self.table = table
+        self.places = places
 
 
 class Validation:
@@ -30,38 +34,47 @@ class Validation:
 
     def __init__(self, request: CommitRequest[object]) -> None:
         self.request = request
-        self._found: dict[str, object] = {}  # by table: the version of each key, or an error
-        self._keys: dict[str, dict[bytes, None]] = {}
-        for table, operation in request.items:
-            assert isinstance(operation, CheckVersion)
-            self._keys.setdefault(table, {})[operation.key] = None
+        self._results: list[object] = [0] * len(request.items)
+        self._error: ZkvError | None = None
+        self._next = 0  # the first check that is not read yet
+        self._unfinished = 0
 
     def reads(self, now_ms: int) -> Iterator[KeyRequest[object]]:
         """The requests to send now."""
-        for table, keys in self._keys.items():
-            size = sum(map(len, keys)) + len(keys) * OPERATION_BYTES
-            read: KeyRequest[object] = KeyRequest(READ, table, LINEARIZABLE, tuple(keys), _versions, size, single=False)
-            read.token, read.deadline_ms, read.submitted_ms = VersionRead(self, table), self.request.deadline_ms, now_ms
-            yield read
+        items = self.request.items
+        while self._next < len(items) and self._unfinished < _READS_MAX and self._error is None:
+            first, self._next = self._next, min(self._next + limits.PART_OPERATIONS_MAX, len(items))
+            by_table: dict[str, list[int]] = {}
+            for place in range(first, self._next):
+                by_table.setdefault(items[place][0], []).append(place)
+            for table, places in by_table.items():
+                keys = tuple({self._check(place).key: None for place in places})
+                size = sum(map(len, keys)) + len(keys) * OPERATION_BYTES
+                read: KeyRequest[object] = KeyRequest(READ, table, LINEARIZABLE, keys, _versions, size, single=False)
+                read.token, read.submitted_ms = VersionRead(self, places), now_ms
+                read.deadline_ms = self.request.deadline_ms
+                self._unfinished += 1
+                yield read
 
     def add(self, read: VersionRead, result: object) -> bool:
         """Add the result of a read. Returns whether it was the last one."""
-        self._found[read.table] = result
-        return len(self._found) == len(self._keys)
+        self._unfinished -= 1
+        if isinstance(result, ZkvError):
+            self._error = self._error or result
+        else:
+            assert isinstance(result, dict)
+            for place in read.places:
+                check = self._check(place)
+                found = result[check.key]
+                self._results[place] = found if found == check.version else Failed(ConditionError.VERSION, found)
+        return not self._unfinished and (self._error is not None or self._next == len(self._results))
 
     def result(self) -> object:
         """The caller's result."""
-        errors = [found for found in self._found.values() if isinstance(found, ZkvError)]
-        if errors:
-            return errors[0]
-        return self.request.convert([self._check(*item) for item in self.request.items], ReplyInfo(0, ""))
+        return self._error or self.request.convert(self._results, ReplyInfo(0, ""))
 
-    def _check(self, table: str, operation: AtomicOperation) -> int | Failed:
-        versions = self._found[table]
-        assert isinstance(versions, dict)
-        assert isinstance(operation, CheckVersion)
-        found: int = versions[operation.key]
-        return found if found == operation.version else Failed(ConditionError.VERSION, found)
+    def _check(self, place: int) -> CheckVersion:
+        return cast(CheckVersion, self.request.items[place][1])
 
 
 def can_validate(items: Sequence[tuple[str, AtomicOperation]]) -> bool:

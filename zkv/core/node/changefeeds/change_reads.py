@@ -59,6 +59,9 @@ class ChangeReads:
 
     def accept(self, hosted: Hosted, machine: ShardStateMachine, group: ReadChanges, route: ReplyRoute) -> None:
         """Serve a read at the leader, which has confirmed its leadership since the read has arrived."""
+        if not group.position and machine.transactions.is_applying_parts:
+            self._reply(route, _amid_parts(group))
+            return
         position = group.position or position_of(machine.counter + 1)
         read = WaitingRead(route, group, self._host.now_ms + group.budget_ms, position)
         if not self._serve(hosted, machine, read):
@@ -120,8 +123,7 @@ class ChangeReads:
             return is_late
         now = position_of(machine.counter + 1)
         if not group.position:
-            kept = max(part.dropped for part in machine.history.parts)
-            self._reply(read.route, Changes(group.id, (), max(read.position, position_of(kept + 1))))
+            self._reply(read.route, _beginning(machine, read, now))
             return True
         if not has_all(machine.history.parts, *common_range(machine, group), read.position):
             detail = "the shard has dropped changes after the cursor"
@@ -144,3 +146,15 @@ class ChangeReads:
             return 0, 0, 0, False
         is_leader = hosted.replica.role is Role.LEADER
         return machine.counter, machine.history.keep_ms, machine.descriptor.range_version, is_leader
+
+
+def _beginning(machine: ShardStateMachine, read: WaitingRead, now: bytes) -> Changes | Rejected:
+    """Where a new changefeed begins: at its arrival, or now if the shard has not kept all changes since then."""
+    if read.position > position_of(max(part.dropped for part in machine.history.parts)):
+        return Changes(read.group.id, (), read.position)
+    return _amid_parts(read.group) if machine.transactions.is_applying_parts else Changes(read.group.id, (), now)
+
+
+def _amid_parts(group: ReadChanges) -> Rejected:
+    """A changefeed gets all changes of a transaction in a shard, or none (rule 54)."""
+    return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, "the shard is applying a large transaction")

@@ -25,7 +25,7 @@ class PinnedShard:
     def __init__(self, machine: ShardStateMachine, rows: KvReader, last: EntryId) -> None:
         self.last = last
         self.counter = machine.counter
-        self.prepared = dict(machine.transactions.prepared)
+        self.prepared = {one: [*machine.transactions.parts_of(one)] for one in machine.transactions.prepared}
         self.commits = tuple(machine.transactions.commits)
         self._user = machine.user
         self._clock_ms = machine.expirations.clock_ms
@@ -42,7 +42,7 @@ class PinnedShard:
 
     def open(self, committed: Iterable[TransactionId]) -> None:
         """Begin to read the rows, with the prepared writes of these transactions."""
-        held = [self.prepared[one] for one in committed if one in self.prepared]
+        held = [part.held for one in committed for part in self.prepared.get(one, ())]
         writes = {key: value for one in held for key, value in one.writes}
         self._ttls = {key: ttl_ms for one in held for key, ttl_ms in one.ttls}
         stored = ((key[SPACE_BYTES:], row) for scan in self._scans for key, row in scan)

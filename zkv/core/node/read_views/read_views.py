@@ -167,7 +167,7 @@ class ReadViews:
             pinned = PinnedShard(machine, self._host.rows, replica.last)
             pin = self._pins[key] = _Pin(pinned, self._host.now_ms + KEPT_MS)
         shard = pin.shard
-        prepared = tuple([(one, held.table) for one, held in shard.prepared.items()])
+        prepared = tuple([(one, parts[0].held.table) for one, parts in shard.prepared.items()])
         self._reply(route, WritesPaused(group.id, self._me, shard.counter, prepared, shard.commits))
 
     def _resume(self, pin: _Pin | None, group: ResumeWrites, route: ReplyRoute) -> None:

@@ -2,6 +2,8 @@
 
 A participant is reported as released only when an entry that names the transaction has been applied. Otherwise an old
 leader that has not seen the lock yet could report it, and the commit record would be deleted too early (rule 30).
+
+An entry applies one part of a large transaction. A node has only a few such parts unapplied, so its turns stay short.
 """
 
 from collections.abc import Callable
@@ -27,6 +29,9 @@ V = TypeVar("V")
 OUTCOMES_MS: Final = 5  # the longest wait of a commit for other entries, with which it shares a flush
 RELEASES_MS: Final = 50  # releases wait this long for others, so that they share an entry
 _ITEMS_MAX: Final = 256  # of each kind in one entry; the rest follows in the next turn
+_PARTS_OF_SHARD_MAX: Final = 2  # in proposed entries that are not applied
+_PART_BYTES_MAX: Final = 400_000  # of these parts in all shards, by `PreparedPart.size`: about 2,000 small writes
+_NOTHING: Final = ResolveTransactions()
 
 
 class _Pending:
@@ -39,9 +44,11 @@ class _Pending:
         self.notices: list[tuple[ParticipantNotice, NodeId]] = []
         self.until_ms = now_ms + RELEASES_MS
 
-    def take(self) -> tuple[ResolveTransactions, list[tuple[ParticipantNotice, NodeId]]]:
-        """Remove the next entry, and the notices whose transactions it names."""
+    def take(self, later: list[TransactionId]) -> tuple[ResolveTransactions, list[tuple[ParticipantNotice, NodeId]]]:
+        """Remove the next entry, and the notices whose transactions it names. The outcomes of `later` stay."""
+        staying = {one: self.outcomes.pop(one) for one in later}
         outcomes = _take_some(self.outcomes)
+        self.outcomes |= staying
         aborted, released = _take_some(self.aborted), _take_some(self.released)
         entry = ResolveTransactions(tuple(outcomes.items()), tuple(aborted), tuple(released))
         named = [one for one in self.notices if one[0].transaction in outcomes]
@@ -59,6 +66,14 @@ class _Proposed(NamedTuple):
     entry: EntryId
     range_version: int
     notices: list[tuple[ParticipantNotice, NodeId]]
+
+
+class _ProposedPart(NamedTuple):
+    """An entry that ends a part of a large transaction."""
+
+    shard: ShardId
+    entry: EntryId
+    size: int
 
 
 class Resolutions:
@@ -80,6 +95,7 @@ class Resolutions:
         self._is_awaited = is_awaited
         self._pending: dict[ShardId, _Pending] = {}
         self._proposed: list[_Proposed] = []
+        self._parts: list[_ProposedPart] = []
 
     @property
     def is_busy(self) -> bool:
@@ -112,6 +128,7 @@ class Resolutions:
     def propose(self) -> None:
         """Propose what is pending. A commit waits for writes to its shard, which need a flush anyway."""
         now_ms = self._host.now_ms
+        self._parts = [one for one in self._parts if self._is_unapplied(one)]
         for shard, pending in list(self._pending.items()):
             is_early = now_ms < pending.until_ms and not (pending.outcomes and self._is_awaited(shard))
             if is_early or shard in self._clocks.paused:
@@ -135,23 +152,43 @@ class Resolutions:
                 self._proposed.append(one)
                 continue
             for notice, sender in one.notices:
+                if notice.transaction in hosted.machine.transactions.prepared:
+                    continue  # further parts follow, and the commit shard repeats the notice
                 participant = _part_in(own, notice.participant)
                 self._sender.released(sender, structs.replace(notice, participant=participant))
 
     def _propose(self, shard: ShardId, pending: _Pending) -> None:
         hosted = self._host.hosted.get(shard)
-        resolve, notices = pending.take()
         if hosted is None or hosted.machine is None or hosted.replica.role is not Role.LEADER:
+            pending.take([])
             return
-        prepared = hosted.machine.transactions.prepared
-        committed = [one for one, is_committed in resolve.outcomes if is_committed]
-        sets_ttls = any(ttl_ms for one in committed if one in prepared for _, ttl_ms in prepared[one].ttls)
+        table = hosted.machine.transactions
+        large = [one for one in pending.outcomes if table.part_count(one)]
+        part = table.parts_of(large.pop(0))[0] if large and self._has_room(shard) else None
+        resolve, notices = pending.take(large)
+        if resolve == _NOTHING:
+            return
+        committed = [one for one, is_committed in resolve.outcomes if table.decided.get(one, is_committed)]
+        sets_ttls = any(held.sets_ttls for one in committed for held in table.parts_of(one))
         if sets_ttls and not self._clocks.before_ttls(hosted, hosted.machine):
             return  # the notice will be repeated
         entry = self._host.activate(hosted).propose(EntryKind.RESOLVE, encode(resolve))
+        if entry is not None and part is not None:
+            self._parts.append(_ProposedPart(shard, EntryId(entry.index, entry.term), part.size))
         if entry is not None and notices:
             version = hosted.machine.descriptor.range_version
             self._proposed.append(_Proposed(shard, EntryId(entry.index, entry.term), version, notices))
+
+    def _has_room(self, shard: ShardId) -> bool:
+        """Whether the shard may propose a further part."""
+        of_shard = sum([one.shard == shard for one in self._parts])
+        return of_shard < _PARTS_OF_SHARD_MAX and sum([one.size for one in self._parts]) < _PART_BYTES_MAX
+
+    def _is_unapplied(self, part: _ProposedPart) -> bool:
+        hosted = self._host.hosted.get(part.shard)
+        if hosted is None or hosted.replica.role is not Role.LEADER:
+            return False
+        return hosted.replica.term == part.entry.term and hosted.replica.applied < part.entry.index
 
     def _of(self, shard: ShardId) -> _Pending:
         pending = self._pending.get(shard)

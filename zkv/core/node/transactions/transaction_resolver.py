@@ -16,7 +16,7 @@ from zkv.core.node.transactions.status_sender import StatusSender
 from zkv.core.protocol.transaction_status import OutcomeQuestion, OutcomeReply, ParticipantNotice, TransactionStatus
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shard.transactions.records import Outcome, TransactionId
+from zkv.core.shard.transactions.records import Outcome, TransactionId, parts_ms
 from zkv.core.shard.transactions.resolution import outcome_of
 from zkv.ids import NodeId, ReplicaId, ShardId
 
@@ -24,6 +24,7 @@ ABANDONED_MS: Final = 1_000  # locks older than this are ended by a question to 
 REPEAT_MS: Final = 100  # until a message without an effect is sent again
 _SCAN_MS: Final = 100  # how often all replicas are checked for transactions
 _TURN_MS: Final = 5
+_NOTICES_MAX: Final = 128  # of one transaction at a time; the other participants follow when these are released
 _DROP_MS: Final = 5_000
 
 
@@ -59,6 +60,7 @@ class TransactionResolver:
         self._active: set[ShardId] = set()
         self._due: dict[_RecordKey, int] = {}  # when the next message about it is due
         self._sent: set[_RecordKey] = set()  # at least one message about it was sent
+        self._parts: dict[_RecordKey, int] = {}  # how many the shard had at the last look
         self._confirmations: list[_Confirmation] = []
         self._drops: dict[ReplicaId, int] = {}  # until when the deletion of a replica is delayed
         self._scan_at_ms = 0
@@ -93,6 +95,9 @@ class TransactionResolver:
         while (own := self._sender.take_own()) is not None:
             self.receive(own, self._sender.me)
         self._reads.advance()
+        for shard, machine in self._led():
+            for transaction, is_committed in machine.transactions.decided.items():
+                self._resolutions.decided(shard, transaction, is_committed)
         self._resolutions.propose()
         self._sender.send()
 
@@ -142,6 +147,7 @@ class TransactionResolver:
         known = {_RecordKey(shard, one, True) for shard, table in led for one in table.commits}
         known |= {_RecordKey(shard, one, False) for shard, table in led for one in table.prepared}
         self._due = {key: due_ms for key, due_ms in self._due.items() if key in known}
+        self._parts = {key: count for key, count in self._parts.items() if key in known}
         self._sent &= known
         for shard, machine in self._led():
             self._notify_participants(shard, machine, list(machine.transactions.commits), now_ms)
@@ -164,7 +170,7 @@ class TransactionResolver:
             record, key = machine.transactions.commits.get(transaction), _RecordKey(shard, transaction, True)
             if record is None or self._due.get(key, 0) > now_ms:
                 continue
-            for participant in record.participants:
+            for participant in record.participants[:_NOTICES_MAX]:
                 notice = ParticipantNotice(transaction, machine.descriptor.table, record.key, participant)
                 self._sender.committed(notice, again=key in self._sent)
             self._due[key] = now_ms + REPEAT_MS
@@ -174,7 +180,11 @@ class TransactionResolver:
         for shard, machine in self._led():
             for transaction, held in machine.transactions.prepared.items():
                 key = _RecordKey(shard, transaction, False)
-                if self._due.setdefault(key, now_ms + ABANDONED_MS) > now_ms:
+                parts = len(machine.transactions.parts_of(transaction))
+                if parts > self._parts.get(key, 0):  # the client is at work
+                    self._due[key] = now_ms + ABANDONED_MS + parts_ms(machine.transactions.part_count(transaction))
+                self._parts[key] = parts
+                if self._due[key] > now_ms:
                     continue
                 if self._sender.is_dropped(held.table, held.map_version):
                     self._resolutions.decided(shard, transaction, is_committed=False)
@@ -244,4 +254,4 @@ class TransactionResolver:
 
 def _has_transactions(hosted: LocalReplica[ShardStateMachine]) -> bool:
     table = hosted.machine.transactions if hosted.machine is not None else None
-    return table is not None and bool(table.prepared or table.commits or table.new_commits)
+    return table is not None and (not table.is_empty or bool(table.new_commits))

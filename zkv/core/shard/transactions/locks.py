@@ -4,7 +4,10 @@ A prepared write locks its key against reads and writes. A condition locks its k
 follow from the records in the shard metadata, so they are the same on every replica.
 """
 
-from collections.abc import Callable, Iterable
+from bisect import insort
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 from zkv.core.shard.atomic_batch import (
@@ -15,10 +18,12 @@ from zkv.core.shard.atomic_batch import (
     ReleaseLocks,
     appended_range,
 )
-from zkv.core.shard.commands import EFFECT_NONE, Put, ReadGroup, Reason, Rejected, ScanGroup
+from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected, ScanGroup
 from zkv.core.shard.metadata import ShardMetadata
+from zkv.core.shard.transactions.prepared_part import PreparedPart
 from zkv.core.shard.transactions.records import (
     COMMITTED_RECORD,
+    DECIDED,
     PREPARED,
     CommitRecord,
     Participant,
@@ -28,17 +33,21 @@ from zkv.core.shard.transactions.records import (
     decode_prepared,
     encode,
     metadata_key,
+    remaining,
     transaction_of,
 )
 
 # The outcome of a group that meets a lock when it is applied. The leader proposes the group again after the lock.
 LOCKED: Final = Rejected(0, Reason.UNAVAILABLE, EFFECT_NONE, "a transaction has locked a key of the request")
+_DROPPED_PARTS: Final = 16  # of an aborted transaction, by one entry
 
 
 class TransactionTable:
     """The transactions of one replica. Only applied entries change them.
 
-    `new_commits`: those since the owner of the replica has cleared it.
+    - `prepared`: the part of each transaction that is applied next. `size`: the memory of all parts in bytes.
+    - `decided`: whether a large transaction is committed, from the first entry that shows it until its last part ends.
+    - `new_commits`: those since the owner of the replica has cleared it.
     """
 
     def __init__(self, metadata: ShardMetadata, partition: Callable[[bytes], bytes]) -> None:
@@ -51,120 +60,173 @@ class TransactionTable:
         """Read all records again, after a split or a merge."""
         self.prepared: dict[TransactionId, PreparedWrites] = {}
         self.commits: dict[TransactionId, CommitRecord] = {}
-        self._writers: dict[bytes, TransactionId] = {}
-        self._readers: dict[bytes, set[TransactionId]] = {}  # of single keys
-        self._ranges: list[tuple[bytes, bytes, TransactionId]] = []
+        self.decided = {transaction_of(key): bool(value[0]) for key, value in self._metadata.of_kind(DECIDED)}
+        self.size = 0
+        self._parts: dict[TransactionId, list[PreparedPart]] = {}  # in the order of their records
+        self._writers: dict[bytes, PreparedPart] = {}
+        self._readers: dict[bytes, tuple[PreparedPart, ...]] = {}  # of single keys
+        self._with_ranges: list[PreparedPart] = []
         for key, value in self._metadata.of_kind(PREPARED):
-            self._lock(transaction_of(key), decode_prepared(value))
+            self._lock(PreparedPart(key, decode_prepared(value), len(value)))
         for key, value in self._metadata.of_kind(COMMITTED_RECORD):
             self.commits[transaction_of(key)] = decode_commit(value)
 
-    def prepare(self, transaction: TransactionId, held: PreparedWrites) -> None:
-        """Store writes, and lock their keys. Two parts of a transaction can meet in one shard after a merge."""
-        earlier = self.take(transaction)
-        if earlier is not None:
-            held = earlier.united(held)
-        self._metadata.put(metadata_key(PREPARED, transaction), encode(held))
-        self._lock(transaction, held)
+    @property
+    def is_empty(self) -> bool:
+        """Whether the shard has no record of a transaction."""
+        return not (self.prepared or self.decided or self.commits)
 
-    def take(self, transaction: TransactionId) -> PreparedWrites | None:
-        """Remove the prepared writes and their locks. None: there are none."""
-        held = self.prepared.pop(transaction, None)
-        if held is None:
-            return None
-        self._metadata.delete(metadata_key(PREPARED, transaction))
-        for key, _ in held.writes:
-            self._writers.pop(key, None)
-        for start, end in held.reads:
-            if end == start + b"\0":
-                readers = self._readers.get(start, set())
-                readers.discard(transaction)
-                if not readers:
-                    self._readers.pop(start, None)
-        self._ranges = [one for one in self._ranges if one[2] != transaction]
-        return held
+    @property
+    def is_applying_parts(self) -> bool:
+        """Whether the rows can have some writes of a committed transaction, and not yet the others."""
+        return any(self.decided.values())
+
+    def parts_of(self, transaction: TransactionId) -> Sequence[PreparedPart]:
+        """What the shard has prepared for a transaction, in the order in which it is applied."""
+        return self._parts.get(transaction, ())
+
+    def part_count(self, transaction: TransactionId) -> int:
+        """The parts of a large transaction in all shards. 0: it is not large, or has no locks here."""
+        parts = self._parts.get(transaction)
+        return parts[0].part_count if parts else 0
+
+    def prepare(self, record_key: bytes, held: PreparedWrites) -> None:
+        """Store writes, and lock their keys. Two batches with one record key can meet in one shard after a merge."""
+        if self._metadata.get(record_key) is not None:
+            (earlier,) = [one for one in self._parts[transaction_of(record_key)] if one.record_key == record_key]
+            self._remove(earlier)
+            held = earlier.held.united(held)
+        record = encode(held)
+        self._metadata.put(record_key, record)
+        self._lock(PreparedPart(record_key, held, len(record)))
+
+    def end_next(self, transaction: TransactionId, is_committed: bool) -> PreparedWrites | None:
+        """End the next part of a decided transaction. Returns it if the caller must apply its writes.
+
+        The first outcome holds for all parts, also if the table of the commit shard is dropped meanwhile.
+        """
+        is_committed = self.decided.get(transaction, is_committed)
+        ended = self.parts_of(transaction)[: 1 if is_committed else _DROPPED_PARTS]
+        for part in ended:
+            self._remove(part)
+        self._decide(transaction, is_committed)
+        return ended[0].held if ended and is_committed else None
+
+    def abort(self, transaction: TransactionId) -> None:
+        """The client will not commit the transaction."""
+        if not self.decided.get(transaction):
+            self.end_next(transaction, is_committed=False)
 
     def commit(self, transaction: TransactionId, key: bytes, participants: tuple[Participant, ...]) -> None:
         """Store the commit record."""
         self.new_commits.append(transaction)
         self._store(transaction, CommitRecord(key, participants))
+        self._decide(transaction, is_committed=True)
 
-    def release(self, transaction: TransactionId, released: Participant) -> None:
-        """Remove a range from the commit record. Without participants, the record is deleted (rule 30)."""
-        record = self.commits.get(transaction)
-        if record is None:
-            return
-        left: list[Participant] = []
-        for one in record.participants:
-            left += one.without(released.start, released.end) if one.table == released.table else (one,)
-        self._store(transaction, CommitRecord(record.key, tuple(left)))
+    def release(self, released: Iterable[tuple[TransactionId, Participant]]) -> None:
+        """Remove ranges from the commit records. Without participants, a record is deleted (rule 30)."""
+        ranges: dict[TransactionId, list[Participant]] = {}
+        for transaction, participant in released:
+            ranges.setdefault(transaction, []).append(participant)
+        for transaction, some in ranges.items():
+            if (record := self.commits.get(transaction)) is not None:
+                self._store(transaction, CommitRecord(record.key, remaining(record.participants, some)))
 
     def is_locked(self, key: bytes) -> bool:
         """Whether a transaction has locked this partition key against writes."""
-        return bool(self.prepared) and bool(self.key_holders(key, write=True))
+        return bool(self.prepared) and bool(self._write_holders(key, self._with_ranges))
 
     def present_locks(self) -> Callable[[bytes], bool]:
         """`is_locked` as of this call, whatever later entries change."""
-        keys, ranges = {*self._writers, *self._readers}, [one[:2] for one in self._ranges]
-        return lambda key: key in keys or any(start <= key and (not end or key < end) for start, end in ranges)
-
-    def key_holders(self, key: bytes, *, write: bool) -> set[TransactionId]:
-        """The transactions whose locks forbid to read or to write this partition key."""
-        writer = self._writers.get(key)
-        found = {writer} if writer is not None else set()
-        if write:
-            found |= self._readers.get(key, set())
-            found.update(one for start, end, one in self._ranges if start <= key and (not end or key < end))
-        return found
-
-    def range_holders(self, start: bytes, end: bytes) -> set[TransactionId]:
-        """The transactions that have locked the partition keys [start, end) against reads."""
-        return {one for key, one in self._writers.items() if start <= key and (not end or key < end)}
+        writers, readers, ranges = self._writers.copy(), self._readers.copy(), self._with_ranges.copy()
+        return lambda key: key in writers or key in readers or any(part.has_range_in(key, key) for part in ranges)
 
     def read_holders(self, group: ReadGroup | ScanGroup) -> set[TransactionId]:
         """The transactions that have locked rows of a read."""
         if isinstance(group, ScanGroup):
-            return self.range_holders(group.start, group.end)
-        return {one for key in group.keys for one in self.key_holders(self._partition(key), write=False)}
+            return _range_holders(self._parts_without(None), group.start, group.end)
+        writers = [self._writers.get(self._partition(key)) for key in group.keys]
+        return {part.transaction for part in writers if part is not None}
 
-    def holders(self, operations: Iterable[AtomicOperation]) -> set[TransactionId]:
-        """The transactions whose locks forbid one of the operations."""
+    def holders(self, operations: Iterable[AtomicOperation], own: TransactionId | None = None) -> set[TransactionId]:
+        """The transactions whose locks forbid one of the operations. `own`: the one that they belong to."""
         found: set[TransactionId] = set()
-        writers, readers, has_ranges = self._writers, self._readers, bool(self._ranges)
+        if own in self._parts and len(self._parts) == 1:
+            return found
+        writers, readers = self._writers, self._readers
+        with_ranges = [part for part in self._with_ranges if part.transaction != own]
         for operation in operations:
-            if type(operation) is Put and not has_ranges:  # the usual case, for speed
-                key = self._partition(operation.key)
-                if key not in writers and key not in readers:
-                    continue
-            if isinstance(operation, ReleaseLocks):
-                continue
             if isinstance(operation, CheckRange):
-                found |= self.range_holders(operation.start, operation.end)
+                found |= _range_holders(self._parts_without(own), operation.start, operation.end)
             elif isinstance(operation, Append):
                 found |= self._append_holders(operation.key)
-            else:
-                is_write = not isinstance(operation, CheckVersion)
-                found |= self.key_holders(self._partition(operation.key), write=is_write)
+            elif not isinstance(operation, ReleaseLocks):
+                key = self._partition(operation.key)
+                if isinstance(operation, CheckVersion):
+                    found.update([writers[key].transaction] if key in writers else ())
+                elif with_ranges or key in writers or key in readers:
+                    found |= self._write_holders(key, with_ranges)
+        return found if own is None else found - {own}
+
+    def _parts_without(self, own: TransactionId | None) -> Iterator[PreparedPart]:
+        return chain.from_iterable([parts for one, parts in self._parts.items() if one != own])
+
+    def _write_holders(self, key: bytes, with_ranges: Iterable[PreparedPart]) -> set[TransactionId]:
+        found = {part.transaction for part in with_ranges if part.has_range_in(key, key)}
+        found.update([part.transaction for part in self._readers.get(key, ())])
+        if key in self._writers:
+            found.add(self._writers[key].transaction)
         return found
 
     def _append_holders(self, prefix: bytes) -> set[TransactionId]:
         """The transactions that have locked a key that an append to the prefix can give."""
         first, last = appended_range(prefix)
-        found = {one for start, end, one in self._ranges if start <= last and (not end or first < end)}
-        for key in (*self._writers, *self._readers):
-            if first <= key <= last:
-                found |= self.key_holders(key, write=True)
-        return found
+        return {
+            part.transaction
+            for part in self._parts_without(None)
+            if part.writes_in(first, last + b"\0")
+            or part.reads_in(first, last + b"\0")
+            or part.has_range_in(first, last)
+        }
 
-    def _lock(self, transaction: TransactionId, held: PreparedWrites) -> None:
-        self.prepared[transaction] = held
-        for key, _ in held.writes:
-            self._writers[key] = transaction
-        for start, end in held.reads:
-            if end == start + b"\0":
-                self._readers.setdefault(start, set()).add(transaction)
-            else:
-                self._ranges.append((start, end, transaction))
+    def _lock(self, part: PreparedPart) -> None:
+        parts = self._parts.setdefault(part.transaction, [])
+        insort(parts, part, key=attrgetter("record_key"))
+        self.prepared[part.transaction] = parts[0].held
+        self.size += part.size
+        for key, _ in part.held.writes:
+            self._writers[key] = part
+        alone = (part,)
+        for key in part.read_keys:
+            self._readers[key] = self._readers.get(key, ()) + alone
+        if part.has_ranges:
+            self._with_ranges.append(part)
+
+    def _remove(self, part: PreparedPart) -> None:
+        """Delete the record and its locks."""
+        self._metadata.delete(part.record_key)
+        parts = self._parts[part.transaction]
+        parts.remove(part)
+        if parts:
+            self.prepared[part.transaction] = parts[0].held
+        else:
+            del self._parts[part.transaction], self.prepared[part.transaction]
+        self.size -= part.size
+        for key, _ in part.held.writes:
+            self._writers.pop(key, None)
+        for key in part.read_keys:
+            readers = self._readers.pop(key)
+            if len(readers) > 1:
+                self._readers[key] = tuple([one for one in readers if one is not part])
+        if part.has_ranges:
+            self._with_ranges.remove(part)
+
+    def _decide(self, transaction: TransactionId, is_committed: bool) -> None:
+        if self.part_count(transaction):
+            self.decided[transaction] = is_committed
+            self._metadata.put(metadata_key(DECIDED, transaction), bytes([is_committed]))
+        elif self.decided.pop(transaction, None) is not None:
+            self._metadata.delete(metadata_key(DECIDED, transaction))
 
     def _store(self, transaction: TransactionId, record: CommitRecord) -> None:
         key = metadata_key(COMMITTED_RECORD, transaction)
@@ -174,3 +236,8 @@ class TransactionTable:
         else:
             self.commits.pop(transaction, None)
             self._metadata.delete(key)
+
+
+def _range_holders(parts: Iterable[PreparedPart], start: bytes, end: bytes) -> set[TransactionId]:
+    """The transactions of these parts that have locked the partition keys [start, end) against reads."""
+    return {part.transaction for part in parts if part.writes_in(start, end)}

@@ -3,8 +3,13 @@
 A transaction has one atomic batch for each shard. All shards but one prepare: they check the conditions, lock the keys
 and store the writes. The last one, the commit shard, applies its batch. That is the commit, and it leaves a commit
 record there. The other shards then apply their prepared writes, and the record is deleted.
+
+A large transaction has several parts for each shard. One part commits, and all others prepare, also in the commit
+shard. Each has a record of its own, and each log entry applies only one of them.
 """
 
+from bisect import bisect_right
+from collections.abc import Iterable
 from enum import IntEnum
 from typing import Annotated, Final, NamedTuple
 
@@ -12,12 +17,15 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
+from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.commands import Bound, ClientIdBytes, Count
 from zkv.ids import TableId
 
 PREPARED: Final = b"h"  # kinds of shard metadata
 COMMITTED_RECORD: Final = b"d"
+DECIDED: Final = b"o"  # the outcome of a large transaction, while the shard has parts of it
+_TRANSACTION_KEY_BYTES: Final = 25
 Sequence = Annotated[int, Meta(ge=1, lt=2**62)]
 
 
@@ -97,7 +105,7 @@ class CommitRecord(Message, frozen=True, gc=False):
 class ResolveTransactions(Message, frozen=True, gc=False):
     """Log entry. Each part that no longer matches the shard has no effect.
 
-    - `outcomes`: apply the prepared writes (True: committed), or drop them.
+    - `outcomes`: apply the prepared writes (True: committed), or drop them; of a large transaction, its next part.
     - `aborted`: abort these in their commit shard, unless they are decided. A late commit then fails.
     - `released`: these participants have no locks any more.
     """
@@ -135,7 +143,58 @@ def metadata_key(kind: bytes, transaction: TransactionId) -> bytes:
 
 def transaction_of(key: bytes) -> TransactionId:
     """The transaction of a record in the shard metadata."""
-    return TransactionId(key[1:17], int.from_bytes(key[17:], "big"))
+    return TransactionId(key[1:17], int.from_bytes(key[17:_TRANSACTION_KEY_BYTES], "big"))
+
+
+def prepared_key(transaction: TransactionId, first: int, part_count: int) -> bytes:
+    """The key of prepared writes. Parts sort by their first sequence number. `part_count` 0: there are no parts."""
+    key = metadata_key(PREPARED, transaction)
+    return key + first.to_bytes(8, "big") + part_count.to_bytes(4, "big") if part_count else key
+
+
+def part_count_of(key: bytes) -> int:
+    """The `part_count` of `prepared_key`."""
+    return int.from_bytes(key[_TRANSACTION_KEY_BYTES + 8 :], "big")
+
+
+def parts_ms(part_count: int) -> int:
+    """The time that a transaction may take for its parts, beside that of a small one."""
+    return min(part_count * limits.PART_MS, limits.PARTS_MS_MAX)
+
+
+def united(participants: Iterable[Participant]) -> list[Participant]:
+    """The same keys as ranges that neither overlap nor touch, in order."""
+    found: list[Participant] = []
+    for one in sorted(participants, key=_place):
+        last = found[-1] if found else None
+        if last is None or last.table != one.table or (last.end and last.end < one.start):
+            found.append(one)
+        elif last.end and (not one.end or one.end > last.end):
+            found[-1] = replace(last, end=one.end)
+    return found
+
+
+def remaining(participants: Iterable[Participant], released: Iterable[Participant]) -> tuple[Participant, ...]:
+    """The participants without the released keys."""
+    gaps: dict[TableId, list[Participant]] = {}
+    for gap in united([one for one in released if not one.end or one.start < one.end]):
+        gaps.setdefault(gap.table, []).append(gap)
+    left: list[Participant] = []
+    for one in participants:
+        of_table = gaps.get(one.table, [])
+        first = max(0, bisect_right(of_table, _place(one), key=_place) - 1)
+        pieces = [one]
+        for place in range(first, len(of_table)):
+            gap = of_table[place]
+            if not pieces or (one.end and one.end <= gap.start):
+                break
+            pieces[-1:] = pieces[-1].without(gap.start, gap.end)
+        left += pieces
+    return tuple(left)
+
+
+def _place(participant: Participant) -> tuple[TableId, bytes]:
+    return participant.table, participant.start
 
 
 def split_record(key: bytes, value: bytes, at: bytes) -> tuple[bytes | None, bytes | None]:

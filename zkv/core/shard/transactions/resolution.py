@@ -41,7 +41,7 @@ def must_wait(transactions: TransactionTable, sessions: Sessions, group: Writing
 
     Operations with a stored result are not applied again, and so they need not wait.
     """
-    if (type(group) is AtomicGroup and group.is_part) or not transactions.holders(group.operations):
+    if (isinstance(group, AtomicGroup) and group.is_part) or not transactions.holders(group.operations):
         return False
     client = ClientId(group.client)
     return any(sessions.result(client, sequence) is None for sequence in sequences_of(group))

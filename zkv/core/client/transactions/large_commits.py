@@ -1,0 +1,280 @@
+"""Commits a transaction that has several parts for each shard, or very many shards (rule 54).
+
+The first part of the first shard commits. All others prepare before, also those of that shard. Each shard has one part
+in flight, and all shards together only a few, so that no turn of a node takes long. All sequence numbers are allotted
+first. After a split, a part that has had no effect is cut, and the pieces share its numbers.
+"""
+
+from collections import deque
+from collections.abc import Callable, Generator, Sequence
+from operator import itemgetter
+from typing import Final, cast
+
+from zkv import limits
+from zkv.core.client.attempts import NEVER, SubRequest
+from zkv.core.client.request import WRITE, InnerToken, PartRequest, ReplyInfo
+from zkv.core.client.session import SequenceRange
+from zkv.core.client.state import ClientState
+from zkv.core.client.transactions.part_plan import (
+    PlannedPart,
+    UnknownShardError,
+    cut_by_shards,
+    participants_of,
+    plan_parts,
+)
+from zkv.core.client.transactions.parts import Commit
+from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks, head_bytes
+from zkv.core.shard.commands import MAJORITY, Failed
+from zkv.core.shard.transactions.records import CommitShard
+from zkv.errors import Conflict, Timeout, ZkvError
+from zkv.ids import ShardId
+
+RELEASE_MS: Final = 1_000  # later, the shards end the locks by themselves
+_LOAD_MAX: Final = 2.0  # full parts in flight
+_LOAD_MIN: Final = 1 / 32  # of the smallest part
+
+Plan = Generator[None, None, list[list[PlannedPart]]]
+
+
+class LargePart(InnerToken):
+    """A part with its first sequence number. `lane`: the parts of its shard that follow it."""
+
+    __slots__ = ("attempt", "first", "is_release", "lane", "planned")
+
+    def __init__(self, attempt: "_Attempt", planned: PlannedPart, first: int, lane: "deque[LargePart]") -> None:
+        super().__init__()
+        self.table_id = planned.table.table
+        self.attempt = attempt
+        self.planned = planned
+        self.first = first
+        self.lane = lane
+        self.is_release = False
+
+    @property
+    def load(self) -> float:
+        """The work for a node, as a share of a full part."""
+        return max(self.planned.work / limits.PART_OPERATIONS_MAX, self.planned.size / limits.PART_BYTES_MAX, _LOAD_MIN)
+
+
+class _Attempt:
+    """One attempt to commit. `numbers` stay unanswered until it ends; the last of them are for releases.
+
+    `ready`: the lanes without a part in flight. `error` or `has_failed`: it will not be committed.
+    """
+
+    def __init__(self, commit: Commit, shards: list[list[PlannedPart]], numbers: SequenceRange, version: int) -> None:
+        self.commit = commit
+        self.numbers = numbers
+        self.results: list[object] = [0] * len(commit.request.items)
+        self.part_count = sum(map(len, shards))
+        self.participants = participants_of(shards)
+        self.commit_shard = CommitShard(shards[0][0].table.table, shards[0][0].start, numbers.first, version)
+        self.next_number = numbers.first
+        lanes: list[deque[LargePart]] = [deque() for _ in shards]
+        for lane, parts in zip(lanes, shards, strict=True):
+            for planned in parts:
+                lane.append(LargePart(self, planned, self.next_number, lane))
+                self.next_number += len(planned.operations)
+        self.home: LargePart | None = lanes[0].popleft()  # None: it was sent
+        self.ready = deque(filter(None, lanes))
+        self.in_flight: dict[LargePart, None] = {}
+        self.may_lock: list[PlannedPart] = []
+        self.error: ZkvError | None = None
+        self.has_failed = False
+        self.must_restart = True
+
+
+class LargeCommits:
+    """The large transactions of one client. `planning`: those that are still being cut into parts.
+
+    `begin_again` and `probe` return a transaction to its owner; `probe` with the place of an operation without a shard.
+    """
+
+    def __init__(
+        self, state: ClientState, begin_again: Callable[[Commit, int], None], probe: Callable[[Commit, int, int], None]
+    ) -> None:
+        self._map_cache, self._routing = state.map_cache, state.routing
+        self._results, self._sessions = state.results, state.sessions
+        self._begin_again = begin_again
+        self._probe = probe
+        self.planning: deque[tuple[Commit, Plan]] = deque()
+
+    def begin(self, commit: Commit, now_ms: int) -> None:
+        """Begin with the first slice of the plan."""
+        self._plan(commit, plan_parts(commit.request.items, self._map_cache.map), now_ms)
+
+    def plan(self, now_ms: int) -> None:
+        """Continue each plan by one slice."""
+        for _ in range(len(self.planning)):
+            self._plan(*self.planning.popleft(), now_ms)
+
+    def ended(self, part: LargePart, result: object, now_ms: int) -> None:
+        """A part has its reply, or an error."""
+        attempt = part.attempt
+        del attempt.in_flight[part]
+        if part.is_release:
+            self._after_releases(attempt, now_ms)
+            return
+        is_home = part.first == attempt.numbers.first
+        if not isinstance(result, ZkvError):
+            self._store(part, *cast(tuple[Sequence[object], ReplyInfo], result), is_home=is_home)
+            if is_home and not attempt.has_failed:
+                self._finish(attempt, attempt.commit.request.convert(attempt.results, attempt.commit.reply))
+                return
+        elif is_home and result.effect != "none":  # only the commit shard knows the outcome (rule 31)
+            self._finish(attempt, result)
+            return
+        elif not (part.must_restart and result.effect == "none" and self._cut(part, is_home=is_home)):
+            attempt.error = attempt.error or result
+            attempt.must_restart = attempt.must_restart and part.must_restart
+        if part.lane:
+            attempt.ready.append(part.lane)
+        self._continue(attempt, now_ms)
+
+    def _plan(self, commit: Commit, plan: Plan, now_ms: int) -> None:
+        try:
+            if commit.request.deadline_ms <= now_ms:
+                raise Timeout("the transaction could not begin in time", effect="none")
+            next(plan)
+        except StopIteration as end:
+            self._start(commit, end.value, now_ms)
+        except UnknownShardError as unknown:
+            self._probe(commit, unknown.place, now_ms)
+        except ZkvError as error:
+            self._results.complete(commit.request.token, error.with_traceback(None))
+        else:
+            self.planning.append((commit, plan))
+
+    def _start(self, commit: Commit, shards: list[list[PlannedPart]], now_ms: int) -> None:
+        count = len(commit.request.items) + min(2 * len(shards) + 64, 2 * limits.TRANSACTION_SHARDS_MAX)
+        numbers = self._sessions.for_parts(count, now_ms).allot(count)
+        assert self._map_cache.map is not None
+        self._continue(_Attempt(commit, shards, numbers, self._map_cache.map.version), now_ms)
+
+    def _continue(self, attempt: _Attempt, now_ms: int) -> None:
+        """Send the next parts, the commit, or the releases."""
+        if attempt.commit.request.deadline_ms <= now_ms:
+            attempt.error = attempt.error or Timeout("the transaction was not committed in time", effect="none")
+            attempt.must_restart = False
+        if attempt.error is not None or attempt.has_failed:
+            if not attempt.in_flight:
+                self._give_up(attempt, now_ms)
+            return
+        while attempt.ready and sum([part.load for part in attempt.in_flight]) < _LOAD_MAX:
+            part = attempt.ready.popleft().popleft()
+            attempt.may_lock.append(part.planned)
+            self._send(part, now_ms)
+        if not attempt.in_flight:
+            assert attempt.home is not None
+            home, attempt.home = attempt.home, None
+            self._send(home, now_ms)
+
+    def _store(self, part: LargePart, results: Sequence[object], reply: ReplyInfo, *, is_home: bool) -> None:
+        attempt = part.attempt
+        has_failed = type(results[0]) is Failed  # then all are
+        attempt.has_failed, attempt.commit.reply = attempt.has_failed or has_failed, reply
+        if has_failed or is_home:
+            for (place, _), result in zip(part.planned.operations, results, strict=True):
+                attempt.results[place] = result
+
+    def _cut(self, part: LargePart, *, is_home: bool) -> bool:
+        """Replace a part without an effect by one for each of its shards. False: that does not help."""
+        pieces = self._by_shards(part.planned)
+        if len(pieces) < 2:
+            return False
+        first, parts = part.first, []
+        for planned in pieces:
+            parts.append(LargePart(part.attempt, planned, first, part.lane))
+            first += len(planned.operations)
+        if is_home:
+            part.attempt.home = parts.pop(0)
+        part.lane.extendleft(reversed(parts))
+        return True
+
+    def _by_shards(self, planned: PlannedPart) -> list[PlannedPart]:
+        """As `cut_by_shards`. The part stays whole if its table was dropped, or a range that it checks was split."""
+        shard_map = self._map_cache.map
+        info = shard_map.locate(planned.table.table, planned.start) if shard_map is not None else None
+        if info is not None and (not info.end or b"" < planned.end <= info.end):
+            planned.shard = info.shard
+            return [planned]
+        try:
+            return cut_by_shards(planned, shard_map) if shard_map is not None else [planned]
+        except Conflict:
+            return [planned]
+
+    def _give_up(self, attempt: _Attempt, now_ms: int) -> None:
+        """The transaction is not committed, and never will be. Release its locks with one request for each shard."""
+        shards: dict[ShardId, PlannedPart] = {}
+        for sent in attempt.may_lock if now_ms < NEVER else ():
+            shards |= {planned.shard: planned for planned in self._by_shards(sent)}
+        spare = range(attempt.next_number, attempt.numbers.first + attempt.numbers.unanswered)
+        for number, planned in zip(spare, shards.values(), strict=False):
+            release = LargePart(attempt, planned, number, deque())
+            release.is_release = True
+            self._send(release, now_ms)
+        request = attempt.commit.request
+        if attempt.has_failed:
+            attempt.must_restart = False
+            self._results.complete(request.token, request.convert(attempt.results, attempt.commit.reply))
+        elif not attempt.must_restart:
+            assert attempt.error is not None
+            attempt.error.effect = "none"
+            self._results.complete(request.token, attempt.error)
+        self._after_releases(attempt, now_ms)
+
+    def _after_releases(self, attempt: _Attempt, now_ms: int) -> None:
+        """A new attempt begins after the releases, so that it does not meet the locks of this one."""
+        if not attempt.in_flight:
+            _close(attempt)
+            if attempt.must_restart:
+                self._begin_again(attempt.commit, now_ms)
+
+    def _finish(self, attempt: _Attempt, result: object) -> None:
+        _close(attempt)
+        self._results.complete(attempt.commit.request.token, result)
+
+    def _send(self, part: LargePart, now_ms: int) -> None:
+        attempt, planned = part.attempt, part.planned
+        operations: tuple[AtomicOperation, ...]
+        if part.is_release:
+            operations = (ReleaseLocks(planned.key, attempt.numbers.first),)
+        else:
+            planned.operations.sort(key=itemgetter(0))
+            operations = tuple([operation for _, operation in planned.operations])
+        request = PartRequest[object](WRITE, planned.table.name, MAJORITY, operations, with_reply, 0, single=False)
+        request.token, request.submitted_ms, request.part_count = part, now_ms, attempt.part_count
+        request.deadline_ms = attempt.commit.request.deadline_ms
+        if part.is_release:
+            request.deadline_ms = _release_deadline(attempt, now_ms)
+        elif part.first == attempt.numbers.first:
+            request.participants = attempt.participants
+        else:
+            request.commit_shard = attempt.commit_shard
+        size = len(planned.key) if part.is_release else planned.size
+        request.size = size + head_bytes(request.commit_shard, request.participants)
+        sub_request = SubRequest(request, operations, request.size)
+        sub_request.sequences = SequenceRange(attempt.numbers.session, part.first, len(operations))
+        sub_request.first, sub_request.alone = part.first, True
+        attempt.in_flight[part] = None
+        self._routing.place(sub_request, now_ms)
+
+
+def with_reply(results: Sequence[object], reply: ReplyInfo) -> object:
+    """The result of a batch that is a step of a transaction."""
+    return results, reply
+
+
+def _release_deadline(attempt: _Attempt, now_ms: int) -> int:
+    """If a new attempt follows, the caller still waits, and so its deadline holds."""
+    is_awaited = attempt.must_restart and not attempt.has_failed
+    return min(now_ms + RELEASE_MS, attempt.commit.request.deadline_ms if is_awaited else NEVER)
+
+
+def _close(attempt: _Attempt) -> None:
+    """Free the numbers, and the parts: they refer to their attempt and lane, which only a garbage collection frees."""
+    attempt.numbers.unanswered = 0
+    for lane in attempt.ready:
+        lane.clear()
+    attempt.ready.clear()
+    attempt.home = None

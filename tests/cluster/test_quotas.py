@@ -9,6 +9,7 @@ from pathlib import Path
 import pymongo
 import pytest
 import redis
+from bson import Int64
 
 import zkv
 from tests.cluster.waits import wait_until
@@ -102,7 +103,11 @@ def test_redis_evicts_whole_keys_or_replies_oom(cluster: Cluster, client: zkv.Cl
             True,
             True,
         )
-        assert cache.delete("list 29") == 1
+        mixed = cache.pipeline(transaction=False).set("a", 1).llen("list 29").delete("list 29").set("b", 1).get("b")
+        replies = mixed.execute(raise_on_error=False)
+        assert (type(replies[0]), *replies[1:3]) == (redis.exceptions.OutOfMemoryError, 19, 1)
+        plain = cache.pipeline(transaction=False).set("c", 1).get("c").execute(raise_on_error=False)
+        assert (type(plain[0]), plain[1]) == (redis.exceptions.OutOfMemoryError, None)
         assert client.quotas()["redis-15"] == (1_000, "refuse", 0)
         cache.config_set("maxmemory", 0)
 
@@ -112,9 +117,13 @@ def test_documents_can_be_deleted_from_a_full_table(cluster: Cluster, client: zk
     with pymongo.MongoClient(cluster.mongo_uri) as mongo:
         people = mongo.shop.people
         people.insert_many([{"_id": f"old {number}"} for number in range(3)])
+        retryable = {"insert": "people", "documents": [{"_id": "once"}], "txnNumber": Int64(1_000)}
+        session = mongo.start_session()
+        assert mongo.shop.command(retryable, session=session)["n"] == 1
         client.set_quota("documents", 10)
         refusal = until_refused(lambda number: people.insert_one({"_id": number}), pymongo.errors.OperationFailure)
         assert refusal.code == 14031
+        assert mongo.shop.command(retryable, session=session)["n"] == 1
         assert people.delete_one({"_id": "old 1"}).deleted_count == 1
         mongo.drop_database("shop")
         client.set_quota("documents", 0)

@@ -87,4 +87,5 @@ def test_no_row_counts_twice_after_a_change_of_leader_or_a_split() -> None:
     left, right = cluster.shards_of("shop")
     assert report(cluster, "n1", right, 1_500) == 1_500
     assert report(cluster, "n2", whole, 4_000) == 1_500
-    assert report(cluster, "n1", left, 2_500) == 4_000
+    assert cluster.coordinator.table_sizes.quotas()[0][1] == 4_000
+    assert report(cluster, "n1", left, 2_000) == cluster.coordinator.table_sizes.quotas()[0][1] == 3_500

@@ -13,7 +13,7 @@ from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UseReply, UseRepor
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard import eviction
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
-from zkv.core.shard.commands import ABOVE_QUOTA, MAJORITY, Delete, Increment, Put, Reason, Rejected
+from zkv.core.shard.commands import ABOVE_QUOTA, MAJORITY, Delete, Increment, Put, PutIf, Reason, Rejected
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.space_map import scan
 from zkv.core.shard.transactions.records import CommitShard
@@ -87,6 +87,8 @@ def test_a_full_table_accepts_only_what_adds_no_bytes() -> None:
     assert trio.is_refused(Increment(b"counter", 1))
     assert trio.is_refused(Delete(b"absent"), Put(b"new", b""))
     assert trio.is_refused(Delete(b"000"), Delete(b"000"), Put(b"new", bytes(70_000)))
+    assert trio.is_refused(Delete(b"000"), PutIf(b"000", bytes(70_000), 0))
+    assert not trio.is_refused(Put(b"new", b""), PutIf(b"000", b"", 0))  # its condition fails
     assert not trio.is_refused(Put(b"000", VALUE), CheckVersion(b"absent", 0))
     assert not trio.is_refused(Delete(b"000"), Put(b"moved", VALUE))
     assert not trio.is_refused(Delete(b"moved"), Delete(b"001"), Delete(b"002"))

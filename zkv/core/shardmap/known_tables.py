@@ -7,6 +7,7 @@ _REDIS_DATABASE: Final = re.compile(r"redis-(\d|1[0-5])")
 _NEVER_EVICTED: Final = {
     "documents": "documents and their index entries",
     "http-requests": "the outcomes of requests with an Idempotency-Key",
+    "queues": "the jobs of work queues",
     "redis-16": "Redis's scripts and functions",
     "redis-channels": "the addresses of gateways",
 }

@@ -148,14 +148,16 @@ class Executor:
         )
         try:
             outcomes = await attempts.result()
-        except RedisError as error:
+        except (RedisError, QuotaExceeded) as error:  # a full table accepts the reads and deletions among them
             attempts.release(error)
+            if isinstance(error, QuotaExceeded) and (error.effect != "none" or not (len(batches) > 1 or is_divisible)):
+                return _refuse_all(batches, error)
             if isinstance(ended := error.__cause__, ScriptEnded) and ended.runner is not None:
                 ended.runner.ending = ended  # it does not run again with each half
             if len(batches) > 1:
                 middle = len(batches) // 2
                 return [*await self._commit(batches[:middle], locks), *await self._commit(batches[middle:], locks)]
-            if not is_divisible:
+            if not is_divisible and isinstance(error, RedisError):
                 return [batches[0].refuse(error)]
             return [await self._commit_halves(*batches[0].halves())]
         except ZkvError as error:

@@ -15,7 +15,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, ReplyInfo
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, unpack_row
-from zkv.errors import Conflict, NoSuchTable, NotPossible, ZkvError
+from zkv.errors import Conflict, NoSuchTable, NotPossible, QuotaExceeded, ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import ClusterRows, RowReader
@@ -78,6 +78,8 @@ class PlainBatch:
                 return [self._null] * self._count
             if isinstance(error, NoSuchTable | Conflict | NotPossible) and error.effect == "none":
                 return None
+            if isinstance(error, QuotaExceeded) and error.effect == "none" and {*(self._stored or ())} != {_OK}:
+                return None  # the GETs between the SETs work
             return [encode(error_reply(error), 2)] * self._count
         return self._stored or found
 

@@ -32,6 +32,7 @@ class TableSizes:
         self._shards: dict[ShardId, _Counted] = {}
         self._sizes = Counter[TableId]()
         self._evictable = Counter[TableId]()
+        self._recounts: dict[TableId, tuple[int, set[ShardId]]] = {}  # the sum before, and the shards not counted since
         self._confirmed: dict[bytes, int] = {}  # the version of the quotas at each connection
         self._limited: set[str] = set()
         self._sent_version = 0
@@ -39,7 +40,7 @@ class TableSizes:
 
     def clear(self) -> None:
         """Forget all reports."""
-        for known in (self._shards, self._sizes, self._evictable, self._confirmed):
+        for known in (self._shards, self._sizes, self._evictable, self._recounts, self._confirmed):
             known.clear()
 
     def record(self, source: bytes, report: UseReport) -> UseReply:
@@ -53,18 +54,27 @@ class TableSizes:
             if info is not None:
                 tables[info.table] = None
                 self._count(use.shard, _Counted(info.table, use) if use.range_version == info.range_version else None)
-        sums = tuple([TableUse(table, self._sizes[table], self._evictable[table]) for table in tables])
-        return UseReply(report.number, None, sums)
+        return UseReply(report.number, None, tuple(map(self._use, tables)))
 
     def map_changed(self, delta: MapDelta) -> None:
         """Forget the sizes of ranges that the map has no more."""
-        for shard in delta.dropped_shards:
+        changed = [
+            info
+            for info in delta.shards
+            if info.shard in self._shards and self._shards[info.shard].use.range_version != info.range_version
+        ]
+        for table in {info.table for info in changed}:
+            self._recounts.setdefault(table, (self._sizes[table], set()))
+        for shard in (*delta.dropped_shards, *[info.shard for info in changed]):
             self._count(shard, None)
         for info in delta.shards:
-            if info.shard in self._shards and self._shards[info.shard].use.range_version != info.range_version:
-                self._count(info.shard, None)
+            if info.table in self._recounts and info.shard not in self._shards:
+                self._recounts[info.table][1].add(info.shard)
+        for _, missing in self._recounts.values():
+            missing.difference_update(delta.dropped_shards)
         for table in delta.dropped_tables:
             del self._sizes[table], self._evictable[table]
+        self._recounts = {table: one for table, one in self._recounts.items() if one[1]}
 
     def due(self) -> list[tuple[bytes, Message]]:
         """The quotas for the nodes that have not confirmed them: a new version at once, then after each RESEND_MS."""
@@ -85,7 +95,7 @@ class TableSizes:
     def quotas(self) -> tuple[tuple[Quota, int], ...]:
         """Each quota with the bytes of its table; 0 without a limit, because then no node counts them."""
         tables = [(quota, self._state.map.table(quota.name)) for quota in self._state.quotas.tables]
-        return tuple([(quota, self._sizes[table.table] if table is not None else 0) for quota, table in tables])
+        return tuple([(quota, self._size(table.table) if table is not None else 0) for quota, table in tables])
 
     def statistics(self) -> dict[str, dict[str, dict[str, int | str]]]:
         """The quotas with a limit, for the status of the coordinator."""
@@ -100,8 +110,18 @@ class TableSizes:
         """Nodes do not report a table without a limit, so its sizes would be outdated under the next one."""
         before, self._limited = self._limited, {quota.name for quota in self._state.quotas.tables if quota.max_bytes}
         for table in filter(None, map(self._state.map.table, before - self._limited)):
+            self._recounts.pop(table.table, None)
             for info in self._state.map.shards_of(table.table):
                 self._count(info.shard, None)
+
+    def _size(self, table: TableId) -> int:
+        """After a split or a merge, the sum before stands until the new ranges are counted."""
+        return max(self._sizes[table], self._recounts[table][0] if table in self._recounts else 0)
+
+    def _use(self, table: TableId) -> TableUse:
+        """Only counted bytes are evicted: the sum before a split would not fall."""
+        evicts = self._state.map.tables[table].evicts
+        return TableUse(table, self._sizes[table] if evicts else self._size(table), self._evictable[table])
 
     def _count(self, shard: ShardId, new: _Counted | None) -> None:
         for sign, counted in ((-1, self._shards.pop(shard, None)), (1, new)):
@@ -110,3 +130,7 @@ class TableSizes:
                 self._evictable[counted.table] += sign * counted.use.size * counted.use.can_evict
         if new is not None:
             self._shards[shard] = new
+            _, missing = self._recounts.get(new.table, (0, set()))
+            missing.discard(shard)
+            if not missing:
+                self._recounts.pop(new.table, None)

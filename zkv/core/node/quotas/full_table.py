@@ -17,6 +17,7 @@ from zkv.core.shard.atomic_batch import (
 )
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.groups import WritingGroup
+from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.known_tables import Layout
 
@@ -44,9 +45,10 @@ class FullTable:
         credit = self._credit
         for operations in batches:
             growth, deletes = self._growth(machine, operations)
-            if growth > (credit if deletes else 0):
+            if growth <= (credit if deletes else 0):
+                credit = min(credit - growth, _CREDIT_BYTES)
+            elif not _is_outdated(machine, operations):
                 return False
-            credit = min(credit - growth, _CREDIT_BYTES)
         self._credit = credit
         return True
 
@@ -73,3 +75,20 @@ class FullTable:
                 sizes[key] = len(key) + len(one.value)
             growth += sizes[key] - before
         return growth, deletes
+
+
+def _is_outdated(machine: ShardStateMachine, operations: Sequence[AtomicOperation]) -> bool:
+    """Whether a row is newer than a condition requires. Then the batch writes nothing, and its caller must learn why.
+
+    The repetition of a write through another gateway finds out in this way that the first attempt has taken effect.
+    """
+    written: set[bytes] = set()
+    for one in operations:
+        if isinstance(one, CheckRange):
+            continue
+        if isinstance(one, PutIf | PutWithTtl | CheckVersion) and one.version >= 0 and one.key not in written:
+            row = machine.rows.get({}, machine.partition(one.key))
+            if row is not None and int.from_bytes(row[:VERSION_BYTES], "big") > one.version:
+                return True
+        written.add(one.key)
+    return False

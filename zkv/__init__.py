@@ -32,6 +32,7 @@ from zkv.errors import (
     Timeout,
     TooLarge,
     Unavailable,
+    ValueReplaced,
     ZkvError,
 )
 
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     from zkv.client.async_transaction import AsyncTransaction
     from zkv.client.client import Client, connect
     from zkv.client.documents import Collection, Database, DocumentCursor, FoundDocuments
+    from zkv.client.files import AsyncValueReader, AsyncValueWriter, ValueReader, ValueWriter
     from zkv.client.future import ResultFuture
     from zkv.client.iterators import AsyncChangeIterator, ChangeIterator
     from zkv.client.leases import AsyncLease, Lease
@@ -97,6 +99,8 @@ __all__ = [
     "AsyncTableTransaction",
     "AsyncTableWatch",
     "AsyncTransaction",
+    "AsyncValueReader",
+    "AsyncValueWriter",
     "Change",
     "ChangeIterator",
     "Client",
@@ -153,6 +157,9 @@ __all__ = [
     "Unavailable",
     "UnsupportedArgument",
     "UpdateResult",
+    "ValueReader",
+    "ValueReplaced",
+    "ValueWriter",
     "VersionedRow",
     "ZkvError",
     "__version__",
@@ -173,6 +180,7 @@ _NAMES: Final = {
     "zkv.client.async_transaction": ("AsyncTransaction",),
     "zkv.client.client": ("Client", "connect"),
     "zkv.client.documents": ("Collection", "Database", "DocumentCursor", "FoundDocuments"),
+    "zkv.client.files": ("AsyncValueReader", "AsyncValueWriter", "ValueReader", "ValueWriter"),
     "zkv.client.future": ("ResultFuture",),
     "zkv.client.iterators": ("AsyncChangeIterator", "ChangeIterator"),
     "zkv.client.leases": ("AsyncLease", "Lease"),

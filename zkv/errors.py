@@ -85,6 +85,12 @@ class HistoryGone(ZkvError):
     advice = "read the rows, and begin a new changefeed"
 
 
+class ValueReplaced(ZkvError):
+    """A large value was replaced or deleted before all of it was read from a file or a changefeed."""
+
+    advice = "read the key again"
+
+
 class TooLarge(ZkvError):
     """A key, value or batch exceeds its limit (`zkv.limits`)."""
 

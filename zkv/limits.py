@@ -2,7 +2,12 @@
 
 # Requests. Checked by the client and again by the node.
 KEY_BYTES_MAX = 4 * 1024  # of a key; above this: TooLarge
-VALUE_BYTES_MAX = 1024 * 1024  # of a value; above this: TooLarge
+LARGE_VALUE_BYTES_MAX = 512 * 1024 * 1024  # of a value; above this: TooLarge
+VALUE_BYTES_MAX = 1024 * 1024  # of a value in one row; a larger one is stored in pieces
+PIECE_BYTES = 1024 * 1024  # of one piece of a large value
+PIECES_MAX = 512  # of one value
+UPLOAD_IDLE_MS = 600_000  # the pieces of an unfinished upload are deleted this long after the last one
+REPLACED_PIECES_MS = 2_000  # how long the pieces of a replaced or deleted value can still be read
 BATCH_OPERATIONS_MAX = 1_000  # of one batch, and of one transaction on the same key
 BATCH_BYTES_MAX = 4 * 1024 * 1024  # of the keys and values of these operations
 TRANSACTION_OPERATIONS_MAX = 250_000  # reads and writes of one transaction; above this: TooLarge
@@ -147,6 +152,7 @@ assert HEARTBEAT_MS * 3 < LEASE_MS, "one lost heartbeat must not cost the lease"
 assert BATCH_BYTES_MAX + VALUE_BYTES_MAX <= ENTRY_BYTES_MAX < FRAME_BYTES_MAX
 assert 3 * SPLIT_POINTS_BYTES_MAX + 256 * SHARDS_PER_TABLE_MAX <= ENTRY_BYTES_MAX, "one command creates a table"
 assert MAP_BYTES_MAX + 3 * SPLIT_POINTS_BYTES_MAX <= FRAME_BYTES_MAX
+assert PIECES_MAX * PIECE_BYTES == PIECES_MAX * VALUE_BYTES_MAX == LARGE_VALUE_BYTES_MAX
 assert KEY_BYTES_MAX + VALUE_BYTES_MAX < BATCH_BYTES_MAX
 assert FRAME_BYTES_MAX <= SEND_BUFFER_BYTES_PER_CLIENT_MAX, "the largest reply must fit"
 assert 0 < RESUME_CREDIT_CHUNKS <= SNAPSHOT_CREDIT_CHUNKS

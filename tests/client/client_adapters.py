@@ -143,6 +143,6 @@ def check_errors(adapter: ClientAdapter, table: str) -> None:
     with pytest.raises(zkv.InvalidRequest):
         adapter.call("ask", "no request")
     with pytest.raises(zkv.TooLarge):
-        adapter.call("put", "k", b"v" * (2**20 + 1), table=table)
+        adapter.call("put", "k", bytes(2**29 + 1), table=table)
     with pytest.raises(zkv.InvalidRequest):
         adapter.call("increment", "k", table=table, w=1)

@@ -32,6 +32,7 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.ProtocolError: FAILED,
     errors.QuotaExceeded: FAILED,
     errors.SnapshotGone: FAILED,
+    errors.ValueReplaced: FAILED,
     errors.StartError: FAILED,
     errors.StorageError: Exit.STORAGE,
     errors.TableExists: FAILED,

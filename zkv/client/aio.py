@@ -14,6 +14,7 @@ from zkv.client.async_queues import AsyncQueue
 from zkv.client.async_tables import AsyncTable
 from zkv.client.async_transaction import AsyncTransaction, transact
 from zkv.client.client import Client
+from zkv.client.files import AsyncValueReader, AsyncValueWriter, WriteOptions
 from zkv.client.iterators import AsyncChangeIterator, AsyncPrefetch
 from zkv.client.leases import AsyncLease
 from zkv.client.queues import QueueOptions, work_queue
@@ -27,6 +28,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.changefeeds.changefeed import KEEP_S, Changefeed
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
+from zkv.core.client.large_values.files import ValueReading, open_value
 from zkv.core.client.operations import Bytes, Level, Value
 from zkv.core.client.paging import Fetch
 from zkv.core.client.queues.settings import policy_of
@@ -122,6 +124,36 @@ class AsyncClient:
     create_table = _steps(calls.StepCalls.create_table)
     tables = _steps(calls.StepCalls.tables)
     access_rules = _steps(calls.StepCalls.access_rules)
+
+    @overload
+    def open(
+        self,
+        key: Bytes,
+        mode: Literal["rb"] = "rb",
+        *,
+        table: str = ...,
+        r: str = ...,
+        timeout_s: Duration | None = ...,
+    ) -> AsyncValueReader: ...
+    @overload
+    def open(self, key: Bytes, mode: Literal["wb"], **options: Unpack[WriteOptions]) -> AsyncValueWriter: ...
+    def open(  # noqa: PLR0913  the options of `get` and of `put`
+        self,
+        key: Bytes,
+        mode: str = "rb",
+        *,
+        table: str = "default",
+        r: str = "linearizable",
+        if_version: int | None = None,
+        if_absent: bool = False,
+        w: Level = "majority",
+        ttl_s: Duration | None = None,
+        timeout_s: Duration | None = None,
+    ) -> AsyncValueReader | AsyncValueWriter:
+        value = open_value(key, mode, table, r=r, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s)
+        if isinstance(value, ValueReading):
+            return AsyncValueReader(self.ask, value, timeout_s)
+        return AsyncValueWriter(self.ask, value, timeout_s)
 
     def scan(  # noqa: PLR0913  each argument bounds the same range
         self,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self, Ty
 
 from zkv.client import guards
 from zkv.client.arguments import Given, KeyFile, deadline_after
+from zkv.client.files import ValueReader, ValueWriter, WriteOptions
 from zkv.client.future import ResultFuture
 from zkv.client.io_thread import IoThread
 from zkv.client.iterators import ChangeIterator, Prefetch
@@ -26,6 +27,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.changefeeds.changefeed import KEEP_S, Changefeed
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
+from zkv.core.client.large_values.files import ValueReading, open_value
 from zkv.core.client.operations import Bytes, Level, Value
 from zkv.core.client.paging import Fetch
 from zkv.core.client.queues.settings import policy_of
@@ -68,7 +70,7 @@ class Client:
 
     Every call ends within `timeout_s` (default: that of the client), with a result or a ZkvError. The error's `effect`
     states whether a write took effect. Any call can raise Timeout, Unavailable, Overloaded, NoSuchTable,
-    AccessDeniedError, TooLarge and InvalidRequest.
+    AccessDeniedError, TooLarge and InvalidRequest. A value above 1 MiB is sent in pieces, each with this timeout.
 
     In a forked child, the client and its databases and collections get their own connections at the first call.
     Unfinished futures, locks, leases, iterators, snapshots and transactions of the parent raise Forked there.
@@ -140,6 +142,41 @@ class Client:
     create_table = _steps(calls.StepCalls.create_table)
     tables = _steps(calls.StepCalls.tables)
     access_rules = _steps(calls.StepCalls.access_rules)
+
+    @overload
+    def open(
+        self,
+        key: Bytes,
+        mode: Literal["rb"] = "rb",
+        *,
+        table: str = ...,
+        r: str = ...,
+        timeout_s: Duration | None = ...,
+    ) -> ValueReader: ...
+    @overload
+    def open(self, key: Bytes, mode: Literal["wb"], **options: Unpack[WriteOptions]) -> ValueWriter: ...
+    def open(  # noqa: PLR0913  the options of `get` and of `put`
+        self,
+        key: Bytes,
+        mode: str = "rb",
+        *,
+        table: str = "default",
+        r: str = "linearizable",
+        if_version: int | None = None,
+        if_absent: bool = False,
+        w: Level = "majority",
+        ttl_s: Duration | None = None,
+        timeout_s: Duration | None = None,
+    ) -> ValueReader | ValueWriter:
+        """Open a value as a binary file, which holds only a few MiB of it in memory.
+
+        "rb" reads one version; it raises ConditionFailed if there is no row. "wb" stores the value when the file is
+        closed, all or nothing. The options are those of `get` and of `put`.
+        """
+        value = open_value(key, mode, table, r=r, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s)
+        if isinstance(value, ValueReading):
+            return ValueReader(self.ask, value, timeout_s)
+        return ValueWriter(self.ask, value, timeout_s)
 
     def scan(  # noqa: PLR0913  each argument bounds the same range
         self,

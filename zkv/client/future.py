@@ -30,12 +30,13 @@ class WakeupChain:
     If a thread is interrupted before it wakes the next, the chain stops. The I/O thread continues it.
     """
 
-    __slots__ = ("_finished", "_on_empty", "process", "withdraw")
+    __slots__ = ("_finished", "_on_empty", "extended_ms", "process", "withdraw")
 
     def __init__(self, on_empty: Callable[[], None], withdraw: "Withdraw | None" = None) -> None:
         self._finished: deque[ResultFuture[object]] = deque()
         self._on_empty = on_empty
         self.withdraw = withdraw
+        self.extended_ms = 0  # the deadline of the latest piece of a large value, whose call outlasts its own
         self.process = guards.current_process()
 
     def __bool__(self) -> bool:
@@ -111,8 +112,11 @@ class ResultFuture(Generic[T_co]):
                     self._chain.wake_next()
                 finally:
                     self._lock.release()  # for other threads that wait for this result
-            elif now_ms() > self._deadline_ms + _LATE_MS and self._outcome is _PENDING:
+            elif self._is_late() and self._outcome is _PENDING:
                 raise Timeout("the I/O thread of the client is blocked", effect=self._withdraw())
+
+    def _is_late(self) -> bool:
+        return now_ms() > max(self._deadline_ms, self._chain.extended_ms) + _LATE_MS
 
     def _withdraw(self) -> Effect:
         """Cancel the request if it was not sent yet. Returns the effect that it may have."""

@@ -14,7 +14,7 @@ KEY, VALUE = b"k" * limits.KEY_BYTES_MAX, b"v" * limits.VALUE_BYTES_MAX
 TOO_LARGE: dict[str, Callable[[], object]] = {
     "a key": lambda: ops.get(KEY + b"k"),
     "a key as text": lambda: ops.get("é" * (limits.KEY_BYTES_MAX // 2 + 1)),
-    "a value": lambda: ops.put("k", VALUE + b"v"),
+    "a value": lambda: ops.put("k", bytes(limits.LARGE_VALUE_BYTES_MAX + 1)),
     "a batch by number": lambda: ops.mget([b"%d" % number for number in range(limits.BATCH_OPERATIONS_MAX + 1)]),
     "a batch by bytes": lambda: ops.mput({b"%d" % number: VALUE for number in range(5)}),
     "a bound": lambda: Scan("default", prefix=KEY + b"k"),

@@ -110,13 +110,13 @@ def test_lost_page_is_asked_again_and_a_dropped_one_is_an_error() -> None:
     pin = snapshot.tables["default"][1][0]
     lost = [REQUEST_LOST]
     cluster.answers = lambda group: lost.pop() if lost and isinstance(group, SnapshotPage) else None
-    page = cluster.result(PageRequest(snapshot.number, pin, 1))
+    page = cluster.result(PageRequest(snapshot.number, pin, 1, "default"))
     assert page == ((SnapshotEntry(b"k", b"v", 3, None),), False)
     assert len(cluster.sent_of(SnapshotPage)) == 2
     cluster.answers = lambda group: SnapshotRows(group.id, is_gone=True)
-    assert isinstance(cluster.result(PageRequest(snapshot.number, pin, 2)), SnapshotGone)
+    assert isinstance(cluster.result(PageRequest(snapshot.number, pin, 2, "default")), SnapshotGone)
     cluster.answers = lambda group: REQUEST_LOST
-    assert isinstance(cluster.result(PageRequest(snapshot.number, pin, 2)), Unavailable)
+    assert isinstance(cluster.result(PageRequest(snapshot.number, pin, 2, "default")), Unavailable)
 
 
 def test_open_snapshot_is_renewed_until_it_is_closed() -> None:
@@ -152,7 +152,7 @@ def test_a_missing_right_ends_the_request_at_once() -> None:
     cluster.answers = lambda group: None
     snapshot = opened(cluster)
     cluster.answers = lambda group: Rejected(group.id, Reason.ACCESS_DENIED, EFFECT_NONE, denied)
-    page = cluster.result(PageRequest(snapshot.number, snapshot.tables["default"][1][0], 1))
+    page = cluster.result(PageRequest(snapshot.number, snapshot.tables["default"][1][0], 1, "default"))
     assert isinstance(page, AccessDeniedError)
 
 

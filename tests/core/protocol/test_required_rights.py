@@ -19,10 +19,11 @@ from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
-from zkv.core.shard.atomic_batch import CheckVersion, PartGroup
+from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
+from zkv.core.shard.large_values.read_groups import ReadPiece, asking_for_headers
 from zkv.core.shard.read_views.messages import PauseWrites, RenewSnapshot, ResumeWrites, SnapshotPage
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.messages import Partitioner
@@ -104,6 +105,13 @@ GROUP_REQUESTS: list[tuple[Group, set[str]]] = [
     (ResumeWrites(*GROUP, 1, NODE, ()), READERS),
     (SnapshotPage(*GROUP, 1, NODE, 1), READERS),
     (RenewSnapshot(*GROUP, 1, NODE, True), READERS),
+]
+_OLDER_READS = (ReadGroup, GetWithTtl, ScanGroup, ReadChanges, SnapshotPage)
+GROUP_REQUESTS += [(asking_for_headers(group), READERS) for group, _ in GROUP_REQUESTS if type(group) in _OLDER_READS]
+GROUP_REQUESTS += [
+    (ReadPiece(*GROUP, False, (b"k",), 1, 0), READERS),
+    (atomic_group(*GROUP, bytes(16), 1, 1, -1, False, (PutPiece(b"k", 1, 0, b"v"),)), WRITERS),
+    (atomic_group(*GROUP, bytes(16), 1, 1, -1, False, (EndUpload(b"k", 1),)), WRITERS),
 ]
 
 

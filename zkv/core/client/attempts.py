@@ -20,10 +20,12 @@ class SubRequest:
     - `info`: the shard to which the part was sent last.
     - `alone`: it must not share a group, because the last group was rejected as a whole.
     - `is_large`: a read that a node has refused alone, for its size or that of other replies. Few are sent at a time.
+    - `asks_headers`: a read that has met a large value, and whose request keeps headers.
     """
 
     __slots__ = (
         "alone",
+        "asks_headers",
         "detail",
         "done",
         "first",
@@ -55,6 +57,7 @@ class SubRequest:
         self.maybe_applied = False
         self.done = False
         self.alone = False
+        self.asks_headers = False
         self.is_large = False
         self.detail = ""
         self.last_error: type[ZkvError] = Timeout

@@ -21,12 +21,22 @@ from zkv.core.client.request import (
     WRITE,
     AtomicRequest,
     Convert,
-    CounterRequest,
     KeyRequest,
+    Protocol4Request,
     ReplyInfo,
     SeparateBatches,
 )
-from zkv.core.shard.atomic_batch import ANY_VERSION, Append, ExtendTtl, IncrementWithTtl, PutWithTtl, appended_key
+from zkv.core.shard.atomic_batch import (
+    ANY_VERSION,
+    Append,
+    ExtendTtl,
+    IncrementWithTtl,
+    PutLarge,
+    PutWithTtl,
+    appended_key,
+    pieces_bytes,
+    value_bytes_in,
+)
 from zkv.core.shard.commands import (
     ALL,
     MAJORITY,
@@ -41,8 +51,10 @@ from zkv.core.shard.commands import (
     Put,
     PutIf,
 )
-from zkv.core.shard.key_layout import ROW_HEADER_BYTES, VERSION_BYTES, unpack_row, unpack_row_with_ttl
-from zkv.errors import ConditionFailed, InvalidRequest, TooLarge, ZkvError
+from zkv.core.shard.key_layout import FLAGS_AT, ROW_HEADER_BYTES, VERSION_BYTES, unpack_row, unpack_row_with_ttl
+from zkv.core.shard.large_values.messages import LargeValue
+from zkv.core.shard.large_values.rows import value_of
+from zkv.errors import ConditionFailed, InvalidRequest, NotPossible, TooLarge, Unavailable, ZkvError
 
 # The public part of this module, as `zkv.requests`.
 __all__ = [
@@ -105,7 +117,7 @@ class VersionedValue(_ReadValue):
 
 def put(
     key: Bytes,
-    value: Value,
+    value: Value | LargeValue,
     *,
     table: str = "default",
     if_version: int | None = None,
@@ -120,15 +132,17 @@ def put(
     if type(key) is not bytes or not 0 < len(key) <= limits.KEY_BYTES_MAX:
         key = key_bytes(key)
     if type(value) is not bytes or len(value) > limits.VALUE_BYTES_MAX:
+        if isinstance(value, LargeValue):
+            time_ms = 0 if ttl_s is None else ttl_ms(ttl_s)
+            header = PutLarge(key, value, time_ms, _condition(if_version, if_absent=if_absent))
+            return Protocol4Request(WRITE, table, copies_of(w), (header,), _version, item_bytes(header))
         value = value_bytes(value)
     size = len(key) + len(value) + OPERATION_BYTES
     if if_version is None and not if_absent:
         if ttl_s is None:
             return KeyRequest(WRITE, table, copies_of(w), (Put(key, value),), _version, size)
         return AtomicRequest(WRITE, table, copies_of(w), (PutWithTtl(key, value, ttl_ms(ttl_s)),), _version, size)
-    if if_absent and if_version not in (None, 0):
-        raise InvalidRequest("if_absent and if_version cannot be combined")
-    version = 0 if if_absent else _expected(if_version, least=0)
+    version = _condition(if_version, if_absent=if_absent)
     if ttl_s is not None:
         with_ttl = PutWithTtl(key, value, ttl_ms(ttl_s), version)
         return AtomicRequest(WRITE, table, copies_of(w), (with_ttl,), _version, size)
@@ -184,7 +198,7 @@ def increment(
     def convert(raw: object, reply: ReplyInfo) -> object:
         return by if type(raw) is int else _sum(raw, reply)
 
-    return CounterRequest(WRITE, table, copies_of(w), (IncrementWithTtl(key, by, ttl_ms(ttl_s)),), convert, size)
+    return Protocol4Request(WRITE, table, copies_of(w), (IncrementWithTtl(key, by, ttl_ms(ttl_s)),), convert, size)
 
 
 def append(prefix: Bytes, value: Value, *, table: str = "default") -> KeyRequest[bytes]:
@@ -266,7 +280,9 @@ def with_receipt(request: KeyRequest[T]) -> KeyRequest[Receipt[T]]:
         return Receipt(result, _version_in(raw), *reply)
 
     kind_of_request = cast(type[KeyRequest[Receipt[T]]], type(request))
-    return kind_of_request(request.kind, request.table, request.level, request.items, convert, request.size)
+    changed = kind_of_request(request.kind, request.table, request.level, request.items, convert, request.size)
+    changed.keeps_headers = request.keeps_headers
+    return changed
 
 
 def with_receipts(request: KeyRequest[dict[bytes, T]]) -> KeyRequest[dict[bytes, Receipt[T]]]:
@@ -283,9 +299,11 @@ def with_receipts(request: KeyRequest[dict[bytes, T]]) -> KeyRequest[dict[bytes,
         ]
 
     kind_of_request = cast(type[KeyRequest[dict[bytes, Receipt[T]]]], type(request))
-    return kind_of_request(
+    changed = kind_of_request(
         request.kind, request.table, request.level, request.items, convert, request.size, single=False
     )
+    changed.keeps_headers = request.keeps_headers
+    return changed
 
 
 def operation_of(request: KeyRequest[T]) -> Operation:
@@ -306,6 +324,11 @@ def keys_of(kind: int, items: tuple[object, ...]) -> Iterable[bytes]:
     return [operation.key for operation in cast(tuple[Operation, ...], items)]
 
 
+def item_bytes(item: object) -> int:
+    """The approximate size of an item in a frame."""
+    return len(key_of(item)) + OPERATION_BYTES + value_bytes_in(item)
+
+
 def is_unconditional(item: object) -> bool:
     """Whether the write has no condition, so that the reply may precede its commit (rule 18)."""
     return isinstance(item, Put) or (isinstance(item, Delete) and item.version == -1)
@@ -322,7 +345,7 @@ def key_bytes(key: Bytes) -> bytes:
 
 
 def value_bytes(value: Value) -> bytes:
-    """Encode or copy a value, and check it. Raises InvalidRequest, or TooLarge above limits.VALUE_BYTES_MAX."""
+    """Encode or copy a value, and check it. Raises InvalidRequest, or TooLarge above limits.LARGE_VALUE_BYTES_MAX."""
     if isinstance(value, bytes | str):
         value = plain_bytes(value, "value")
     elif isinstance(value, bytearray | memoryview | array):
@@ -332,9 +355,14 @@ def value_bytes(value: Value) -> bytes:
             raise InvalidRequest(f"the value cannot be read: {error}") from error
     else:
         raise InvalidRequest(f"the value must be bytes or str, or a buffer, not {type(value).__name__}")
-    if len(value) > limits.VALUE_BYTES_MAX:
-        raise TooLarge(f"the value has {len(value)} bytes; the maximum is {limits.VALUE_BYTES_MAX}")
+    check_value_size(len(value))
     return value
+
+
+def check_value_size(size: int) -> None:
+    """Raise TooLarge if no value can have so many bytes."""
+    if size > limits.LARGE_VALUE_BYTES_MAX:
+        raise TooLarge(f"the value has {size} bytes; the maximum is {limits.LARGE_VALUE_BYTES_MAX}")
 
 
 def plain_bytes(given: Bytes, what: str) -> bytes:
@@ -394,9 +422,16 @@ def _batch(
 ) -> KeyRequest[dict[bytes, T]]:
     if len(items) > limits.BATCH_OPERATIONS_MAX:
         raise TooLarge(f"the batch has {len(items)} operations; the maximum is {limits.BATCH_OPERATIONS_MAX}")
-    if size > limits.BATCH_BYTES_MAX:
-        raise TooLarge(f"the batch has {size} bytes; the maximum is {limits.BATCH_BYTES_MAX}")
+    if size > limits.BATCH_BYTES_MAX and (in_rows := size - sum(map(pieces_bytes, items))) > limits.BATCH_BYTES_MAX:
+        raise TooLarge(f"the batch has {in_rows} bytes; the maximum is {limits.BATCH_BYTES_MAX}")
     return KeyRequest(kind, table, level, items, convert, size + OPERATION_BYTES * len(items), single=False)
+
+
+def _condition(if_version: int | None, *, if_absent: bool) -> int:
+    """The version that a put expects."""
+    if if_absent and if_version not in (None, 0):
+        raise InvalidRequest("if_absent and if_version cannot be combined")
+    return 0 if if_absent else ANY_VERSION if if_version is None else _expected(if_version, least=0)
 
 
 def _expected(version: int | None, *, least: int) -> int:
@@ -430,17 +465,20 @@ def _sum(raw: object, reply: ReplyInfo) -> object:
 
 
 def _value(raw: object, reply: ReplyInfo) -> object:
-    return raw[ROW_HEADER_BYTES:] if type(raw) is bytes else None
+    if type(raw) is not bytes:
+        return None
+    return value_of(raw, raw[ROW_HEADER_BYTES:]) if raw[FLAGS_AT] else raw[ROW_HEADER_BYTES:]
 
 
 def _values(raws: Sequence[bytes | None], reply: ReplyInfo) -> list[object]:
-    return [None if raw is None else raw[ROW_HEADER_BYTES:] for raw in raws]
+    return [raw and (_value(raw, reply) if raw[FLAGS_AT] else raw[ROW_HEADER_BYTES:]) for raw in raws]
 
 
 def _entry(raw: object, reply: ReplyInfo) -> object:
     if type(raw) is not bytes:
         return None
     (version, value), ttl_ms = unpack_row_with_ttl(raw)
+    value = cast(bytes, value_of(raw, value))  # a LargeValue only for a request that keeps headers
     entry = VersionedValue(value, version, Receipt(value, version, *reply))
     if ttl_ms is not None:
         entry.ttl_s = ttl_ms / 1_000
@@ -450,6 +488,11 @@ def _entry(raw: object, reply: ReplyInfo) -> object:
 def failed(raw: object) -> ZkvError:
     """The error for a failed condition."""
     assert isinstance(raw, Failed), f"unexpected result of a write: {raw!r}"
+    if raw.reason == ConditionError.PIECES:
+        return Unavailable("the shard does not have all pieces of the large value", advice="write the value again")
+    if raw.reason == ConditionError.BORDER:
+        what = "the key cannot have a large value, because a shard begins at this key followed by zero bytes"
+        return NotPossible(what, advice="merge the two shards, or use another key")
     version = raw.version or None
     if raw.reason == ConditionError.VERSION and version is None:
         return ConditionFailed("there is no row under the key", version=None)

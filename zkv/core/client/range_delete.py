@@ -23,7 +23,7 @@ class RangeDelete:
             raise InvalidRequest(what, advice="to delete all rows, drop the table and create it again")
         self.deleted = 0
         self._table = table
-        self._scan = Scan(table, start=start, end=end, prefix=prefix)
+        self._scan = Scan(table, start=start, end=end, prefix=prefix, headers=True)
         self._rows: tuple[ScanRow, ...] = ()
 
     def run(self) -> Steps[int]:

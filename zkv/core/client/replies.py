@@ -7,7 +7,7 @@ from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.changefeeds.polls import change_page
 from zkv.core.client.endpoints import FOREIGN
 from zkv.core.client.read_views.read_views import ReadViews
-from zkv.core.client.request import READ, SCAN, WAIT, WATCH, WRITE, AtomicRequest, ReplyInfo
+from zkv.core.client.request import PIECE, READ, SCAN, WAIT, WATCH, WRITE, AtomicRequest, ReplyInfo
 from zkv.core.client.retry_policy import (
     REDIRECTS_MAX,
     RULES,
@@ -36,6 +36,7 @@ from zkv.core.shard.commands import (
     Written,
 )
 from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import NoSuchTable, QuotaExceeded
@@ -52,6 +53,7 @@ class ReplyHandler:
         self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
         self._in_flight, self._backoff = state.in_flight, state.backoff
         self._results, self._sessions = state.results, state.sessions
+        self._reads_in_pieces = state.reads_in_pieces
         self.unexpected = 0
 
     def handle(self, address: str, message: ReplyFrame, now_ms: int) -> None:
@@ -86,7 +88,7 @@ class ReplyHandler:
         if type(reply) is Written and attempt.kind == WRITE:
             results: tuple[object, ...] = reply.results
             info = ReplyInfo(shard, node, reply.holders, reply.committed, -1)
-        elif type(reply) is Values and attempt.kind == READ:
+        elif type(reply) is Values and attempt.kind in (READ, PIECE):
             results = reply.rows
             info = ReplyInfo(shard, node, stale_ms=reply.stale_ms)
         elif type(reply) is Page and attempt.kind == SCAN:
@@ -147,7 +149,8 @@ class ReplyHandler:
         live = attempt.live_parts()
         shared = len(live) > 1
         is_for_size = rejection.reason is Reason.TOO_LARGE or rejection.detail == REPLY_LIMIT
-        if is_for_size and attempt.kind in (READ, SCAN):
+        is_in_pieces = rejection.detail == IN_PIECES
+        if is_for_size and not is_in_pieces and attempt.kind in (READ, SCAN, PIECE):
             if len(live) == 1:
                 live[0].is_large = live[0].alone = True
             elif len(live) <= _DIVIDED_PARTS_MAX:
@@ -160,10 +163,22 @@ class ReplyHandler:
                 part.maybe_applied = part.maybe_applied or rejection.effect == EFFECT_UNKNOWN
                 continue
             record_rejection(part, rejection.effect, rule, rejection.detail)
+            if is_in_pieces:
+                self._read_in_pieces(part, now_ms)
+                continue
             action = rule.action
             if action is RetryAction.REROUTE and not (learnt or rule.refresh_map or self._has_other_leader(attempt)):
                 action = RetryAction.PAUSE
             self._follow(part, action, rule, rejection, now_ms, shared=shared)
+
+    def _read_in_pieces(self, part: SubRequest, now_ms: int) -> None:
+        """A row of the group has a large value. The part asks for its header, or a transfer does that."""
+        request = part.request
+        if not request.keeps_headers:
+            self._reads_in_pieces.append((part, request.deadline_ms - request.submitted_ms))
+            return
+        part.asks_headers = part.alone = True
+        self._redirect(part, now_ms)
 
     def _reject_endpoint(self, address: str, rule: RetryRule) -> RetryRule:
         """A node of another cluster has this address. Stop using it; fail if every address is of another cluster."""

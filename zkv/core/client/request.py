@@ -1,6 +1,6 @@
 """Requests as the router processes them. The constructors are in `operations` and `admin`."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import IntEnum
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
@@ -9,8 +9,8 @@ from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
-from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, PARTS_SINCE, TRANSACTIONS_SINCE
-from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks
+from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, LARGE_VALUES_SINCE, PARTS_SINCE, TRANSACTIONS_SINCE
+from zkv.core.shard.atomic_batch import OF_PROTOCOL_4, AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import InvalidRequest
 from zkv.ids import TableId
@@ -22,6 +22,7 @@ READ: Final = 2
 SCAN: Final = 3
 WAIT: Final = 4
 WATCH: Final = 5
+PIECE: Final = 6
 LINEARIZABLE: Final = 0  # the level of a read; the level of a write is its number of copies
 ANY_REPLICA: Final = 1
 WITH_TTL: Final = 2  # linearizable, with the remaining time of each row
@@ -54,19 +55,31 @@ class ReplyInfo(NamedTuple):
     stale_ms: int = -1
 
 
+class PieceOf(NamedTuple):
+    """The item of a request for a piece of a large value. `key`: that of the upload."""
+
+    key: bytes
+    upload: int
+    place: int
+
+
 # Converts the result of one operation from the reply into the caller's result or a ZkvError. For a batch, it converts
 # a sequence of results into a sequence.
 Convert = Callable[[Any, ReplyInfo], object]
 
 
 class Request(Generic[T_co]):
-    """One call. `submit` sets `token`, which identifies the caller, and `deadline_ms`."""
+    """One call. `submit` sets `token`, which identifies the caller, and `deadline_ms`.
 
-    __slots__ = ("deadline_ms", "token")
+    `keeps_headers`: the result of a read has a LargeValue in place of each large value.
+    """
+
+    __slots__ = ("deadline_ms", "keeps_headers", "token")
 
     def __init__(self) -> None:
         self.token: object = None
         self.deadline_ms = 0
+        self.keeps_headers = False
 
 
 class KeyRequest(Request[T_co]):
@@ -98,6 +111,7 @@ class KeyRequest(Request[T_co]):
             raise InvalidRequest(f"the table name must be a str, not {table!r}")
         self.token = None
         self.deadline_ms = 0
+        self.keeps_headers = False
         self.kind = kind
         self.table = table
         self.level = level
@@ -190,8 +204,8 @@ class SeparateBatches(AtomicRequest[T_co]):
     is_separate: ClassVar[bool] = True
 
 
-class CounterRequest(AtomicRequest[T_co]):
-    """An atomic batch with an IncrementWithTtl."""
+class Protocol4Request(AtomicRequest[T_co]):
+    """An atomic batch with an operation of OF_PROTOCOL_4."""
 
     __slots__ = ()
     protocol: ClassVar[int] = INCREMENT_TTL_SINCE
@@ -203,6 +217,18 @@ class PartRequest(AtomicRequest[T_co]):
     __slots__ = ("part_count",)
     protocol: ClassVar[int] = PARTS_SINCE
     part_count: int
+
+
+class Protocol4Batches(SeparateBatches[T_co]):
+    """Separate writes, some of them with an operation of OF_PROTOCOL_4."""
+
+    __slots__ = ()
+    protocol: ClassVar[int] = LARGE_VALUES_SINCE
+
+
+def atomic_class(operations: Iterable[AtomicOperation]) -> type[AtomicRequest[Any]]:
+    """The class of the request for an atomic batch: it waits for a node that knows all of the operations."""
+    return AtomicRequest if OF_PROTOCOL_4.isdisjoint(map(type, operations)) else Protocol4Request
 
 
 class CommitRequest(Request[T_co]):

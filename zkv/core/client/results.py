@@ -54,6 +54,14 @@ class Results:
         else:
             self._add(part.request, part, [result] * len(part.items))
 
+    def items_done(self, part: SubRequest, results: Sequence[object]) -> None:
+        """End a read with the caller's result for each of its items."""
+        if part.request.single or part.request.is_atomic:
+            self.part_done(part, results[0])
+        elif not part.done:
+            part.done = True
+            self._add(part.request, part, results)
+
     def complete(self, token: object, result: object) -> None:
         """End a request with this result or error."""
         if isinstance(token, InnerToken):

@@ -2,16 +2,21 @@
 
 The owner submits requests, passes in the messages that arrive, calls `tick`, sends what `take` returns, and passes
 finished requests to their callers. All requests of one turn for one node leave in one message; throughput depends on
-that. Nothing here reads a clock: `now_ms` is an argument. Every request ends by its deadline.
+that. Nothing here reads a clock: `now_ms` is an argument. Every request ends by its deadline; for a large
+value, each piece has its own.
 """
 
 from typing import Final
 
+from zkv import limits
 from zkv.core.client.admin_calls import AdminCalls
 from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.changefeeds.polls import ChangefeedPolls
 from zkv.core.client.endpoints import FOREIGN, Endpoint
+from zkv.core.client.large_values.transfers import Transfers
+from zkv.core.client.large_values.uploads import NewUploadId
+from zkv.core.client.large_values.whole_writes import needs_pieces
 from zkv.core.client.read_views.read_views import ReadViews
 from zkv.core.client.replies import ReplyHandler
 from zkv.core.client.request import AdminRequest, CommitRequest, KeyRequest, Request
@@ -36,6 +41,8 @@ from zkv.errors import AccessDeniedError, InvalidRequest, Unavailable, ZkvError
 
 LOGIN_ADVICE: Final = "give a user and its password, as in zkv://USER:PASSWORD@HOST:PORT"
 CLOSED: Final = "the client was closed before an answer arrived"
+
+_SIZED: Final = (KeyRequest, CommitRequest)
 
 AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | PolicyAnswer | NotLeader
 ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses
@@ -70,6 +77,7 @@ class Router:
         self._admin = AdminCalls(state)
         self._commits = Commits(state)
         self._changefeeds = ChangefeedPolls(state)
+        self._rng, self.transfers = rng, Transfers(state)
 
     # Requests -------------------------------------------------------------------------------------------------------
 
@@ -81,19 +89,27 @@ class Router:
             return
         request.token = token
         request.deadline_ms = deadline_ms
-        if isinstance(request, CommitRequest):
+        if isinstance(request, _SIZED) and request.size > limits.VALUE_BYTES_MAX and needs_pieces(request):
+            self.transfers.write(request, now_ms)
+        elif isinstance(request, CommitRequest):
             self._commits.submit(request, now_ms)
         elif isinstance(request, ChangesRequest):
             self._changefeeds.submit(request, now_ms)
         elif isinstance(request, AdminRequest):
             self._admin.submit(request, now_ms)
         elif not isinstance(request, KeyRequest):
-            self._read_views.submit(request, now_ms)
+            self._submit_other(request, now_ms)
         elif request.items:
             request.submitted_ms = now_ms
             self._routing.place(SubRequest(request, request.items, request.size), now_ms)
         else:
             self._results.complete(token, {})
+
+    def _submit_other(self, request: Request[object], now_ms: int) -> None:
+        if isinstance(request, NewUploadId):
+            self._results.complete(request.token, self._rng.randrange(1, 2**63))
+        else:
+            self._read_views.submit(request, now_ms)
 
     def submit_part(self, part: SubRequest, now_ms: int) -> None:
         """Start a request whose only part has its sequence numbers already."""
@@ -113,6 +129,8 @@ class Router:
 
     def finished(self) -> list[Finished]:
         """(token, result or ZkvError) of each request that has ended since the last call."""
+        if self.transfers.running:
+            self.transfers.take_answers()
         finished, self._results.finished = self._results.finished, []
         return finished
 
@@ -217,6 +235,7 @@ class Router:
         self._timeouts.tick(now_ms)
         self._commits.advance(now_ms)
         self._read_views.tick(now_ms)
+        self.transfers.advance(self.submit, now_ms)
         self._changefeeds.advance(now_ms)
         self._admin.tick(now_ms)
         self.endpoints.tick(now_ms)
@@ -228,7 +247,7 @@ class Router:
     def next_ms(self) -> int:
         """When the next `tick` is due; NEVER if nothing is."""
         parts = (self._timeouts, self._admin, self._batcher, self._commits, self._read_views, self._changefeeds)
-        soonest = min([part.next_ms() for part in parts])
+        soonest = min([self.transfers.next_ms(), *[part.next_ms() for part in parts]])
         map_ms = self.map_cache.next_ms() if self._can_request_map else self._login_ms()
         for moment in (map_ms, self.endpoints.next_ms()):
             if moment is not None and moment < soonest:

@@ -6,7 +6,7 @@ exists.
 """
 
 from base64 import b64decode, urlsafe_b64encode
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from zkv import limits
 from zkv.core.client.operations import Bytes, plain_bytes, read_level
@@ -86,7 +86,7 @@ def rows_asked(window: ScanWindow, partitioner: Partitioner) -> int:
 def page_of(window: ScanWindow, page: Page, info: ShardDescriptor, partitioner: Partitioner) -> ScanPage:
     """Convert a reply into the caller's page. `info`: the shard that was scanned."""
     low, high = bounds(window, partitioner)
-    rows = page.rows
+    rows = cast(tuple[ScanRow, ...], page.rows)  # with a LargeValue only for a request that keeps headers
     if _filters_rows(window, partitioner):
         rows = tuple([row for row in rows if window.start <= row[0] and (not window.end or row[0] < window.end)])
         if len(rows) > window.limit:
@@ -126,13 +126,16 @@ class Scan:
         r: str = "linearizable",
         cursor: str | None = None,
         page_size: int | None = None,
+        headers: bool = False,
     ) -> None:
+        """`headers`: the rows have a LargeValue in place of each large value."""
         if limit is not None and (type(limit) is not int or limit < 0):
             raise InvalidRequest(f"limit must be a number of rows, not {limit!r}")
         most = limits.SCAN_PAGE_ROWS_MAX
         if page_size is not None and (type(page_size) is not int or not 1 <= page_size <= most):
             raise InvalidRequest(f"page_size must be 1 to {most}, not {page_size!r}")
         self._table = table
+        self._headers = headers
         self._level = read_level(r)
         self._bounds = (_bound(start, "start"), _bound(end, "end"), _bound(prefix, "prefix"))
         self._reverse = reverse
@@ -156,7 +159,9 @@ class Scan:
         limit = most if self._unrequested is None else min(most, self._unrequested)
         window = ScanWindow(*self._bounds, limit, self._reverse, self._position, most)
         size = sum(map(len, self._bounds)) + OPERATION_BYTES
-        return KeyRequest(SCAN, self._table, self._level, (window,), _unchanged, size)
+        request: KeyRequest[ScanPage] = KeyRequest(SCAN, self._table, self._level, (window,), _unchanged, size)
+        request.keeps_headers = self._headers
+        return request
 
     def pages(self) -> Steps[list[ScanPage]]:
         """Read all pages."""

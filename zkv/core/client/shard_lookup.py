@@ -10,15 +10,15 @@ from typing import Final, cast
 from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangeWindow, needed_keys
 from zkv.core.client.map_cache import MapCache
-from zkv.core.client.operations import is_unconditional, key_of, keys_of
+from zkv.core.client.operations import is_unconditional, item_bytes, key_of, keys_of
 from zkv.core.client.quotas import evicting_table
 from zkv.core.client.request import SCAN, WATCH, WRITE, AtomicRequest, InnerToken
 from zkv.core.client.results import Results
 from zkv.core.client.retry_policy import effect_of
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds, owner
 from zkv.core.client.sending.shard_queue import ShardQueue
-from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, PutWithTtl
-from zkv.core.shard.commands import OPERATION_BYTES, Put, PutIf, is_below_majority
+from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange
+from zkv.core.shard.commands import is_below_majority
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import partition_key, partition_of
@@ -249,7 +249,7 @@ def level_reject_reason(part: SubRequest, voters: int) -> str:
     if copies > voters:
         return f"w={copies} is more than the shard's {voters} replicas"
     if is_below_majority(copies, voters) and not all(map(is_unconditional, part.items)):
-        return f"w={copies} is below the majority: only unconditional put and delete allow that"
+        return f"w={copies} is below the majority: only unconditional put and delete allow that, up to 1 MiB"
     return ""
 
 
@@ -262,9 +262,3 @@ def append_reject_reason(operation: Append, table: TableInfo) -> str:
     if delimiter not in operation.key:
         return f"the prefix {operation.key!r} does not contain the delimiter {delimiter!r} of table {table.name}"
     return ""
-
-
-def item_bytes(item: object) -> int:
-    """The approximate size of an item in a frame."""
-    size = len(key_of(item)) + OPERATION_BYTES
-    return size + len(item.value) if isinstance(item, Put | PutIf | PutWithTtl | Append) else size

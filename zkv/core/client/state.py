@@ -1,5 +1,6 @@
 """The state of one client: what it knows of the cluster, and every request that has not ended."""
 
+from zkv.core.client.attempts import SubRequest
 from zkv.core.client.endpoints import Endpoints
 from zkv.core.client.map_cache import MapCache
 from zkv.core.client.results import Results
@@ -7,6 +8,7 @@ from zkv.core.client.sending.in_flight import BackoffQueue, InFlight
 from zkv.core.client.sending.outbox import Outbox
 from zkv.core.client.session import ClientSessions
 from zkv.core.client.shard_lookup import ShardRouting
+from zkv.core.client.transactions.snapshot_requests import PageRequest
 from zkv.core.client.wait_probes import WaitProbes
 from zkv.core.raft.ready import Rng
 
@@ -15,7 +17,8 @@ class ClientState:
     """Shared by the router, the batcher, the reply handler, the timeout handler and the admin calls.
 
     A part of a request waits in `routing` until it is sent, in `in_flight` for a reply, and in `backoff` for its next
-    attempt. `results` counts the requests and collects those that have ended.
+    attempt. `results` counts the requests and collects those that have ended. `reads_in_pieces`: reads that have met a
+    large value, each with its timeout; see `large_values.transfers`.
     """
 
     __slots__ = (
@@ -25,6 +28,7 @@ class ClientState:
         "map_cache",
         "outbox",
         "probes",
+        "reads_in_pieces",
         "results",
         "rng",
         "routing",
@@ -36,6 +40,7 @@ class ClientState:
         self.map_cache = MapCache()
         self.endpoints = Endpoints(addresses, direct=direct, now_ms=now_ms)
         self.results = Results()
+        self.reads_in_pieces: list[tuple[SubRequest | PageRequest, int]] = []
         self.outbox = Outbox()
         self.routing = ShardRouting(self.map_cache, self.results)
         self.in_flight = InFlight()

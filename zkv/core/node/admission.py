@@ -4,13 +4,23 @@ from collections.abc import Callable, Iterable
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica
-from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, PARTS_SINCE, TRANSACTIONS_SINCE, not_stated
+from zkv.core.protocol.versions import (
+    INCREMENT_TTL_SINCE,
+    LARGE_VALUES_SINCE,
+    PARTS_SINCE,
+    TRANSACTIONS_SINCE,
+    not_stated,
+)
 from zkv.core.shard.atomic_apply import atomic_group_bytes, write_bytes
 from zkv.core.shard.atomic_batch import (
+    OF_PROTOCOL_4,
+    UPLOAD_STEPS,
     Append,
+    AtomicBatch,
     AtomicGroup,
     CheckRange,
     CheckVersion,
+    EndUpload,
     ExtendTtl,
     IncrementWithTtl,
     PartGroup,
@@ -21,6 +31,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_write_level
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import Group, WritingGroup
+from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId
 
@@ -42,15 +53,22 @@ def level_reject_reason(group: WritingGroup, voters: int) -> str:
     assert isinstance(group, AtomicGroup)
     if group.is_part and any(isinstance(operation, Append) for operation in group.operations):
         return "a transaction over several shards cannot append"
+    if any(len(batch.operations) > 1 or batch.is_part for batch in group.batches if _has_upload_step(batch)):
+        return "a piece or the end of an upload needs an atomic batch of its own"
     if group.copies in (MAJORITY, ALL) or voters < 2 * group.copies <= 2 * voters:
         return ""
     return f"w={group.copies}: an atomic batch needs a majority of the shard's {voters} replicas"
 
 
+def _has_upload_step(batch: AtomicBatch) -> bool:
+    return not UPLOAD_STEPS.isdisjoint(map(type, batch.operations))
+
+
 def needs_no_space(group: WritingGroup) -> bool:
     """Whether the group only deletes rows, which a full disk allows."""
     return all(
-        isinstance(operation, Delete | CheckVersion | CheckRange | ReleaseLocks) for operation in group.operations
+        isinstance(operation, Delete | CheckVersion | CheckRange | ReleaseLocks | EndUpload)
+        for operation in group.operations
     )
 
 
@@ -105,5 +123,7 @@ def protocol_needed(group: Group) -> int:
     """The first protocol that knows a group of transactions, expiry, waiting or changefeeds."""
     if type(group) is PartGroup:
         return PARTS_SINCE
-    is_newer = isinstance(group, AtomicGroup) and IncrementWithTtl in map(type, group.operations)
+    if isinstance(group, KnowsHeaders):
+        return LARGE_VALUES_SINCE
+    is_newer = isinstance(group, AtomicGroup) and not OF_PROTOCOL_4.isdisjoint(map(type, group.operations))
     return INCREMENT_TTL_SINCE if is_newer else TRANSACTIONS_SINCE

@@ -30,8 +30,11 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.expiry.view import ExpiryView
 from zkv.core.shard.groups import ReadingGroup
-from zkv.core.shard.key_layout import FLAGS_AT, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
-from zkv.core.shard.space_map import scan
+from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
+from zkv.core.shard.large_values.messages import StoredValue, decode_header
+from zkv.core.shard.large_values.read_groups import KnowsHeaders, ReadPiece, in_pieces
+from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX, has_header, piece_key, pieces_around
+from zkv.core.shard.large_values.scans import scan_past_pieces
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
@@ -116,7 +119,7 @@ class ReadService:
         if rejection is not None:  # the shard has changed while the read waited
             self._reply(route, rejection)
             return
-        if isinstance(group, ReadGroup):
+        if isinstance(group, ReadGroup) and type(group) is not ReadPiece:
             self._read_keys(hosted, machine, group, route, stale_ms, may_wait=may_wait)
             return
         sent = self._sent_bytes.get(route, 0)
@@ -130,12 +133,20 @@ class ReadService:
         if isinstance(group, WaitForChange):
             self._wait(hosted, machine, group, route, may_wait=may_wait)
             return
+        if isinstance(group, ReadGroup):
+            assert isinstance(group, ReadPiece)
+            self._read_piece(machine, group, route)
+            return
         view = machine.rows.view() if machine.expirations.has_ttls else None
         page = read_page(machine, self._host.rows, group, view)
         if may_wait and view is not None and self._clocks.delay(hosted, machine, group, route, view.next_ms):
             return
+        sizes = [len(key) + len(value) for key, _, value in page.rows if isinstance(value, bytes)]
+        if len(sizes) < len(page.rows) and not isinstance(group, KnowsHeaders):
+            self._reply(route, in_pieces(group.id))
+            return
         self.served += group.count
-        self._sent_bytes[route] = sent + sum([len(key) + len(value) for key, _, value in page.rows])
+        self._sent_bytes[route] = sent + sum(sizes)
         self._reply_rows(hosted, group, route, msgspec.structs.replace(page, stale_ms=stale_ms))
 
     def _wait(
@@ -155,6 +166,18 @@ class ReadService:
                     return
             self._reply(route, Changed(group.id, True))
         self.served += group.count
+
+    def _read_piece(self, machine: ShardStateMachine, group: ReadPiece, route: ReplyRoute) -> None:
+        """A piece never changes, so locks do not matter."""
+        key = machine.partition(group.keys[0])
+        if not machine.descriptor.owns(key):
+            self._refuse(group, route, Reason.BAD_REQUEST, "a key is outside the shard's range")
+            return
+        is_known = (key, group.upload) in machine.uploads.records
+        row = machine.rows.stored({}, piece_key(key, group.upload, group.place)) if is_known else None
+        self.served += 1
+        self._sent_bytes[route] = self._sent_bytes.get(route, 0) + len(row or b"")
+        self._reply(route, Values(group.id, (row,)))
 
     def _read_keys(
         self,
@@ -193,6 +216,9 @@ class ReadService:
             expires_at = self._show_unexpired(hosted, machine, group, rows)
             if may_wait and self._clocks.delay(hosted, machine, group, route, expires_at):
                 return
+        if machine.uploads.records and not isinstance(group, KnowsHeaders) and any(map(has_header, rows)):
+            self._reply(route, in_pieces(group.id))
+            return
         self.served += group.count
         self._sent_bytes[route] = sent + size
         self._reply_rows(hosted, group, route, Values(group.id, tuple(rows), stale_ms))
@@ -206,7 +232,7 @@ class ReadService:
     ) -> int:
         """Change stored rows into those of the reply. Returns the next expiry time among them."""
         view, has_old = machine.rows.view(), bool(machine.expirations.old.by_key)
-        now_ms = self._clocks.clock_ms(hosted, machine) if type(group) is GetWithTtl else None
+        now_ms = self._clocks.clock_ms(hosted, machine) if isinstance(group, GetWithTtl) else None
         for place, stored in enumerate(rows):
             if stored is not None and (stored[FLAGS_AT] or has_old):
                 key = machine.partition(group.keys[place])
@@ -287,19 +313,27 @@ def read_page(
     start = max(own.start, group.start)
     end = min(filter(None, (own.end, group.end)), default=b"")
     user, prefix, limit = machine.user, group.prefix, group.limit
-    rows: list[tuple[bytes, int, bytes]] = []
+    rows: list[tuple[bytes, int, StoredValue]] = []
     bytes_read, last = 0, b""
     more = False
-    for key, stored in scan(stored_rows, machine.spaces.ranges(start, end), reverse=group.reverse):
+    for key, stored in scan_past_pieces(stored_rows, machine.spaces, start, end, reverse=group.reverse):
         if len(rows) == limit or bytes_read > limits.SCAN_PAGE_BYTES_MAX:
             more = True
             break
         last = key[SPACE_BYTES:]
         bytes_read += len(key) + len(stored)
+        if len(key) > USER_ENGINE_KEY_BYTES_MAX:
+            last = pieces_around(last)[0 if group.reverse else 1]
+            continue
         user_key = user(last)
         if not prefix or user_key.startswith(prefix):
             row = stored if view is None else view.row(last, stored)
-            if row is not None:
-                rows.append((user_key, int.from_bytes(row[:8], "big"), row[ROW_HEADER_BYTES:]))
+            if row is None:
+                continue
+            value: StoredValue = row[ROW_HEADER_BYTES:]
+            if row[FLAGS_AT] & LARGE_HEADER:
+                value = decode_header(row[ROW_HEADER_BYTES:])
+                bytes_read += value.size  # a client may load all values of a page
+            rows.append((user_key, int.from_bytes(row[:8], "big"), value))
     resume = last if group.reverse or not last else last + b"\0"
     return Page(group.id, tuple(rows), more, resume)

@@ -21,18 +21,14 @@ from zkv.core.node.admission import (
 )
 from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.leader_cache import LeaderCache, is_removed
-from zkv.core.node.pending_requests import (
-    PendingReplication,
-    PendingWrite,
-    ReplyRoute,
-    ShardRequestQueue,
-)
+from zkv.core.node.pending_requests import PendingReplication, PendingWrite, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.quotas.limited_table import LimitedTable
 from zkv.core.node.read_service import ReadService
 from zkv.core.node.read_views.read_views import ReadViews
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.stats.request_sampler import RequestSampler
+from zkv.core.node.upload_cleaner import UploadCleaner
 from zkv.core.protocol.versions import TRANSACTIONS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
@@ -55,6 +51,7 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
+from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, PinnedRequest
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -95,6 +92,7 @@ class RequestService:
         self.reads = ReadService(host, pending, self.clocks)
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
+        self._upload_cleaner = UploadCleaner(host, self.read_views)
         self._host = host
         self._pending = pending
         self._reply = pending.answer
@@ -255,7 +253,7 @@ class RequestService:
 
     def _is_unknown_to(self, group: Group, leader: NodeId) -> bool:
         """Whether the leader's node would refuse the whole frame because of this group."""
-        is_new = isinstance(group, AtomicGroup | GetWithTtl | WaitForChange | ReadChanges | PauseWrites)
+        is_new = isinstance(group, AtomicGroup | GetWithTtl | WaitForChange | ReadChanges | PauseWrites | KnowsHeaders)
         return is_new and self._protocol_of(leader) < protocol_needed(group)
 
     # The turn --------------------------------------------------------------------------------------------------------
@@ -285,6 +283,7 @@ class RequestService:
         if now_ms >= self._evict_at_ms:
             self._evict_at_ms = now_ms - now_ms % _EVICT_MS + _EVICT_MS
             self._evict()
+            self._upload_cleaner.run()
 
     def next_ms(self) -> int:
         """When `begin` must run next, if no message arrives before."""

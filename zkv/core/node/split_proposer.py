@@ -77,6 +77,8 @@ class SplitProposer:
         info = hosted.machine.descriptor
         if hosted.machine.merging.state.is_busy:
             return "the shard takes part in a merge"
+        if hosted.machine.uploads.is_divided_by(command.split.at):
+            return "the split key lies between a large value and its pieces"
         reason = split_reject_reason(info, command.split) or self._unsupported(info, hosted.replica.id)
         return reason or self._host.activate(hosted).split_reject_reason() or ""
 

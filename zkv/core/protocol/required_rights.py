@@ -22,6 +22,7 @@ from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
+from zkv.core.shard.large_values import read_groups as large
 from zkv.core.shard.read_views.messages import PauseWrites, RenewSnapshot, ResumeWrites, SnapshotPage
 from zkv.core.shard.waiting.messages import WaitForChange
 
@@ -93,6 +94,12 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ResumeWrites: Right.READ,
     SnapshotPage: Right.READ,
     RenewSnapshot: Right.READ,
+    large.ReadHeaders: Right.READ,
+    large.ReadHeadersWithTtl: Right.READ,
+    large.ScanHeaders: Right.READ,
+    large.ReadHeaderChanges: Right.READ,
+    large.SnapshotHeaders: Right.READ,
+    large.ReadPiece: Right.READ,
 }
 
 _OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable)

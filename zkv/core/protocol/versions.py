@@ -25,6 +25,7 @@ DROP_BY_ID_SINCE: Final = 4  # first version whose coordinators drop a table by 
 INCREMENT_TTL_SINCE: Final = 4  # first version with an increment that gives a new counter a TTL
 EXPIRY_IN_ROWS_SINCE: Final = 4  # first version with expiry times in rows, and Expire entries
 PARTS_SINCE: Final = 4  # first version with transactions that have several parts for each shard
+LARGE_VALUES_SINCE: Final = 4  # first version with values in pieces
 APART_MAX: Final = 1
 
 

@@ -25,6 +25,7 @@ class EntryKind(IntEnum):
     RESOLVE = 9  # ResolveTransactions: end prepared writes, see `core.shard.transactions.records`
     CHANGE_RETENTION = 10  # SetChangeRetention: keep or drop past changes, see `core.shard.changefeed`
     EXPIRE = 11  # Expire: move the shard clock and delete expired rows, see `core.shard.expiry`
+    DROP_UPLOADS = 13  # DropUploads: delete pieces that no row names, see `core.shard.large_values`
     EVICT_ROWS = 15  # EvictRows: delete rows of a table above its quota, see `core.shard.eviction`
     COMMAND = 16  # MapCommand, in the coordinators' group, see `core.coordinator.state.state`
 

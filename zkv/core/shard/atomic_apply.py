@@ -7,18 +7,23 @@ from zkv import limits
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     Append,
+    AppendLarge,
     AtomicBatch,
     AtomicGroup,
     AtomicOperation,
     CheckRange,
     CheckVersion,
+    EndUpload,
     ExtendTtl,
     IncrementWithTtl,
+    PutLarge,
+    PutPiece,
     PutWithTtl,
     RaiseVersion,
     ReleaseLocks,
     appended_range,
     has_only_puts,
+    value_bytes_in,
 )
 from zkv.core.shard.commands import (
     ConditionError,
@@ -34,7 +39,8 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.expiry.deletions import ExpiryDeletions
 from zkv.core.shard.expiry.expirations import Expirations
-from zkv.core.shard.key_layout import VERSION_BYTES, WriteBatch, pack_row
+from zkv.core.shard.key_layout import LARGE_HEADER, VERSION_BYTES, WriteBatch, pack_row
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue, decode_header, encode
 from zkv.core.shard.row_writes import ReadRow, WriteOutcome
 from zkv.core.shard.shard_rows import KEEP_TTL, SAME_ROW, RowChange, ShardRows
 from zkv.core.shard.transactions.locks import TransactionTable
@@ -43,6 +49,7 @@ from zkv.core.shard.transactions.records import CommitShard, PreparedWrites, Tra
 SingleWrite = Operation | Append | RaiseVersion
 
 NOT_APPLIED = Failed(ConditionError.NOT_APPLIED, 0)
+_NO_PIECES = Failed(ConditionError.PIECES, 0)
 _LOCKED = Failed(ConditionError.LOCKED, 0)
 
 
@@ -56,6 +63,7 @@ class Overlay:
         self.changes: list[RowChange] = []
         self.latest: dict[bytes, RowChange] = {}
         self.turn = turn
+        self.named: dict[tuple[bytes, int], bytes] = {}  # the row that names each upload
         self._rows = rows
 
     def get(self, key: bytes) -> bytes | None:
@@ -140,7 +148,7 @@ class AtomicApplier:
                 reads.append((key, operation.end))
             elif key not in overlay.latest:
                 reads.append((key, key + b"\0"))
-        values = tuple([(key, change.value) for key, change in overlay.latest.items()])
+        values = tuple([(key, _stored_value(change)) for key, change in overlay.latest.items()])
         ttls = self._changed_ttls({one.key: one.ttl_ms for one in overlay.changes if one.ttl_ms != KEEP_TTL})
         return PreparedWrites(commit.table, commit.key, tuple(reads), values, commit.map_version, ttls)
 
@@ -171,7 +179,10 @@ class AtomicApplier:
                 overlay.add(RowChange(self._partition(operation.key), SAME_ROW, None, operation.ttl_ms))
             elif isinstance(operation, IncrementWithTtl):
                 result = self._increment_with_ttl(operation, overlay)
+            elif isinstance(operation, PutLarge | AppendLarge):
+                result = self._write_large(operation, overlay)
             else:
+                assert not isinstance(operation, PutPiece | EndUpload), "it has a batch of its own"
                 result = self._write(operation, overlay)
             if type(result) is Failed:
                 failed: list[Result] = [NOT_APPLIED] * len(operations)
@@ -192,6 +203,26 @@ class AtomicApplier:
             if type(checked) is Failed:
                 return checked
         return self._write(Put(operation.key, operation.value), overlay, operation.ttl_ms)
+
+    def _write_large(self, operation: PutLarge | AppendLarge, overlay: Overlay) -> Result:
+        """Write a header, if its upload is complete and is not the value of another row (rule 60)."""
+        key, value = self._partition(operation.key), _header_in(operation)
+        if value is None:
+            return _NO_PIECES
+        upload, named_by = (key, value.upload), self._rows.uploads.named_by(key, value)
+        allowed = (b"",) if value.is_appended else (b"", key)
+        if named_by is None or overlay.named.get(upload, named_by) not in allowed:
+            return _NO_PIECES
+        if isinstance(operation, AppendLarge):
+            result = self._write(Append(operation.key, operation.value), overlay)
+        else:
+            result = self._put_with_ttl(
+                PutWithTtl(operation.key, encode(value), operation.ttl_ms, operation.version), overlay
+            )
+        if type(result) is not Failed:
+            overlay.add(overlay.changes.pop()._replace(flags=LARGE_HEADER))
+            overlay.named[upload] = overlay.changes[-1].key
+        return result
 
     def _increment_with_ttl(self, operation: IncrementWithTtl, overlay: Overlay) -> Result:
         if overlay.get(self._partition(operation.key)) is None:
@@ -235,6 +266,21 @@ def range_fingerprint(rows: ShardRows, overlay: Overlay, start: bytes, end: byte
     return (len(versions), max(versions, default=0)) if len(versions) <= rows_max else (rows_max + 1, 0)
 
 
+def _header_in(operation: PutLarge | AppendLarge) -> LargeValue | None:
+    """None: the header is invalid."""
+    if isinstance(operation, PutLarge):
+        return None if operation.value.is_appended else operation.value
+    try:
+        value = decode_header(operation.value)
+    except ValueError:
+        return None
+    return value if value.is_appended else None
+
+
+def _stored_value(change: RowChange) -> StoredValue | None:
+    return decode_header(change.value) if change.flags & LARGE_HEADER and change.value else change.value
+
+
 def _version(stored: bytes | None) -> int:
     return int.from_bytes(stored[:VERSION_BYTES], "big") if stored else 0
 
@@ -270,7 +316,7 @@ def atomic_group_bytes(group: AtomicGroup, own: ShardDescriptor, partition: Call
         else:
             key = partition(operation.key)
             is_inside = own.owns(key)
-            size += len(key) + (len(operation.value) if isinstance(operation, Put | PutIf | PutWithTtl) else 0)
+            size += len(key) + value_bytes_in(operation)
         if not is_inside:
             return -1
     return size

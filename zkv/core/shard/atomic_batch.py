@@ -14,6 +14,7 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.commands import Bound, ClientIdBytes, Count, Delete, Increment, Key, Put, PutIf, Signed, Value
 from zkv.core.shard.key_layout import VERSION_BYTES
+from zkv.core.shard.large_values.messages import HEADER_BYTES, LargeValue, Place, UploadId
 from zkv.core.shard.transactions.records import CommitShard, Participant, TransactionId
 from zkv.ids import ShardId
 
@@ -100,6 +101,41 @@ class IncrementWithTtl(Message, tag=12, frozen=True, gc=False):
     ttl_ms: Annotated[int, Meta(ge=1, le=limits.TTL_MS_MAX)]
 
 
+class PutPiece(Message, tag=20, frozen=True, gc=False):
+    """Store one piece of a large value for `key`, unless the upload has it. The batch has no other operation.
+
+    Result: 0, or Failed.
+    """
+
+    key: Key
+    upload: UploadId
+    place: Place
+    value: Annotated[bytes, Meta(min_length=1, max_length=limits.PIECE_BYTES)]
+
+
+class EndUpload(Message, tag=21, frozen=True, gc=False):
+    """The pieces can be deleted soon, unless a row names them. The batch has no other operation. Result: 0."""
+
+    key: Key
+    upload: UploadId
+
+
+class PutLarge(Message, tag=22, frozen=True, gc=False):
+    """As PutWithTtl, for a value whose pieces were uploaded for this key. `ttl_ms` 0: the row has no TTL."""
+
+    key: Key
+    value: LargeValue
+    ttl_ms: Annotated[int, Meta(ge=0, le=limits.TTL_MS_MAX)] = 0
+    version: Annotated[int, Meta(ge=-1, le=2**63 - 1)] = ANY_VERSION
+
+
+class AppendLarge(Append, tag=23, frozen=True, gc=False):
+    """As Append. `value` is an encoded LargeValue whose pieces were uploaded for the prefix."""
+
+
+UPLOAD_STEPS: Final = frozenset({PutPiece, EndUpload})
+OF_PROTOCOL_4: Final = frozenset({IncrementWithTtl, PutLarge, AppendLarge, *UPLOAD_STEPS})
+
 AtomicOperation = (
     Put
     | PutIf
@@ -113,6 +149,10 @@ AtomicOperation = (
     | RaiseVersion
     | ReleaseLocks
     | IncrementWithTtl
+    | PutPiece
+    | EndUpload
+    | PutLarge
+    | AppendLarge
 )
 
 
@@ -222,6 +262,19 @@ def head_bytes(commit_shard: CommitShard | None, participants: tuple[Participant
     return size
 
 
+def value_bytes_in(operation: object) -> int:
+    """The bytes of the value or header that an operation carries."""
+    if isinstance(operation, Put | PutIf | PutWithTtl | Append | PutPiece):
+        return len(operation.value)
+    return HEADER_BYTES if isinstance(operation, PutLarge) else 0
+
+
+def pieces_bytes(operation: object) -> int:
+    """The bytes of an operation's value if it is too large for a row, else 0. A client sends it in pieces."""
+    size = value_bytes_in(operation)
+    return size if size > limits.VALUE_BYTES_MAX and not isinstance(operation, PutLarge | AppendLarge) else 0
+
+
 def has_only_puts(operations: tuple[AtomicOperation, ...]) -> bool:
     """Whether all operations are puts, which cannot fail."""
     return {*map(type, operations)} == {Put}
@@ -230,7 +283,10 @@ def has_only_puts(operations: tuple[AtomicOperation, ...]) -> bool:
 def sets_ttls(group: AtomicGroup) -> bool:
     """Whether the group gives a row a TTL, or changes one."""
     return any(
-        type(one) is PutWithTtl or type(one) is ExtendTtl or type(one) is IncrementWithTtl
+        type(one) is PutWithTtl
+        or type(one) is ExtendTtl
+        or type(one) is IncrementWithTtl
+        or (type(one) is PutLarge and one.ttl_ms > 0)
         for batch in group.batches
         for one in batch.operations
     )

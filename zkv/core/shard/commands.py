@@ -14,6 +14,7 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
+from zkv.core.shard.large_values.messages import StoredValue
 from zkv.ids import ClientId, ShardId
 
 Key = Annotated[bytes, Meta(min_length=1, max_length=limits.KEY_BYTES_MAX)]
@@ -87,6 +88,8 @@ class ConditionError(IntEnum):
     RANGE = 5  # rows of the range were added, changed or deleted
     LOCKED = 6  # another transaction has locked a key
     ABORTED = 7  # the transaction was aborted, because it did not commit in time
+    PIECES = 10  # the upload of a large value is incomplete, deleted, or the value of another row
+    BORDER = 11  # the next shard begins between the key and the place of its pieces
 
 
 class Failed(Message, tag=3, frozen=True, gc=False):
@@ -230,7 +233,7 @@ class Page(Message, tag=3, frozen=True, gc=False):
     """
 
     id: int
-    rows: tuple[tuple[bytes, int, bytes], ...]  # user key, version, value
+    rows: tuple[tuple[bytes, int, StoredValue], ...]  # user key, version, value
     more: bool
     resume: bytes
     stale_ms: int = -1

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from zkv.core.shard.expiry.records import partition_key_of
+from zkv.core.shard.large_values.records import key_of_upload
 from zkv.core.shard.transactions.records import merge_record, split_record
 
 SESSION_KEY_BYTES: Final = 16  # a client id
@@ -60,7 +61,7 @@ class ShardMetadata:
         """Keep what belongs to the keys below `at`. Returns the records of the new shard."""
         others: dict[bytes, bytes] = {}
         for key, value in list(self._records.items()):
-            row_key = partition_key_of(key)
+            row_key = partition_key_of(key) or key_of_upload(key)
             if row_key is None:
                 mine, other = split_record(key, value, at)
             else:

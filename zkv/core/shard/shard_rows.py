@@ -9,6 +9,8 @@ from zkv.core.shard.expiry.view import ExpiryView, is_gone
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
     HAS_EXPIRY,
+    LARGE_HEADER,
+    LARGE_PIECE,
     SPACE_BYTES,
     KvReader,
     WriteBatch,
@@ -16,7 +18,11 @@ from zkv.core.shard.key_layout import (
     pack_row,
     with_expiry,
 )
-from zkv.core.shard.space_map import SpaceMap, scan
+from zkv.core.shard.large_values.messages import decode_header
+from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX
+from zkv.core.shard.large_values.scans import scan_past_pieces
+from zkv.core.shard.large_values.uploads import UploadTable
+from zkv.core.shard.space_map import SpaceMap
 
 KEEP_TTL: Final = -1
 SAME_ROW: Final = -1  # as the version of a change: only the TTL changes
@@ -47,10 +53,12 @@ class ShardRows:
         expirations: Expirations,
         history: ChangeHistory,
         is_locked: Callable[[bytes], bool],
+        uploads: UploadTable,
     ) -> None:
         self.engine = engine
         self.spaces = spaces
         self.is_locked = is_locked
+        self.uploads = uploads
         self._expirations = expirations
         self._old = expirations.old
         self._history = history
@@ -83,10 +91,11 @@ class ShardRows:
         """
         ranges = self.spaces.ranges(start, end)
         for engine_key, changed in turn.items():
-            if changed is not None and any(first <= engine_key < after for first, after in ranges):
+            is_row = len(engine_key) <= USER_ENGINE_KEY_BYTES_MAX
+            if is_row and changed and any(first <= engine_key < after for first, after in ranges):
                 yield engine_key[SPACE_BYTES:], changed
-        for engine_key, stored in scan(self.engine, ranges):
-            if engine_key not in turn:
+        for engine_key, stored in scan_past_pieces(self.engine, self.spaces, start, end):
+            if engine_key not in turn and len(engine_key) <= USER_ENGINE_KEY_BYTES_MAX:
                 yield engine_key[SPACE_BYTES:], stored
 
     def change(
@@ -103,8 +112,11 @@ class ShardRows:
         expires_at = self._next_expiry(turn, key, ttl_ms) if ttl_ms or self._old.by_key else None
         if version != SAME_ROW:
             row = None if value is None else pack_row(version, value, flags)
-            if self._history.keep_ms:
-                self._history.add(turn, version, key, value, last=last)
+            header = decode_header(value) if flags & LARGE_HEADER and value else None
+            if header is not None or key in self.uploads.by_row:
+                self.uploads.row_changed(key, header)
+            if self._history.keep_ms and not flags & LARGE_PIECE:
+                self._history.add(turn, version, key, header or value, last=last)
         elif not self._expirations.in_rows or (row := self.get(turn, key)) is None:
             return
         if row is not None and expires_at is not None:

@@ -15,7 +15,16 @@ from zkv.core.raft.messages import Entry, EntryKind, Membership
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records, split
 from zkv.core.shard.atomic_apply import NOT_APPLIED, AtomicApplier, SingleWrite
-from zkv.core.shard.atomic_batch import Append, AtomicGroup, PartGroup, RaiseVersion, appended_key, has_only_puts
+from zkv.core.shard.atomic_batch import (
+    Append,
+    AtomicGroup,
+    EndUpload,
+    PartGroup,
+    PutPiece,
+    RaiseVersion,
+    appended_key,
+    has_only_puts,
+)
 from zkv.core.shard.changefeed.history import ChangeHistory
 from zkv.core.shard.changefeed.records import decode_set_retention
 from zkv.core.shard.commands import (
@@ -37,6 +46,10 @@ from zkv.core.shard.expiry.merged_rows import has_expiry_times, rebased, shifted
 from zkv.core.shard.expiry.records import decode_advance, decode_expire
 from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key, session_key
+from zkv.core.shard.large_values.messages import decode_drop
+from zkv.core.shard.large_values.pieces import apply_upload, drop_uploads
+from zkv.core.shard.large_values.rows import with_flags
+from zkv.core.shard.large_values.uploads import UploadTable
 from zkv.core.shard.merge import entries as merge
 from zkv.core.shard.merge.state import MergeResult, MergeStateMachine
 from zkv.core.shard.metadata import ShardMetadata
@@ -93,7 +106,8 @@ class ShardStateMachine:
         self.expirations = Expirations(self.metadata)
         self.history = ChangeHistory(self.metadata, rows, self.session_space, descriptor.older)
         spaces = SpaceMap(descriptor.space, descriptor.more)
-        self.rows = ShardRows(rows, spaces, self.expirations, self.history, self.transactions.is_locked)
+        self.uploads = UploadTable(self.metadata)
+        self.rows = ShardRows(rows, spaces, self.expirations, self.history, self.transactions.is_locked, self.uploads)
         self._deletions = ExpiryDeletions(self.rows, self.expirations, self._delete_expired)
         self.atomic = AtomicApplier(
             self.rows, partition, self._write, self.transactions, self.expirations, self._deletions
@@ -151,6 +165,8 @@ class ShardStateMachine:
                     self.history.set_retention(retention, self.descriptor.range_version, self.counter)
             case EntryKind.EVICT_ROWS:
                 self._evict_rows(entry.payload, changes)
+            case EntryKind.DROP_UPLOADS:
+                self._drop_uploads(entry.payload, changes)
             case EntryKind.NOOP:
                 pass
             case _:
@@ -232,6 +248,8 @@ class ShardStateMachine:
         """Keep the keys below the split key. A split that no longer matches the shard has no effect."""
         if split.split_reject_reason(self.descriptor, wanted) or self.merging.state.is_busy:
             return
+        if self.uploads.is_divided_by(wanted.at):
+            return
         right = split.right_of(self.descriptor, wanted)
         local_replica = split.local_child_replica(self.descriptor, wanted, self.replica)
         self.rows.spaces, right_spaces = self.spaces.split(wanted.at)
@@ -285,6 +303,13 @@ class ShardStateMachine:
         self.transactions.load()
         self.expirations.load()
         self.history.load()
+        self.uploads.load()
+
+    def _drop_uploads(self, payload: bytes, changes: WriteBatch) -> None:
+        """A frozen shard ignores the entry, as in `_resolve`. The counter shows that the rows have changed."""
+        if self.merging.state.frozen is None:
+            self.counter += 1
+            drop_uploads(self.rows, changes, decode_drop(payload), self.transactions.is_locked)
 
     def _advance_clock(self, entry: Entry, changes: WriteBatch) -> None:
         """Delete the expired rows. A frozen shard ignores the entry, as in `_resolve`."""
@@ -326,9 +351,10 @@ class ShardStateMachine:
 
     def _apply_prepared(self, held: PreparedWrites, changes: WriteBatch) -> None:
         ttls, last = dict(held.ttls), self.counter + len(held.writes)
-        for key, value in held.writes:
+        for key, stored in held.writes:
             self.counter += 1
-            self.rows.change(changes, key, self.counter, value, ttls.get(key, KEEP_TTL), last=last)
+            value, flags = (None, 0) if stored is None else with_flags(stored)
+            self.rows.change(changes, key, self.counter, value, ttls.get(key, KEEP_TTL), flags, last=last)
 
     def _update_guard(self) -> None:
         """`is_guarded`: the shard is frozen, keeps changes, or has locks. Otherwise requests need no check."""
@@ -387,6 +413,11 @@ class ShardStateMachine:
                 continue
             if not self.is_guarded and not batch.is_part and has_only_puts(operations):
                 found = self._apply_all(cast(tuple[Put, ...], operations), changes)
+            elif isinstance(step := operations[0], PutPiece | EndUpload):
+                self.counter += 1
+                found = [
+                    apply_upload(self.rows, changes, self.descriptor, step, self.partition(step.key), self.counter)
+                ]
             else:
                 found, written = self.atomic.apply(group.client, batch, changes, part_count)
                 for change in written:

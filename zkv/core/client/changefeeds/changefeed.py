@@ -11,34 +11,48 @@ from zkv.core.client.operations import Bytes, plain_bytes
 from zkv.core.client.request import Request
 from zkv.core.client.scan import ScanWindow, bounds
 from zkv.core.shard.changefeed.records import position_after
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue, size_of
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
-from zkv.errors import InvalidRequest, TooLarge, ZkvError
+from zkv.errors import InvalidRequest, TooLarge, ValueReplaced, ZkvError
 
 KEEP_S: Final = 3_600.0
 
 
 class Change:
-    """A change of one row. `value` None: the row was deleted, or has expired.
+    """A change of one row: its `key`, `value` and `version`.
 
     `cursor` continues a changefeed after this change. It is computed when it is read.
     """
 
-    __slots__ = ("_place", "_position", "_ranges", "_table", "key", "value", "version")
+    __slots__ = ("_place", "_position", "_ranges", "_table", "key", "stored", "version")
 
     def __init__(
         self,
-        change: tuple[bytes, int, bytes | None],
+        change: tuple[bytes, int, StoredValue | None],
         table: int,
         ranges: tuple[RangePosition, ...],
         place: int,
         position: bytes,
     ) -> None:
-        self.key, self.version, self.value = change
+        self.key, self.version, self.stored = change
         self._table = table
         self._ranges = ranges
         self._place = place
         self._position = position
+
+    @property
+    def value(self) -> bytes | None:
+        """None: the row was deleted, or has expired. Raises ValueReplaced for a large value that is stored no more."""
+        if isinstance(self.stored, LargeValue):
+            what = f"the large value of version {self.version} was replaced or deleted before the changefeed read it"
+            raise ValueReplaced(what, advice="continue: a later change of the key follows")
+        return self.stored
+
+    @property
+    def size(self) -> int:
+        """The bytes of the value, also of one that is stored no more."""
+        return 0 if self.stored is None else size_of(self.stored)
 
     @property
     def cursor(self) -> str:
@@ -48,7 +62,7 @@ class Change:
         return encode_cursor(self._table, ranges)
 
     def __repr__(self) -> str:
-        return f"Change(key={self.key!r}, value={self.value!r}, version={self.version})"
+        return f"Change(key={self.key!r}, value={self.stored!r}, version={self.version})"
 
 
 class ChangeBatch(NamedTuple):
@@ -76,7 +90,7 @@ class ChangeWindow(NamedTuple):
 class ChangePage(NamedTuple):
     """The reply of one shard. It covers the keys up to `end`; b"": all keys from the start of the window on."""
 
-    changes: tuple[tuple[bytes, int, bytes | None], ...]
+    changes: tuple[tuple[bytes, int, StoredValue | None], ...]
     position: bytes
     end: bytes
     table: int
@@ -107,7 +121,11 @@ class FeedRange:
 class Changefeed:
     """Owned by one consumer. `next_request` returns the request for the next changes; one at a time."""
 
-    def __init__(self, table: str, *, prefix: Bytes | None, keep_s: Duration, after: object) -> None:
+    def __init__(
+        self, table: str, *, prefix: Bytes | None, keep_s: Duration, after: object, headers: bool = False
+    ) -> None:
+        """`headers`: large values are not loaded; `Change.stored` has their headers."""
+        self.headers = headers
         self.table = table
         self.prefix = plain_bytes(prefix, "prefix") if prefix is not None else b""
         if len(self.prefix) > limits.KEY_BYTES_MAX:

@@ -112,7 +112,7 @@ class ChangefeedPolls:
             self._ended(feed, one, InvalidRequest(what))
             return
         request = AtomicRequest[object](WATCH, feed.table, LINEARIZABLE, (window,), _only, _SIZE, single=False)
-        one.is_asked = True
+        one.is_asked, request.keeps_headers = True, feed.headers
         request.token, request.submitted_ms = Poll(feed, one), now_ms
         request.deadline_ms = now_ms + (_RETRY_MS if is_retry else POLL_MS)
         self._routing.place(SubRequest(request, request.items, _SIZE), now_ms)

@@ -21,6 +21,7 @@ from zkv.core.client.transactions.snapshot_requests import (
 )
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
 from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.large_values.read_groups import IN_PIECES, asking_for_headers
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     PauseWrites,
@@ -87,7 +88,7 @@ class ReadViews:
 
     def __init__(self, state: ClientState) -> None:
         self._map_cache, self._results, self._rng = state.map_cache, state.results, state.rng
-        self._calls = ShardCalls(state)
+        self._calls, self._reads_in_pieces = ShardCalls(state), state.reads_in_pieces
         self._openings: list[_Opening] = []
         self._kept: dict[int, _Kept] = {}
         self._now_ms = 0
@@ -274,16 +275,22 @@ class ReadViews:
             if node:
                 self._calls.notify(info, node, partial(_renew, info, number, node, is_open))
 
-    def _read(self, request: PageRequest, now_ms: int) -> None:
+    def _read(self, request: PageRequest, now_ms: int, *, asks_headers: bool = False) -> None:
         info, node = request.pin
 
         def make(number: int, budget_ms: int) -> SnapshotPage:
-            return SnapshotPage(
+            page = SnapshotPage(
                 number, info.shard, info.range_version, budget_ms, request.snapshot, node, request.number
             )
+            return asking_for_headers(page) if asks_headers else page
 
         def done(reply: CallResult) -> None:
-            self._results.complete(request.token, _page_of(reply, node))
+            if reply != IN_PIECES:
+                self._results.complete(request.token, _page_of(reply, node))
+            elif request.keeps_headers:
+                self._read(request, self._now_ms, asks_headers=True)
+            else:
+                self._reads_in_pieces.append((request, request.deadline_ms - now_ms))
 
         self._calls.start(ShardCall(info, node, make, done, request.deadline_ms), now_ms)
 

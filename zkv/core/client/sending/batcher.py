@@ -10,18 +10,31 @@ from zkv import limits
 from zkv.core.client.attempts import Attempt, SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.endpoints import Endpoint, RequestTarget
-from zkv.core.client.request import ANY_REPLICA, READ, SCAN, WAIT, WATCH, WITH_TTL, WRITE, AtomicRequest, PartRequest
+from zkv.core.client.request import (
+    ANY_REPLICA,
+    PIECE,
+    READ,
+    SCAN,
+    WAIT,
+    WATCH,
+    WITH_TTL,
+    WRITE,
+    AtomicRequest,
+    PartRequest,
+    PieceOf,
+)
 from zkv.core.client.retry_policy import WAIT_ATTEMPT_MS, attempt_ms
 from zkv.core.client.scan import ScanWindow, bounds, rows_asked
 from zkv.core.client.sending.frame_gate import FrameGate
 from zkv.core.client.sending.shard_queue import LARGE_BYTES, ShardQueue, items_of, rows_of
 from zkv.core.client.state import ClientState
 from zkv.core.protocol.messages import Hello
-from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, PROTOCOL_VERSION, TRANSACTIONS_SINCE
+from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, LARGE_VALUES_SINCE, PROTOCOL_VERSION, TRANSACTIONS_SINCE
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PartGroup
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
+from zkv.core.shard.large_values.read_groups import ReadPiece, asking_for_headers
 from zkv.core.shard.waiting.messages import WaitForChange
 
 _REPLY_MS: Final = 100  # reserved for the reply of a node that did not reach the write level in time
@@ -100,6 +113,8 @@ class Batcher:
                 continue
             attempt = self._in_flight.make(parts[0].request.kind, queue.info, parts, target)
             group = self._group(attempt, parts, now_ms)
+            if parts[0].asks_headers and len(parts) == 1:
+                group = asking_for_headers(group)
             if len(parts) == 1:
                 lost, size = parts[0].lost, parts[0].size
             else:
@@ -159,6 +174,9 @@ class Batcher:
         stale = first.request.level == ANY_REPLICA
         if attempt.kind == SCAN:
             return self._scan_group(attempt, first, budget_ms, stale=stale)
+        if attempt.kind == PIECE:
+            key, upload, place = cast(PieceOf, first.items[0])
+            return ReadPiece(attempt.id, info.shard, info.range_version, budget_ms, stale, (key,), upload, place)
         keys = cast(tuple[bytes, ...], items_of(parts))
         knows_ttl = self._endpoints.by_address[attempt.address].protocol >= TRANSACTIONS_SINCE
         kind_of_read = GetWithTtl if first.request.level == WITH_TTL and knows_ttl else ReadGroup
@@ -191,6 +209,8 @@ def _needs_protocol(part: SubRequest, stated: int) -> bool:
     the node has stated its protocol.
     """
     request = part.request
+    if part.asks_headers or request.kind == PIECE:
+        return stated < LARGE_VALUES_SINCE
     return stated < request.protocol or (not stated and request.kind == READ and request.level == WITH_TTL)
 
 

@@ -12,7 +12,7 @@ from typing import Final, cast
 
 from zkv import limits
 from zkv.core.client.attempts import Attempt, SubRequest
-from zkv.core.client.request import ANY_REPLICA, SCAN, WRITE, AtomicRequest
+from zkv.core.client.request import ANY_REPLICA, PIECE, SCAN, WRITE, AtomicRequest
 from zkv.core.client.scan import ScanWindow
 from zkv.core.client.sending.in_flight import BackoffQueue
 from zkv.core.client.session import ClientSession
@@ -41,7 +41,7 @@ class ShardQueue:
 
     def add(self, part: SubRequest) -> None:
         """Queue the part until the end of the turn."""
-        if part.tries or part.size >= LARGE_BYTES or part.request.kind == SCAN:
+        if part.tries or part.size >= LARGE_BYTES or part.request.kind in (SCAN, PIECE):
             self.is_urgent = True
         if part.request.kind == WRITE:
             if part.first:

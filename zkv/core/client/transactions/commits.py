@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from typing import cast
 
 from zkv.core.client.attempts import NEVER, SubRequest
-from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, CounterRequest, InnerToken, ReplyInfo
+from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, InnerToken, ReplyInfo, atomic_class
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.large_commits import RELEASE_MS, LargeCommits, LargePart, with_reply
 from zkv.core.client.transactions.part_plan import needs_parts
 from zkv.core.client.transactions.parts import Commit, Part, find_parts, map_version, probe
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.client.transactions.validation import Validation, VersionRead, can_validate
-from zkv.core.shard.atomic_batch import IncrementWithTtl, ReleaseLocks, head_bytes
+from zkv.core.shard.atomic_batch import ReleaseLocks, head_bytes
 from zkv.core.shard.commands import MAJORITY, Failed
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import Timeout, ZkvError
@@ -124,7 +124,7 @@ class Commits:
             size = commit.request.size
         else:
             size = sum(map(operation_bytes, part.operations)) + head_bytes(part.commit_shard, part.participants)
-        kind = CounterRequest if IncrementWithTtl in map(type, part.operations) else AtomicRequest
+        kind = atomic_class(part.operations)
         request: AtomicRequest[object] = kind(
             WRITE, part.table, MAJORITY, part.operations, with_reply, size, single=False
         )

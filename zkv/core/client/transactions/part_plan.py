@@ -63,7 +63,7 @@ class PlannedPart:
     def key(self) -> bytes:
         """A user key of the shard."""
         first = self.operations[0][1]
-        return (first.start or b"\0") if isinstance(first, CheckRange) else first.key
+        return (first.start[: limits.KEY_BYTES_MAX] or b"\0") if isinstance(first, CheckRange) else first.key
 
     def add(self, unit: Unit, work: int, size: int) -> None:
         """Add operations of the same shard."""

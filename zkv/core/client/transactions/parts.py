@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from zkv import limits
 from zkv.core.client.request import CommitRequest, InnerToken, ReplyInfo
 from zkv.core.client.session import SequenceRange
 from zkv.core.client.shard_lookup import extent
@@ -68,7 +69,7 @@ class Part(InnerToken):
     def key(self) -> bytes:
         """A user key of the shard."""
         first = self.operations[0]
-        return (first.start or b"\0") if isinstance(first, CheckRange) else first.key
+        return (first.start[: limits.KEY_BYTES_MAX] or b"\0") if isinstance(first, CheckRange) else first.key
 
 
 class Commit:

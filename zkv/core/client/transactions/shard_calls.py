@@ -12,6 +12,7 @@ from zkv.core.protocol.versions import TRANSACTIONS_SINCE
 from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, SnapshotReply
 from zkv.errors import AccessDeniedError
 from zkv.ids import NodeId
@@ -93,7 +94,7 @@ class ShardCalls:
             self._map_cache.request_refresh(now_ms)
         if reply.reason is Reason.ACCESS_DENIED:
             self._end(call, AccessDeniedError(reply.detail))
-        elif call.node:
+        elif call.node and reply.detail != IN_PIECES:
             call.detail, call.next_ms = reply.detail, now_ms + max(reply.retry_ms, 1)
         else:
             self._end(call, reply.detail)

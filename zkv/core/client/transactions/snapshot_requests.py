@@ -1,12 +1,13 @@
 """Consistent snapshots: requests, what belongs to one, and the order in which a table is read (rule 35)."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from zkv.core.client.request import Request
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import unpack_row_with_ttl
+from zkv.core.shard.large_values.rows import value_of
 from zkv.core.shard.read_views.messages import WritesPaused
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.errors import InvalidRequest
@@ -44,10 +45,11 @@ class EntryPage(NamedTuple):
 class PageRequest(Request[EntryPage]):
     """Read page `number` of a shard, from 1 on."""
 
-    __slots__ = ("number", "pin", "snapshot")
+    __slots__ = ("number", "pin", "snapshot", "table")
 
-    def __init__(self, snapshot: int, pin: ShardPin, number: int) -> None:
+    def __init__(self, snapshot: int, pin: ShardPin, number: int, table: str) -> None:
         super().__init__()
+        self.table = table
         self.snapshot = snapshot
         self.pin = pin
         self.number = number
@@ -66,13 +68,13 @@ class CloseRequest(Request[None]):
 class TableReader:
     """Reads one table of a snapshot, shard by shard: creates the next request and consumes its page.
 
-    `shard`: read only the shard at this place.
+    `shard`: read only the shard at this place. `headers`: entries have a LargeValue in place of each large value.
     """
 
-    def __init__(self, snapshot: OpenSnapshot, table: str, shard: int | None = None) -> None:
+    def __init__(self, snapshot: OpenSnapshot, table: str, shard: int | None = None, *, headers: bool = False) -> None:
         if table not in snapshot.tables:
             raise InvalidRequest(f"the snapshot does not include table {table!r}", advice="name it in the call")
-        self._snapshot = snapshot.number
+        self._snapshot, self._table, self._headers = snapshot.number, table, headers
         pins = snapshot.tables[table][1]
         self._pins = pins if shard is None else pins[shard : shard + 1]
         self._shard = 0
@@ -82,7 +84,9 @@ class TableReader:
         """The request for the page after the last one that was added. None: that was the last."""
         if self._shard == len(self._pins):
             return None
-        return PageRequest(self._snapshot, self._pins[self._shard], self._number)
+        request = PageRequest(self._snapshot, self._pins[self._shard], self._number, self._table)
+        request.keeps_headers = self._headers
+        return request
 
     def add_page(self, page: EntryPage) -> None:
         """The page has arrived."""
@@ -95,6 +99,7 @@ class TableReader:
 def entry_of(key: bytes, stored: bytes) -> SnapshotEntry:
     """Decode a row of a snapshot."""
     (version, value), ttl_ms = unpack_row_with_ttl(stored)
+    value = cast(bytes, value_of(stored, value))  # a LargeValue only for a request that keeps headers
     return SnapshotEntry(key, value, version, None if ttl_ms is None else ttl_ms / 1_000)
 
 

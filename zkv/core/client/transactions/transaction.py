@@ -25,19 +25,13 @@ from zkv.core.shard.atomic_batch import (
     CheckRange,
     CheckVersion,
     IncrementWithTtl,
+    PutLarge,
     PutWithTtl,
     appended_key,
+    pieces_bytes,
+    value_bytes_in,
 )
-from zkv.core.shard.commands import (
-    OPERATION_BYTES,
-    ConditionError,
-    Delete,
-    Failed,
-    Increment,
-    Operation,
-    Put,
-    PutIf,
-)
+from zkv.core.shard.commands import OPERATION_BYTES, ConditionError, Delete, Failed, Increment, Operation, Put, PutIf
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import ConditionFailed, Conflict, InvalidRequest, TooLarge, ZkvError
@@ -75,7 +69,7 @@ class TransactionBuffer:
         self._checks: list[tuple[str, AtomicOperation]] = []
         self._consistent = 1  # so many of the first checks are known to show one moment
         self._writes: list[tuple[str, AtomicOperation]] = []
-        self._by_key: dict[RowKey, list[Operation | PutWithTtl]] = {}
+        self._by_key: dict[RowKey, list[Operation | PutWithTtl | PutLarge]] = {}
         self._failures: dict[int, Callable[[], ZkvError]] = {}  # by the place in `_writes`
         self._appended: dict[int, Appended] = {}  # by the place in `_writes`
         self._indexed = 0  # the writes that `_by_key` has
@@ -177,6 +171,8 @@ class TransactionBuffer:
         for write in self._writes_by_key().get((table, key), []):
             if isinstance(write, Put | PutIf | PutWithTtl):
                 value = write.value
+            elif isinstance(write, PutLarge):
+                raise InvalidRequest("a transaction cannot read a value that it has written from an upload")
             elif isinstance(write, Delete):
                 value = None
             else:
@@ -280,7 +276,7 @@ class TransactionBuffer:
                 appended._key = appended_key(prefix, cast(int, results[checks + place]))
         return error
 
-    def _writes_by_key(self) -> dict[RowKey, list[Operation | PutWithTtl]]:
+    def _writes_by_key(self) -> dict[RowKey, list[Operation | PutWithTtl | PutLarge]]:
         """The writes of each row. Only reads need it, so it is not kept up to date."""
         for table, operation in self._writes[self._indexed :]:
             if not isinstance(operation, CheckVersion | Append):
@@ -327,7 +323,8 @@ def transaction_bytes(operations: Sequence[AtomicOperation]) -> int:
     """The size of a transaction with these operations. Raises TooLarge."""
     require_transaction_size(len(operations), 0)
     size = sum(map(operation_bytes, operations))
-    require_transaction_size(0, size)
+    if size > limits.TRANSACTION_BYTES_MAX:  # values in pieces do not count
+        require_transaction_size(0, size - sum(map(pieces_bytes, operations)))
     return size
 
 
@@ -356,8 +353,7 @@ def operation_bytes(operation: AtomicOperation) -> int:
         return len(operation.key) + OPERATION_BYTES + len(operation.value)
     if isinstance(operation, CheckRange):
         return len(operation.start) + len(operation.end) + OPERATION_BYTES
-    value = operation.value if isinstance(operation, Put | PutIf | PutWithTtl | Append) else b""
-    return len(operation.key) + OPERATION_BYTES + len(value)
+    return len(operation.key) + OPERATION_BYTES + value_bytes_in(operation)
 
 
 def _read_value(entry: VersionedValue | None) -> ReadValue:

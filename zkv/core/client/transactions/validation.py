@@ -52,7 +52,7 @@ class Validation:
                 size = sum(map(len, keys)) + len(keys) * OPERATION_BYTES
                 read: KeyRequest[object] = KeyRequest(READ, table, LINEARIZABLE, keys, _versions, size, single=False)
                 read.token, read.submitted_ms = VersionRead(self, places), now_ms
-                read.deadline_ms = self.request.deadline_ms
+                read.deadline_ms, read.keeps_headers = self.request.deadline_ms, True
                 self._unfinished += 1
                 yield read
 

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from zkv.core.client.operations import Bytes, get_entry, key_bytes
+from zkv.core.client.large_values.reads import get_header
+from zkv.core.client.operations import Bytes, key_bytes
 from zkv.core.client.request import LINEARIZABLE, WAIT, AtomicRequest, ReplyInfo
 from zkv.core.client.scan import Scan, VersionedRow
 from zkv.core.client.steps import Steps, result_of
@@ -18,11 +19,11 @@ def wait(key: Bytes | None, prefix: Bytes | None, version: int | None, table: st
     if key is None:
         if version is not None:
             raise InvalidRequest("a prefix has no version", advice="wait for a key, or leave out `version`")
-        pages = yield from Scan(table, prefix=prefix).pages()
+        pages = yield from Scan(table, prefix=prefix, headers=True).pages()
         rows = [VersionedRow(row[0], row[2], row[1]) for page in pages for row in page.rows]
         return (yield from result_of(wait_for_range(table, *scan_range(None, None, prefix), rows)))
     if version is None:
-        entry = yield from result_of(get_entry(key, table=table))
+        entry = yield from result_of(get_header(key, table=table))
         version = entry.version if entry is not None else 0
     return (yield from result_of(wait_for_row(table, key_bytes(key), version)))
 

@@ -9,6 +9,7 @@ from zkv.core.client.operations import Bytes, Value, key_bytes
 from zkv.core.client.transactions.transaction import Appended, TransactionBuffer
 from zkv.core.shard.atomic_batch import Append
 from zkv.core.shard.commands import Put
+from zkv.core.shard.large_values.messages import LargeValue
 
 
 class TransactionWrites:
@@ -20,7 +21,7 @@ class TransactionWrites:
     def put(
         self,
         key: Bytes,
-        value: Value,
+        value: Value | LargeValue,
         *,
         table: str = "default",
         if_version: int | None = None,
@@ -28,7 +29,8 @@ class TransactionWrites:
         ttl_s: Duration | None = None,
     ) -> None:
         """Store `value` at the commit. The conditions and `ttl_s` are those of `Client.put`."""
-        if type(table) is str and if_version is None and not if_absent and ttl_s is None:  # the usual case, for speed
+        is_plain = type(table) is str and if_version is None and not if_absent and ttl_s is None
+        if is_plain and not isinstance(value, LargeValue):  # the usual case, for speed
             if type(key) is not bytes or not 0 < len(key) <= limits.KEY_BYTES_MAX:
                 key = key_bytes(key)
             if type(value) is not bytes or len(value) > limits.VALUE_BYTES_MAX:

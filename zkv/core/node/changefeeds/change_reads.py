@@ -15,6 +15,8 @@ from zkv.core.shard.changefeed.page import common_range, read_changes
 from zkv.core.shard.changefeed.records import has_all, position_of
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.large_values.messages import LargeValue
+from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
 
@@ -131,6 +133,9 @@ class ChangeReads:
             return True
         if read.position < now:
             page = read_changes(machine, group, read.position)
+            if not isinstance(group, KnowsHeaders) and LargeValue in [type(value) for _, _, value in page.changes]:
+                self._reply(read.route, in_pieces(group.id))
+                return True
             read.position = page.position
             if page.changes or page.position < now:
                 self._reply(read.route, page)

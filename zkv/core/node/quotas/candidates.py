@@ -12,6 +12,7 @@ from zkv.core.node.quotas.shard_size import SLICE_ROWS, row_bytes, scan_now
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
     HAS_EXPIRY,
+    LARGE_HEADER,
     LARGE_PIECE,
     ROW_HEADER_BYTES,
     SPACE_BYTES,
@@ -19,6 +20,7 @@ from zkv.core.shard.key_layout import (
     VERSION_BYTES,
     expiry_of,
 )
+from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.space_map import read_slice
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.known_tables import Layout
@@ -89,6 +91,8 @@ class Candidates:
             self._bytes += size
             if flags & LARGE_PIECE or is_dependent(key):
                 continue
+            if flags & LARGE_HEADER:
+                size += decode_header(value_of(stored)).size
             version = int.from_bytes(stored[:VERSION_BYTES], "big")
             if flags & HAS_EXPIRY:
                 add(Candidate(expiry_of(stored), key, version, size))

@@ -12,6 +12,7 @@ from zkv.core.node.quotas.candidates import Candidates, value_of
 from zkv.core.node.quotas.shard_size import ShardSize, row_bytes
 from zkv.core.shard.eviction import EvictRows
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES
+from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.space_map import read_slice, scan
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.known_tables import Layout
@@ -125,7 +126,7 @@ class Evictor:
         return self._add_entry(versions, sum([row_bytes(*row) for row in rows]), needs_ttl=False)
 
     def _prefix(self, key: bytes, stored: bytes) -> bytes:
-        return self._layout.dependents(key, value_of(stored))
+        return b"" if has_header(stored) else self._layout.dependents(key, value_of(stored))
 
     def _dependents(
         self, prefix: bytes, most: int = limits.BATCH_OPERATIONS_MAX

@@ -9,11 +9,14 @@ from zkv.core.shard.atomic_batch import (
     AtomicOperation,
     CheckRange,
     CheckVersion,
+    EndUpload,
     ExtendTtl,
     IncrementWithTtl,
+    PutLarge,
     PutWithTtl,
     RaiseVersion,
     ReleaseLocks,
+    value_bytes_in,
 )
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.groups import WritingGroup
@@ -59,8 +62,10 @@ class FullTable:
         for one in operations:
             if isinstance(one, CheckVersion | CheckRange | ExtendTtl | RaiseVersion | ReleaseLocks):
                 continue
+            if isinstance(one, PutLarge | EndUpload):  # the pieces count, and were accepted
+                continue
             if not isinstance(one, Put | PutIf | PutWithTtl | Delete | Increment | IncrementWithTtl):
-                growth += len(one.key) + len(getattr(one, "value", b""))  # it writes a new row
+                growth += len(one.key) + value_bytes_in(one)  # it writes a new row
                 continue
             key = one.key
             if key not in sizes:

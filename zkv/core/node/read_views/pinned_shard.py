@@ -6,7 +6,18 @@ from typing import Final
 from zkv import limits
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard.expiry.view import ExpiryView
-from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, SPACE_BYTES, KvReader, expiry_of, pack_row, with_expiry
+from zkv.core.shard.key_layout import (
+    FLAGS_AT,
+    HAS_EXPIRY,
+    SPACE_BYTES,
+    KvReader,
+    expiry_of,
+    pack_row,
+    unpack_row_with_ttl,
+    with_expiry,
+)
+from zkv.core.shard.large_values.messages import StoredValue, size_of
+from zkv.core.shard.large_values.rows import has_header, is_piece, value_of, with_flags
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
 
@@ -61,9 +72,11 @@ class PinnedShard:
         size = 0
         for key, stored in self._rows:
             row = self._with_ttl(key, stored) if self._view is not None or self._ttls else stored
-            if row is not None:
-                rows.append((self._user(key), row))
             size += len(key) + len(stored)
+            if row is not None and not is_piece(key):
+                rows.append((self._user(key), row))
+                if has_header(row):  # a client may load all values of a page
+                    size += size_of(value_of(row, unpack_row_with_ttl(row)[0].value))
             if len(rows) == _PAGE_ROWS or size >= _PAGE_BYTES:
                 return tuple(rows), True
         return tuple(rows), False
@@ -80,7 +93,7 @@ class PinnedShard:
         return stored if expires_at is None else with_expiry(stored, max(1, expires_at - self._clock_ms))
 
 
-def with_writes(stored: StoredRows, writes: Mapping[bytes, bytes | None], version: int) -> StoredRows:
+def with_writes(stored: StoredRows, writes: Mapping[bytes, StoredValue | None], version: int) -> StoredRows:
     """The stored rows in order, with these values in place of the old ones; expiry times stay. None: deleted."""
     keys = sorted(writes, reverse=True)  # the next one is the last element
     for key, row in stored:
@@ -95,8 +108,8 @@ def with_writes(stored: StoredRows, writes: Mapping[bytes, bytes | None], versio
 
 
 def _written(
-    key: bytes, writes: Mapping[bytes, bytes | None], version: int, expires_at: int | None = None
+    key: bytes, writes: Mapping[bytes, StoredValue | None], version: int, expires_at: int | None = None
 ) -> StoredRows:
     value = writes[key]
     if value is not None:
-        yield key, with_expiry(pack_row(version, value), expires_at)
+        yield key, with_expiry(pack_row(version, *with_flags(value)), expires_at)

@@ -16,6 +16,8 @@ from zkv.core.node.refusals import reject_reason
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
 from zkv.core.shard.commands import EFFECT_NONE, REPLY_LIMIT, Reason, Rejected
 from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
+from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     PauseWrites,
@@ -28,7 +30,7 @@ from zkv.core.shard.read_views.messages import (
     WritesResumed,
 )
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import NodeId, ShardId
+from zkv.ids import NodeId, ShardId, TableId
 
 PAUSE_MS: Final = 250  # writes wait no longer, whatever the client does
 PINNED_MAX: Final = 4_096  # shards pinned by all read views of a node; with SQLite, each needs two open files
@@ -45,6 +47,8 @@ class _Pin:
     """A pinned shard. `is_valid`: the reply to ResumeWrites; None before."""
 
     shard: PinnedShard
+    table: TableId
+    since_ms: int
     until_ms: int
     is_valid: bool | None = None
 
@@ -85,6 +89,10 @@ class ReadViews:
 
     def __contains__(self, shard: object) -> bool:
         return shard in self._pauses
+
+    def pinned_since_ms(self, table: TableId) -> int:
+        """When the oldest pin of a shard of the table was made; far in the future if there is none."""
+        return min([pin.since_ms for pin in self._pins.values() if pin.table == table], default=_NEVER_MS)
 
     def next_ms(self) -> int:
         """When `run` must be called next."""
@@ -143,6 +151,9 @@ class ReadViews:
         if page is None:
             self._reply(route, SnapshotRows(group.id, is_gone=True))
             return
+        if not isinstance(group, KnowsHeaders) and any(has_header(row) for _, row in page[0]):
+            self._reply(route, in_pieces(group.id))
+            return
         self._sent_bytes[route] = sent + sum([len(key) + len(row) for key, row in page[0]])
         self._reply(route, SnapshotRows(group.id, *page))
 
@@ -165,7 +176,9 @@ class ReadViews:
                 self._reply(route, rejection)
                 return
             pinned = PinnedShard(machine, self._host.rows, replica.last)
-            pin = self._pins[key] = _Pin(pinned, self._host.now_ms + KEPT_MS)
+            pin = self._pins[key] = _Pin(
+                pinned, machine.descriptor.table, self._host.now_ms, self._host.now_ms + KEPT_MS
+            )
         shard = pin.shard
         prepared = tuple([(one, parts[0].held.table) for one, parts in shard.prepared.items()])
         self._reply(route, WritesPaused(group.id, self._me, shard.counter, prepared, shard.commits))

@@ -16,6 +16,7 @@ from zkv.core.shard.atomic_batch import (
     AtomicOperation,
     CheckRange,
     IncrementWithTtl,
+    PutPiece,
     PutWithTtl,
 )
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf, ReadGroup, ScanGroup, WriteGroup
@@ -48,6 +49,8 @@ class RequestSampler:
         """Count a group that the shard serves. This is on the hot path: no work for each operation."""
         count = group.count
         self.counts[group.shard] = self.counts.get(group.shard, 0) + count
+        if type(group) is AtomicGroup and type(group.batches[0].operations[0]) is PutPiece:
+            self._weigh_pieces(group, machine)
         self._left -= count
         if self._left > 0:
             return
@@ -70,6 +73,12 @@ class RequestSampler:
             chance = (chance * _FACTOR + _SUMMAND) & _MASK
             left += 1 + (chance >> 16) % width
         self._left, self._chance = left, chance
+
+    def _weigh_pieces(self, group: AtomicGroup, machine: ShardStateMachine) -> None:
+        """Pieces are few and large, so a sample of them would be far off."""
+        for operation in group.operations:
+            if type(operation) is PutPiece:
+                self._grown(machine.descriptor.shard, machine.partition(operation.key), len(operation.value))
 
     def _weigh(self, operation: AtomicOperation, machine: ShardStateMachine) -> bytes:
         """Report the growth by the operation, and return its partition key."""

@@ -13,6 +13,7 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.stats.size_histogram import SizeHistogram
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader
+from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX, owner_of
 from zkv.core.shard.space_map import read_slice, scan
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
@@ -124,17 +125,17 @@ class RowCounter:
             known.pop(shard, None)
 
     def _add(self, rows: list[tuple[bytes, bytes]]) -> None:
-        self._rows_counted += len(rows)
+        self._rows_counted += len([None for key, _ in rows if len(key) <= USER_ENGINE_KEY_BYTES_MAX])
         first, size = b"", 0
         for key, value in rows:
             if not size:
                 first = key
             size += len(key) + len(value) - _PREFIX_BYTES
             if size >= _RUN_BYTES:
-                self._histogram.add(first[_PREFIX_BYTES:], size)
+                self._histogram.add(owner_of(first[_PREFIX_BYTES:]), size)
                 size = 0
         if size:
-            self._histogram.add(first[_PREFIX_BYTES:], size)
+            self._histogram.add(owner_of(first[_PREFIX_BYTES:]), size)
 
 
 def _state_of(machine: ShardStateMachine) -> tuple[int, int, int]:

@@ -11,6 +11,7 @@ from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import nearest_split_key
 
@@ -70,7 +71,12 @@ class ShardStatsCollector:
 
 
 def _rounded(info: ShardDescriptor, at: bytes) -> bytes:
-    """The split key at the beginning of a slot, in a hash table. A coordinator of protocol 3 would not round it."""
+    """The split key at the beginning of a slot, in a hash table. A coordinator of protocol 3 would not round it.
+
+    In a range table, it is without zeros at its end: the pieces of the shorter key would be in the next shard.
+    """
+    if info.partitioner == Partitioner.RANGE and at.rstrip(b"\0") > info.start:
+        return at.rstrip(b"\0")
     return nearest_split_key(info, at, b"")
 
 

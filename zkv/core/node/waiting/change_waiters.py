@@ -18,6 +18,7 @@ from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.expiry.view import NEVER_MS, ExpiryView
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import VERSION_BYTES, WriteBatch
+from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 from zkv.ids import ShardId
@@ -147,7 +148,8 @@ class ChangeWaiters:
         return [(waiter.route, waiter.group) for waiter in map(self._remove, [*self._waiting])]
 
     def _covers(self, number: int, key: bytes) -> bool:
-        return any(start <= key < end for start, end in self._waiting[number].ranges)
+        is_row = len(key) <= USER_ENGINE_KEY_BYTES_MAX
+        return is_row and any(start <= key < end for start, end in self._waiting[number].ranges)
 
     def _remove(self, number: int) -> Waiter:
         waiter = self._waiting.pop(number)

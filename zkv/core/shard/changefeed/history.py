@@ -23,6 +23,7 @@ from zkv.core.shard.changefeed.records import (
     position_of,
 )
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES, KvReader, WriteBatch, change_key, numbered_range
+from zkv.core.shard.large_values.messages import StoredValue
 from zkv.core.shard.metadata import ShardMetadata
 
 SKIPPED_MAX = 1_000
@@ -68,7 +69,7 @@ class ChangeHistory:
 
     # Writing ---------------------------------------------------------------------------------------------------------
 
-    def add(self, changes: WriteBatch, version: int, key: bytes, value: bytes | None, *, last: int = 0) -> None:
+    def add(self, changes: WriteBatch, version: int, key: bytes, value: StoredValue | None, *, last: int = 0) -> None:
         """Keep one change. `value` None: the row was deleted. `last`: the highest version of its atomic batch."""
         stored = pack_change(value, last - version if last > version else 0)
         engine_key = self._prefix + version.to_bytes(VERSION_BYTES, "big") + key

@@ -8,6 +8,7 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.commands import Bound, Count
 from zkv.core.shard.key_layout import VERSION_BYTES
+from zkv.core.shard.large_values.messages import StoredValue
 from zkv.ids import ShardId
 
 Position = Annotated[bytes, Meta(max_length=VERSION_BYTES + limits.KEY_BYTES_MAX + 17)]
@@ -45,5 +46,5 @@ class Changes(Message, tag=6, frozen=True, gc=False):
     """
 
     id: int
-    changes: tuple[tuple[bytes, int, bytes | None], ...]
+    changes: tuple[tuple[bytes, int, StoredValue | None], ...]
     position: bytes

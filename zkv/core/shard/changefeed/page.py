@@ -4,6 +4,7 @@ from zkv import limits
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.changefeed.records import position_after, position_of, unpack_change
 from zkv.core.shard.key_layout import SPACE_BYTES
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.state_machine import ShardStateMachine
 
 
@@ -15,7 +16,7 @@ def common_range(machine: ShardStateMachine, group: ReadChanges) -> tuple[bytes,
 
 def read_changes(machine: ShardStateMachine, group: ReadChanges, position: bytes) -> Changes:
     """The next changes from `position` on. The page does not end within an atomic batch."""
-    found: list[tuple[bytes, int, bytes | None]] = []
+    found: list[tuple[bytes, int, StoredValue | None]] = []
     start, end = common_range(machine, group)
     size = last = 0
     is_full = False
@@ -24,7 +25,7 @@ def read_changes(machine: ShardStateMachine, group: ReadChanges, position: bytes
         if is_full and change.version > last:
             return Changes(group.id, tuple(found), position)
         position = position_after(change.version, change.key)
-        size += len(engine_key) + len(stored)
+        size += len(engine_key) + (change.value.size if isinstance(change.value, LargeValue) else len(stored))
         if not is_full:
             last = max(last, change.last)
             is_full = count >= limits.SCAN_PAGE_ROWS_MAX or size >= limits.SCAN_PAGE_BYTES_MAX

@@ -14,11 +14,13 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.commands import Count
 from zkv.core.shard.key_layout import VERSION_BYTES
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue, decode_header
 
 RETENTION_RECORD: Final = b"k"  # key in the shard metadata
 _TOGETHER_BYTES: Final = 2
 _DELETED: Final = b"\0"
 _STORED: Final = b"\1"
+_LARGE: Final = b"\2"  # a header follows
 _SINGLE: Final = bytes(_TOGETHER_BYTES) + _STORED
 
 
@@ -66,7 +68,7 @@ class StoredChange(NamedTuple):
 
     version: int
     key: bytes  # the partition key
-    value: bytes | None
+    value: StoredValue | None
     last: int
 
 
@@ -95,8 +97,10 @@ def position_after(version: int, key: bytes) -> bytes:
     return position_of(version, key) + b"\0"
 
 
-def pack_change(value: bytes | None, together: int) -> bytes:
+def pack_change(value: StoredValue | None, together: int) -> bytes:
     """Encode a change. `together`: how many versions of the same batch follow."""
+    if isinstance(value, LargeValue):
+        return together.to_bytes(_TOGETHER_BYTES, "big") + _LARGE + encode(value)
     if value is not None and not together:
         return _SINGLE + value
     return together.to_bytes(_TOGETHER_BYTES, "big") + (_DELETED if value is None else _STORED + value)
@@ -106,8 +110,9 @@ def unpack_change(position: bytes, stored: bytes) -> StoredChange:
     """Decode a change. `position` is its version and partition key."""
     version = int.from_bytes(position[:VERSION_BYTES], "big")
     last = version + int.from_bytes(stored[:_TOGETHER_BYTES], "big")
-    is_stored = stored[_TOGETHER_BYTES : _TOGETHER_BYTES + 1] == _STORED
-    return StoredChange(version, position[VERSION_BYTES:], stored[_TOGETHER_BYTES + 1 :] if is_stored else None, last)
+    kind, data = stored[_TOGETHER_BYTES : _TOGETHER_BYTES + 1], stored[_TOGETHER_BYTES + 1 :]
+    value = data if kind == _STORED else decode_header(data) if kind == _LARGE else None
+    return StoredChange(version, position[VERSION_BYTES:], value, last)
 
 
 def has_all(parts: Iterable[KeptPart], start: bytes, end: bytes, position: bytes) -> bool:

@@ -8,14 +8,14 @@ the gone rows that it locks, so that none of them returns.
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_PIECE, expiry_of, with_expiry
+from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, expiry_of, with_expiry
 
 NEVER_MS: Final = 2**62
 
 
 def is_gone(key: bytes, stored: bytes, clock_ms: int, is_locked: Callable[[bytes], bool]) -> bool:
-    """Whether the stored row with this partition key is gone at this time. A piece is never gone by its time alone."""
-    if stored[FLAGS_AT] & (HAS_EXPIRY | LARGE_PIECE) != HAS_EXPIRY:
+    """Whether the stored row with this partition key is gone at this time."""
+    if not stored[FLAGS_AT] & HAS_EXPIRY:
         return False
     return expiry_of(stored) <= clock_ms and not is_locked(key)
 

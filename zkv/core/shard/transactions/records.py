@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.commands import Bound, ClientIdBytes, Count
+from zkv.core.shard.large_values.messages import StoredValue
 from zkv.ids import TableId
 
 PREPARED: Final = b"h"  # kinds of shard metadata
@@ -85,7 +86,7 @@ class PreparedWrites(Message, frozen=True, gc=False):
     table: TableId
     key: bytes
     reads: tuple[tuple[bytes, bytes], ...]
-    writes: tuple[tuple[bytes, bytes | None], ...]
+    writes: tuple[tuple[bytes, StoredValue | None], ...]
     map_version: int
     ttls: tuple[tuple[bytes, int], ...] = ()
 

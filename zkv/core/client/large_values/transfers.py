@@ -1,0 +1,133 @@
+"""Runs the uploads and downloads of the requests of one router, so that its callers see only whole values.
+
+The timeout of a request applies to each step of its transfer.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, cast
+
+from zkv.core.client.attempts import NEVER, SubRequest
+from zkv.core.client.large_values.uploads import Upload
+from zkv.core.client.large_values.whole_reads import read_part, read_snapshot_page
+from zkv.core.client.large_values.whole_writes import Write, write_in_pieces
+from zkv.core.client.request import Request
+from zkv.core.client.state import ClientState
+from zkv.core.client.steps import Steps, Together
+from zkv.errors import Timeout, ZkvError
+
+Submit = Callable[[Request[object], object, int, int], None]  # `Router.submit`
+
+
+class _Transfer:
+    """`done` gets the result or the error. `answers`: of the requests of the present step."""
+
+    __slots__ = ("answers", "done", "is_together", "steps", "timeout_ms", "unanswered")
+
+    def __init__(self, steps: Steps[Any], done: Callable[[Any], None], timeout_ms: int) -> None:
+        self.steps = steps
+        self.done = done
+        self.timeout_ms = timeout_ms
+        self.answers: list[object] = [None]
+        self.unanswered = 0
+        self.is_together = False
+
+
+class _Token:
+    """Identifies one request of a step."""
+
+    __slots__ = ("place", "transfer")
+
+    def __init__(self, transfer: _Transfer, place: int) -> None:
+        self.transfer = transfer
+        self.place = place
+
+
+class Transfers:
+    """`running`: their number. `until_ms`: the latest deadline of a step."""
+
+    def __init__(self, state: ClientState) -> None:
+        self.running = 0
+        self.until_ms = 0
+        self._results, self._reads = state.results, state.reads_in_pieces
+        self._ready: list[_Transfer] = []
+
+    def write(self, request: Write, now_ms: int) -> None:
+        """Start a write for which `needs_pieces` holds. `request.token` gets the result."""
+        unfinished: list[Upload] = []
+        timeout_ms = request.deadline_ms - now_ms
+
+        def done(result: object) -> None:
+            self._results.complete(request.token, result)
+            for upload in unfinished:
+                self._start(upload.discard(), _ignore, timeout_ms)
+
+        self._start(write_in_pieces(request, unfinished), done, timeout_ms)
+
+    def next_ms(self) -> int:
+        """When `advance` is due, if no reply arrives before."""
+        return 0 if self._ready or self._reads else NEVER
+
+    def take_answers(self) -> None:
+        """Remove the results of the steps from those for the callers."""
+        finished, self._results.finished = self._results.finished, []
+        for token, result in finished:
+            if not isinstance(token, _Token):
+                self._results.finished.append((token, result))
+                continue
+            token.transfer.answers[token.place] = result
+            token.transfer.unanswered -= 1
+            if not token.transfer.unanswered:
+                self._ready.append(token.transfer)
+
+    def advance(self, submit: Submit, now_ms: int) -> None:
+        """Start the reads that have met a large value, and continue each transfer whose step has ended."""
+        for read, timeout_ms in self._reads:
+            if isinstance(read, SubRequest):
+                self._start(read_part(read), partial(self._part_read, read), timeout_ms)
+            else:
+                self._start(read_snapshot_page(read), partial(self._page_read, read), timeout_ms)
+        self._reads.clear()
+        while self.running:
+            self.take_answers()
+            ready, self._ready = self._ready, []
+            if not ready:
+                return
+            for transfer in ready:
+                self._continue(transfer, submit, now_ms)
+
+    def _start(self, steps: Steps[Any], done: Callable[[Any], None], timeout_ms: int) -> None:
+        self.running += 1
+        self._ready.append(_Transfer(steps, done, timeout_ms))
+
+    def _continue(self, transfer: _Transfer, submit: Submit, now_ms: int) -> None:
+        answer = transfer.answers if transfer.is_together else transfer.answers[0]
+        try:
+            step = transfer.steps.throw(answer) if isinstance(answer, ZkvError) else transfer.steps.send(answer)
+        except (StopIteration, ZkvError) as end:
+            self.running -= 1
+            transfer.done(end.value if isinstance(end, StopIteration) else end)
+            return
+        transfer.is_together = isinstance(step, Together)
+        requests = step.requests if isinstance(step, Together) else [step]
+        if now_ms >= NEVER:
+            transfer.answers = [Timeout("the client was closed") for _ in requests]
+            self._ready.append(transfer)
+            return
+        transfer.answers, transfer.unanswered = [None] * len(requests), len(requests)
+        self.until_ms = max(self.until_ms, now_ms + transfer.timeout_ms)
+        for place, request in enumerate(requests):
+            submit(request, _Token(transfer, place), now_ms + transfer.timeout_ms, now_ms)
+
+    def _part_read(self, part: SubRequest, results: object) -> None:
+        if isinstance(results, ZkvError):
+            self._results.part_done(part, results)
+        else:
+            self._results.items_done(part, cast(list[object], results))
+
+    def _page_read(self, request: Request[object], result: object) -> None:
+        self._results.complete(request.token, result)
+
+
+def _ignore(result: object) -> None:
+    pass

@@ -1,0 +1,134 @@
+"""Writes a value in pieces, without holding all of it."""
+
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from zkv import limits
+from zkv.core.client.operations import Bytes, Level, check_value_size, copies_of, failed, key_bytes
+from zkv.core.client.request import WRITE, KeyRequest, Protocol4Request, ReplyInfo, Request
+from zkv.core.client.steps import Steps, Together
+from zkv.core.shard.atomic_batch import (
+    ANY_VERSION,
+    AppendLarge,
+    AtomicOperation,
+    EndUpload,
+    PutLarge,
+    PutPiece,
+    PutWithTtl,
+)
+from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put, PutIf
+from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue, StoredValue, encode
+from zkv.errors import InvalidRequest, ZkvError
+
+PIECES_AT_ONCE: Final = 2  # that a client sends or asks for before it waits; more would delay other clients
+
+
+class NewUploadId(Request[int]):
+    """Get a random id for an upload. Nothing is sent."""
+
+    __slots__ = ()
+
+
+class Upload:
+    """The pieces of one value of one key. No reader sees them before a write names the result of `finish`.
+
+    `size`: the bytes so far. `piece_bytes` is smaller in simulations.
+    """
+
+    def __init__(
+        self, key: Bytes, *, table: str = "default", w: Level = "majority", piece_bytes: int | None = None
+    ) -> None:
+        self.size = 0
+        self._key = key_bytes(key)
+        self._table = table
+        # The log has the pieces before the header, so the level of its write holds for them too. A count is sent along
+        # because it may be invalid, which the first piece then shows.
+        self._copies = copies_of(w) if copies_of(w) > 0 else MAJORITY
+        self._piece_bytes = piece_bytes or limits.PIECE_BYTES
+        self._id = 0
+        self._first = b""
+        self._sent = 0  # pieces
+        self._full: list[bytes] = []  # pieces that are not sent yet
+        self._rest = bytearray()
+        self._is_open = True  # also False during a call, so that an error or an interrupt ends the upload
+
+    def write(self, data: bytes | bytearray | memoryview) -> Steps[None]:
+        """Add bytes. Raises TooLarge above limits.LARGE_VALUE_BYTES_MAX. After any error, the upload has ended."""
+        self._begin_call()
+        try:
+            view = memoryview(data).cast("B")
+        except (TypeError, ValueError) as error:
+            raise InvalidRequest(f"the data must be bytes or a contiguous buffer: {error}") from error
+        check_value_size(self.size + len(view))
+        self.size += len(view)
+        self._first += view[: FIRST_BYTES - len(self._first)]
+        while view:
+            room = self._piece_bytes - len(self._rest)
+            self._rest += view[:room]
+            view = view[room:]
+            if len(self._rest) == self._piece_bytes:
+                self._end_piece()
+            if len(self._full) == PIECES_AT_ONCE:
+                yield from self._send()
+        self._is_open = True
+
+    def finish(self) -> Steps[StoredValue]:
+        """Send the rest, and return the header. A value that fits into a row is returned itself, and was not sent."""
+        self._begin_call()
+        if self._rest:
+            self._end_piece()
+        if self.size <= self._piece_bytes:
+            return b"".join(self._full)
+        if self._full:
+            yield from self._send()
+        return LargeValue(self._id, self.size, self._piece_bytes, self._first)
+
+    def discard(self) -> Steps[None]:
+        """Let the shard delete the pieces soon, unless a row names them. If this fails, it does that later."""
+        self._is_open, self._full, self._rest = False, [], bytearray()
+        if self._id:
+            with suppress(ZkvError):
+                yield self._request(EndUpload(self._key, self._id), 0, MAJORITY)
+
+    def _begin_call(self) -> None:
+        if not self._is_open:
+            raise InvalidRequest("the upload has ended or failed", advice="write the whole value again")
+        self._is_open = False
+
+    def _end_piece(self) -> None:
+        self._full.append(bytes(self._rest))
+        self._rest = bytearray()
+
+    def _send(self) -> Steps[None]:
+        self._id = self._id or (yield NewUploadId())
+        pieces = [PutPiece(self._key, self._id, place, one) for place, one in enumerate(self._full, self._sent)]
+        self._sent, self._full = self._sent + len(pieces), []
+        for result in (yield Together([self._request(one, len(one.value), self._copies) for one in pieces])):
+            if isinstance(result, ZkvError):
+                result.effect = "none"  # no row names the pieces
+            if isinstance(result, BaseException):
+                raise result
+
+    def _request(self, operation: PutPiece | EndUpload, size: int, copies: int) -> KeyRequest[None]:
+        size += len(self._key) + OPERATION_BYTES
+        return Protocol4Request(WRITE, self._table, copies, (operation,), _stored, size)
+
+
+def put_operation(key: bytes, value: StoredValue, *, version: int = ANY_VERSION, ttl_ms: int = 0) -> AtomicOperation:
+    """The operation that stores a value or a header. `version` 0: only if there is no row. `ttl_ms` 0: no TTL."""
+    if isinstance(value, LargeValue):
+        return PutLarge(key, value, ttl_ms, version)
+    if ttl_ms:
+        return PutWithTtl(key, value, ttl_ms, version)
+    return Put(key, value) if version == ANY_VERSION else PutIf(key, value, version)
+
+
+def append_operation(prefix: bytes, value: LargeValue) -> AppendLarge:
+    """The operation that appends a value that was uploaded under the prefix."""
+    return AppendLarge(prefix, encode(replace(value, is_appended=True)))
+
+
+def _stored(raw: object, reply: ReplyInfo) -> object:
+    return None if type(raw) is int else failed(raw)

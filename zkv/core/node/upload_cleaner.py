@@ -1,0 +1,60 @@
+"""Finds the uploads that no row names, and proposes to delete their pieces (rule 60).
+
+Each node measures by its own clock how long an upload has not changed. Followers do that too, so a change of leader
+does not delay the deletion.
+"""
+
+from zkv import limits
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.read_views.read_views import ReadViews
+from zkv.core.raft.messages import EntryKind
+from zkv.core.raft.replica import Role
+from zkv.core.shard.large_values.messages import DropUploads, encode
+from zkv.core.shard.large_values.uploads import UploadKey, UploadRecord
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.ids import ShardId
+
+Seen = dict[UploadKey, tuple[UploadRecord, int]]  # each record, and since when it is known
+
+
+class UploadCleaner:
+    """The uploads of all shards of one node."""
+
+    def __init__(self, host: MultiRaft[ShardStateMachine], read_views: ReadViews) -> None:
+        self._host = host
+        self._read_views = read_views
+        self._seen: dict[ShardId, Seen] = {}
+
+    def run(self) -> None:
+        """Check all shards, about once a second."""
+        now_ms = self._host.now_ms
+        before, self._seen = self._seen, {}
+        for shard, hosted in self._host.hosted.items():
+            machine = hosted.machine
+            if machine is None or not machine.uploads.unnamed:
+                continue
+            known = before.get(shard, {})
+            seen = self._seen[shard] = {
+                key: known[key] if key in known and known[key][0] is record else (record, now_ms)
+                for key, record in machine.uploads.unnamed.items()
+            }
+            if hosted.replica.role is Role.LEADER and hosted.replica.is_current and shard not in self._read_views:
+                self._propose(hosted, machine, seen)
+
+    def _propose(self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, seen: Seen) -> None:
+        """A snapshot that was taken while a row named an upload may still read its pieces."""
+        if machine.merging.state.frozen is not None:
+            return
+        now_ms, pinned_ms = self._host.now_ms, self._read_views.pinned_since_ms(machine.descriptor.table)
+        due: list[tuple[bytes, int, int]] = []
+        pieces = 0
+        for record, since_ms in seen.values():
+            kept_ms = limits.REPLACED_PIECES_MS if record.is_ended else limits.UPLOAD_IDLE_MS
+            if now_ms - since_ms < kept_ms or since_ms >= pinned_ms or machine.transactions.is_locked(record.key):
+                continue
+            due.append((record.key, record.upload, record.size))
+            pieces += len(record.lengths)
+            if pieces >= limits.PIECES_MAX:
+                break
+        if due:
+            self._host.activate(hosted).propose(EntryKind.DROP_UPLOADS, encode(DropUploads(tuple(due))))

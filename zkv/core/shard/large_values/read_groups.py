@@ -1,0 +1,67 @@
+"""The reads of clients that know large values. Protocol version 4.
+
+All other reads get TOO_LARGE with the detail IN_PIECES if their reply would have a header. A client then repeats the
+read with a group of this module, so it sends none to a cluster without large values.
+"""
+
+from typing import Final, TypeVar, cast
+
+from msgspec.structs import astuple
+
+from zkv.core.message import Message
+from zkv.core.shard.changefeed.messages import ReadChanges
+from zkv.core.shard.commands import EFFECT_NONE, GetWithTtl, ReadGroup, Reason, Rejected, ScanGroup
+from zkv.core.shard.large_values.messages import Place, UploadId
+from zkv.core.shard.read_views.messages import SnapshotPage
+
+G = TypeVar("G", bound=Message)
+IN_PIECES: Final = "a value is larger than 1 MiB, so only a client of release 0.3.0 or later can read it"
+
+
+class ReadHeaders(ReadGroup, tag=26, frozen=True, gc=False):
+    """As ReadGroup. A row of the reply can have the flag LARGE_HEADER."""
+
+
+class ReadHeadersWithTtl(GetWithTtl, tag=21, frozen=True, gc=False):
+    """As GetWithTtl. A row of the reply can have the flag LARGE_HEADER."""
+
+
+class ScanHeaders(ScanGroup, tag=22, frozen=True, gc=False):
+    """As ScanGroup. A value of the page can be a LargeValue."""
+
+
+class ReadHeaderChanges(ReadChanges, tag=23, frozen=True, gc=False):
+    """As ReadChanges. A value of the reply can be a LargeValue."""
+
+
+class SnapshotHeaders(SnapshotPage, tag=24, frozen=True, gc=False):
+    """As SnapshotPage. A row of the reply can have the flag LARGE_HEADER."""
+
+
+class ReadPiece(ReadGroup, tag=25, frozen=True, gc=False):
+    """Read one piece of an upload of the first key. The reply is Values with its row, or None."""
+
+    upload: UploadId
+    place: Place
+
+
+HeaderReads = ReadHeaders | ReadHeadersWithTtl | ScanHeaders | ReadHeaderChanges
+KnowsHeaders = HeaderReads | SnapshotHeaders | ReadPiece
+
+_WITH_HEADERS: Final[dict[type[Message], type[Message]]] = {
+    ReadGroup: ReadHeaders,
+    GetWithTtl: ReadHeadersWithTtl,
+    ScanGroup: ScanHeaders,
+    ReadChanges: ReadHeaderChanges,
+    SnapshotPage: SnapshotHeaders,
+}
+
+
+def asking_for_headers(group: G) -> G:
+    """The same read, with headers in its reply."""
+    return cast(G, _WITH_HEADERS[type(group)](*astuple(group)))
+
+
+def in_pieces(number: int) -> Rejected:
+    """The reply to the group with this id, which must not get a header."""
+    return Rejected(number, Reason.TOO_LARGE, EFFECT_NONE, IN_PIECES)

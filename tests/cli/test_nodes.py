@@ -80,12 +80,12 @@ def test_node_joins_and_drains_without_failed_requests(cluster: Cluster, zkv: Zk
     thread.start()
     try:
         cluster.start("node4")
-        wait_until(lambda: shards_of(zkv, "node4") == 4, "node4 has its fair share")
+        wait_until(lambda: shards_of(zkv, "node4") == 9, "node4 has its fair share")
         wait_until(lambda: zkv("operators", "--json")[1] == '{"operators": []}\n', "no operator is running")
-        assert "it has 4 replicas" in zkv("explain", "node", "node4")[1]
+        assert "it has 9 replicas" in zkv("explain", "node", "node4")[1]
         code, plan, _ = zkv("plan", "drain", "node4", "--json")
         moves = json.loads(plan)["moves"]
-        assert (code, len(moves), {move["from"] for move in moves}) == (0, 4, {"node4"})
+        assert (code, len(moves), {move["from"] for move in moves}) == (0, 9, {"node4"})
         (cluster.data / "plan.json").write_text(plan)
         assert zkv("apply", str(cluster.data / "plan.json"), "--yes") == (0, "", "")
         assert shards_of(zkv, "node4") == 0

@@ -286,6 +286,23 @@ FAULTS = (
         why="the simulator checks that no data is lost, not that a split was useful",
     ),
     Mutant(
+        "hash shard split inside a slot",
+        "55",
+        "a shard can have no slot of its own, so placement weighs it wrongly and a restore finds no key in it",
+        (Edit("zkv/core/shardmap/slots.py", "if info.partitioner != Partitioner.HASH or not at:", "if True:"),),
+        tests=("tests/core/coordinator/test_hash_tables.py",),
+        elastic=True,
+    ),
+    Mutant(
+        "shards that the nodes need are merged",
+        "55",
+        "idle shards of a hash table are merged and split again without end",
+        (Edit("zkv/core/coordinator/schedulers/hash_borders.py", "> self.slots_max:", "> 65_536:"),),
+        seeds=0,
+        tests=("tests/core/coordinator/test_hash_tables.py",),
+        why="a run of the simulator takes seconds, and the quiet period is longer",
+    ),
+    Mutant(
         "automatic split inside a key group",
         "delimiters",
         "keys of one group are in two shards",

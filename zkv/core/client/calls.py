@@ -266,9 +266,10 @@ class StepCalls:
         """Create a table. Raises TableExists if another table has the name, unless `if_not_exists` is set.
 
         `replicas`: None: as many as there are nodes, up to 3; the number grows when nodes join. `partitioner`: "hash"
-        or "range". `shards`: the number of shards of a hash table; None: the default. `splits`: the keys at which the
-        second and later shards of a range table begin. `delimiter`: one byte; keys of a range table that are equal up
-        to the first delimiter stay in one shard, so a transaction of them is cheap.
+        or "range". `shards`: the initial number of shards of a hash table; None: six, or more for more than three
+        nodes. `splits`: the keys at which the second and later shards of a range table begin. `delimiter`: one byte;
+        keys of a range table that are equal up to the first delimiter stay in one shard, so a transaction of them is
+        cheap.
         """
 
         def create() -> Steps[None]:

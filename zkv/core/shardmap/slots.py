@@ -1,4 +1,4 @@
-"""The slots of a hash table as borders of its shards. A shard begins only where a slot begins (rule 22)."""
+"""The slots of a hash table as borders of its shards. A shard begins only where a slot begins (rule 55)."""
 
 from typing import Final
 

@@ -22,7 +22,7 @@ PREPARED_PER_SHARD_MAX = 4_096  # transactions with locks; above this: Overloade
 SCAN_PAGE_ROWS_MAX = 1_000  # of one page of a scan; the next page follows
 SCAN_PAGE_BYTES_MAX = 1024 * 1024  # of one page of a scan; a single row may be larger
 TABLE_NAME_CHARACTERS_MAX = 64  # of the name of a table
-SHARDS_PER_TABLE_MAX = 4_096  # of one table, also after splits
+SHARDS_PER_TABLE_MAX = 4_096  # of a new table; splits add more until the shard map is full
 QUOTAS_MAX = 1_000  # tables with a quota; above this: TooLarge
 EVICTION_SAMPLE_ROWS = 16_384  # adjacent rows of a shard, of which a quarter can be evicted
 REPLICAS_MAX = 7  # of each shard
@@ -54,7 +54,11 @@ QUEUE_ERROR_CHARACTERS_MAX = 1_000  # of the error in a dead letter; a longer on
 
 # Frames. libzmq refuses larger ones and closes the connection (MAXMSGSIZE, per frame).
 FRAME_BYTES_MAX = 8 * 1024 * 1024  # of one message between processes
-MAP_BYTES_MAX = 4 * 1024 * 1024  # of all shards; the whole map is sent in one frame
+MAP_BYTES_MAX = 7 * 1024 * 1024  # of the shard map, about 50,000 shards; then no shard is split and no table created
+SHARD_MAP_BYTES = 256  # of the shard map that are reserved for each new shard, beside its keys
+MAP_BYTES_PER_TURN = 4 * 1024 * 1024  # of whole maps that a coordinator sends in one turn; at least one map is sent
+SHARDS_PER_TURN = 2_500  # that a coordinator examines in one turn, for each decision that needs all shards
+REGISTRATION_MAP_BYTES_MAX = 64 * 1024  # a larger map is not sent to a node that registers again and has it already
 FRAME_GROUPS_MAX = 4_096  # of requests to shards in one message
 
 # Sessions: the results that a shard keeps for each client, so that a retry is applied once (rules 12, 13).
@@ -62,7 +66,7 @@ WINDOW_SEQUENCES = 4_096
 PARTS_WINDOW_SEQUENCES = 262_144  # of the sessions of transactions in parts
 # How far the timestamp of a client id may lie ahead of the leader's clock. It bounds how far a session floor can rise.
 CLIENT_ID_AHEAD_MS_MAX = 100 * 365 * 86_400_000
-SESSIONS_PER_SHARD_MAX = 4_096  # clients whose results a shard keeps for their retries
+SESSIONS_PER_SHARD_MAX = 16_384  # clients whose results a shard keeps for their retries
 SESSION_BYTES_PER_SHARD_MAX = 8 * 1024 * 1024  # of the results that a shard keeps for retries
 
 # Replication.
@@ -92,6 +96,7 @@ READ_BYTES_PER_TURN = 12 * 1024 * 1024  # rows for one client, with those that d
 LARGE_READS_IN_FLIGHT = 8  # of a client for one shard, among those that a node has refused before
 DRAIN_BYTES_MAX = 256 * 1024  # read from one socket in one turn, so that snapshot chunks do not delay requests
 PEER_QUEUE_MESSAGES = 10_000
+CONNECTED_NODES_MAX = 32  # in a cluster with more nodes, a client connects to a node when it first needs it
 CONNECTIONS_MAX = 10_000  # to a coordinator or node; half of them from one address
 CLIENT_QUEUE_MESSAGES = 512  # replies that one client has not read; further ones are dropped, and the client retries
 SEND_BUFFER_BYTES_PER_CLIENT_MAX = 8 * 1024 * 1024  # of replies that one client has not read; further ones are dropped
@@ -132,7 +137,10 @@ MOVES_PER_NODE_MAX = 64  # the highest setting for replicas that move to or from
 REPAIRS_PER_NODE_MAX = 8  # lost replicas rebuilt on one node at a time, whatever the limit on moves
 
 # Splits of shards of range tables. The cluster settings can change these defaults.
-SPLIT_BYTES = 64 * 1024 * 1024  # larger shards are split
+SPLIT_BYTES = 64 * 1024 * 1024  # larger shards are split; this size doubles as the cluster gets more shards
+SPLIT_DOUBLING_SHARDS_PER_NODE = 256  # the split size doubles with each this many shards for each node
+SPLIT_DOUBLING_SHARDS_MAX = 4_096  # in a larger cluster, it doubles with each this many shards
+SPLIT_BYTES_DOUBLED_MAX = 8 * 1024 * 1024 * 1024  # the doubling ends here
 SPLIT_BYTES_MIN = 64 * 1024
 SPLIT_REQUESTS = 1_000  # per second; shards with more requests may be split
 
@@ -150,9 +158,9 @@ DISK_RESERVE_BYTES = 64 * 1024 * 1024  # free space below which client writes ar
 assert LEASE_MS + LEASE_DRIFT_MS < ELECTION_MS_MIN, "a lease must end before another leader can be elected (rule 8)"
 assert HEARTBEAT_MS * 3 < LEASE_MS, "one lost heartbeat must not cost the lease"
 assert BATCH_BYTES_MAX + VALUE_BYTES_MAX <= ENTRY_BYTES_MAX < FRAME_BYTES_MAX
-assert 3 * SPLIT_POINTS_BYTES_MAX + 256 * SHARDS_PER_TABLE_MAX <= ENTRY_BYTES_MAX, "one command creates a table"
-assert MAP_BYTES_MAX + 3 * SPLIT_POINTS_BYTES_MAX <= FRAME_BYTES_MAX
 assert PIECES_MAX * PIECE_BYTES == PIECES_MAX * VALUE_BYTES_MAX == LARGE_VALUE_BYTES_MAX
+assert 3 * SPLIT_POINTS_BYTES_MAX + SHARD_MAP_BYTES * SHARDS_PER_TABLE_MAX <= ENTRY_BYTES_MAX, "one entry has a table"
+assert MAP_BYTES_MAX + 1024 * 1024 <= FRAME_BYTES_MAX, "the nodes, and the learners of moves, need room too"
 assert KEY_BYTES_MAX + VALUE_BYTES_MAX < BATCH_BYTES_MAX
 assert FRAME_BYTES_MAX <= SEND_BUFFER_BYTES_PER_CLIENT_MAX, "the largest reply must fit"
 assert 0 < RESUME_CREDIT_CHUNKS <= SNAPSHOT_CREDIT_CHUNKS

@@ -12,6 +12,7 @@ from typing import cast
 import pytest
 import zmq
 
+from zkv.core.coordinator.nodes.registry import NODES_MAX
 from zkv.errors import StartError
 from zkv.net import socket_io, sockets
 
@@ -124,3 +125,8 @@ def test_host_name_with_only_an_ipv6_address_is_bound(tmp_path: Path) -> None:
     command = [*NAMESPACE, "bash", "-c", IN_NAMESPACE, "bash", str(hosts), sys.executable]
     process = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (process.stdout, process.stderr) == ("True\n", "")
+
+
+def test_context_has_sockets_for_a_connection_to_each_node() -> None:
+    with sockets.context() as context:
+        assert context.get(zmq.MAX_SOCKETS) > 3 * NODES_MAX

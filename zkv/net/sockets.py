@@ -25,6 +25,7 @@ ZAP_DOMAIN: Final = b"zkv"
 DRAIN_MAX = 512  # messages received from one socket in one turn, so that no peer starves the others
 
 _BACKLOG = 1024
+_SOCKETS_MAX = 8_192  # a client takes three for each of up to 1,000 nodes; libzmq allows 1,023 by default
 _CLOSE_MS = 500  # time to send queued messages at a clean stop
 # Idle time, interval and number of probes. Frees the descriptor of a vanished peer after two minutes.
 _KEEPALIVE_S = (60, 10, 6)
@@ -65,6 +66,7 @@ def context(keys: Keys | None = None) -> zmq.Context[zmq.Socket[bytes]]:
     `keys`: encrypt all its connections, and accept only these keys. None: the keys of the process, if it has any.
     """
     created: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+    created.set(zmq.MAX_SOCKETS, _SOCKETS_MAX)
     keys = keys or PROCESS_KEYS.current
     if keys is not None:
         _keys[created] = keys

@@ -292,6 +292,10 @@ class FakeCluster:
                 node.registered, node.cluster = True, message.cluster
                 node.sent_reports.clear()
                 node.follower.on_snapshot(message.map)
+            case m.RegisteredAgain():
+                node.registered = True
+                node.sent_reports.clear()
+                node.follower.on_broadcast(message.map)
             case m.RegisterRefused():
                 node.refused = message.what
             case m.HeartbeatAck():

@@ -3,12 +3,12 @@
 from tests.core.coordinator.builders import member, node, shard, snapshot, table
 from tests.core.coordinator.map_rows import DictRows
 from zkv.core.coordinator.operators.limits import runnable_plans
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.split import Split
-from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ShardId
 
 
@@ -25,7 +25,7 @@ def test_started_move_precedes_one_delayed_by_split() -> None:
         b"m", 1, 1, ShardId(13), Membership(1, (member_on("n1", 61), member_on("n2", 62), member_on("n3", 63)))
     )
     state = CoordinatorState.load(DictRows())
-    state.map = ShardMap(
+    state.map = IndexedMap(
         snapshot(
             1,
             tables=(table(1),),

@@ -4,8 +4,8 @@ from msgspec import structs
 
 from tests.core.coordinator.builders import membership, node, shard, snapshot, table
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.protocol import messages as m
-from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 NODE = NodeId("n2")
@@ -15,7 +15,7 @@ STRAY = m.ShardReport(ReplicaId(22), shard(2), False, 1, -1, -1)
 
 
 def test_report_of_dropped_shard_is_leftover_until_deleted() -> None:
-    shown, reports = ShardMap(SHOWN), ReplicaReports()
+    shown, reports = IndexedMap(SHOWN), ReplicaReports()
     reports.registered(NODE, (), shown)
     assert not reports.has_leftovers(shown, NEXT, ())
     reports.update(NODE, (STRAY,), shown)
@@ -25,7 +25,7 @@ def test_report_of_dropped_shard_is_leftover_until_deleted() -> None:
 
 
 def test_register_or_removal_clears_leftovers() -> None:
-    shown, reports = ShardMap(SHOWN), ReplicaReports()
+    shown, reports = IndexedMap(SHOWN), ReplicaReports()
     reports.registered(NODE, (STRAY,), shown)
     assert reports.has_leftovers(shown, NEXT, ())
     reports.registered(NODE, (), shown)
@@ -41,12 +41,12 @@ def test_register_or_removal_clears_leftovers() -> None:
 
 
 def test_changed_map_ids_or_splits_update_leftovers() -> None:
-    shown, reports = ShardMap(SHOWN), ReplicaReports()
+    shown, reports = IndexedMap(SHOWN), ReplicaReports()
     reports.registered(NODE, (STRAY,), shown)
     assert reports.has_leftovers(shown, NEXT, ())
     assert not reports.has_leftovers(shown, ShardId(2), ())  # this id was not assigned yet
     assert not reports.has_leftovers(shown, NEXT, (ShardId(2),))  # a split is creating this shard
-    later = ShardMap(structs.replace(SHOWN, version=6, shards=(shard(1), shard(2))))
+    later = IndexedMap(structs.replace(SHOWN, version=6, shards=(shard(1), shard(2))))
     assert reports.has_leftovers(shown, NEXT, ())
     assert not reports.has_leftovers(later, NEXT, ())
 
@@ -62,7 +62,7 @@ def test_late_report_does_not_replace_newer_one() -> None:
         return m.ShardReport(ReplicaId(replica), first, False, 1, -1, -1)
 
     nodes = tuple(node(name) for name in ("n1", "n2", "n3", "n4"))
-    shown = ShardMap(snapshot(5, tables=(table(1),), shards=(report(1, 2).info,), nodes=nodes))
+    shown = IndexedMap(snapshot(5, tables=(table(1),), shards=(report(1, 2).info,), nodes=nodes))
     reports = ReplicaReports()
     for number in range(1, 5):
         reports.registered(NodeId(f"n{number}"), (report(number, 1),), shown)
@@ -75,7 +75,7 @@ def test_late_report_does_not_replace_newer_one() -> None:
 
 def test_leader_report_of_deleted_shard_is_dropped() -> None:
     """Otherwise the memory of a coordinator would grow with each dropped table and each merge."""
-    shown, reports = ShardMap(SHOWN), ReplicaReports()
+    shown, reports = IndexedMap(SHOWN), ReplicaReports()
     reports.registered(NODE, (), shown)
     first, other = ReplicaId(2), ReplicaId(3)
     reports.update(NODE, (m.ShardReport(first, structs.replace(shard(1), term=1), True, 1, -1, -1),), shown)

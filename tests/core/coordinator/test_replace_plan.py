@@ -7,6 +7,7 @@ from tests.core.coordinator.builders import member, membership, node, shard, sna
 from zkv.core.coordinator.nodes.node_view import NodeView
 from zkv.core.coordinator.operators.replace import update_replace_plans
 from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import (
     Cause,
     ReplacePlan,
@@ -24,7 +25,6 @@ from zkv.core.protocol.messages import ChangeMember, TransferLeader
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import NodeAdminState, NodeState
-from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 FRESH = member(9, "n3", 333)
@@ -219,7 +219,7 @@ def test_rolled_back_plan_keeps_replica_on_draining_node_for_failed_voter() -> N
     nodes[3] = structs.replace(nodes[3], admin_state=NodeAdminState.DRAINING)
     members = Membership(5, (member(1), member(2), member(3), fresh))
     state = CoordinatorState()
-    state.map = ShardMap(snapshot(1, tables=(table(1),), nodes=tuple(nodes), shards=(shard(1, members=members),)))
+    state.map = IndexedMap(snapshot(1, tables=(table(1),), nodes=tuple(nodes), shards=(shard(1, members=members),)))
     state.operators[1] = back
     changeset = Changeset(state)
     update_replace_plans(changeset, NodeView(changeset, (), (NodeId("n2"),)))

@@ -7,12 +7,12 @@ from tests.core.coordinator.builders import shard, snapshot, table
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serving_cluster, status_of
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.schedulers.replicas import EXCLUDE_MS
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.protocol import messages as m
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ReplicaId
 
 WHOLE = [(b"", b"")]
@@ -85,13 +85,13 @@ def test_split_of_unknown_table_is_refused_at_once() -> None:
     assert cluster.answer_to(5) == m.AdminError(5, "NoSuchTable", "there is no table 'nothing'", EFFECT_NONE)
 
 
-def test_table_has_maximum_shard_count(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_split_is_refused_in_a_full_map(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = with_range_table()
-    monkeypatch.setattr("zkv.limits.SHARDS_PER_TABLE_MAX", 1)
+    monkeypatch.setattr("zkv.limits.MAP_BYTES_MAX", 1)
     request_split(cluster)
     answer = cluster.answer_to(5)
     assert isinstance(answer, m.AdminError)
-    assert answer.what == "table ordered has 1 shards, which is the maximum"
+    assert answer.what == "the shard map is full: drop a table or merge shards"
 
 
 def test_split_at_existing_border_changes_nothing() -> None:
@@ -213,9 +213,11 @@ def test_early_report_counts_once_map_shows_shard() -> None:
     before = snapshot(5, tables=(table(1),), shards=(shard(1),))
     reported = structs.replace(shard(2), leader=ReplicaId(22), term=2)
     reports = ReplicaReports()
-    reports.registered(NodeId("n2"), (m.ShardReport(ReplicaId(22), reported, True, 1, -1, -1),), ShardMap(before))
-    assert reports.newer_descriptors(ShardMap(before)) == []
-    after = ShardMap(structs.replace(before, shards=(shard(1), structs.replace(shard(2), leader=ReplicaId(0), term=0))))
+    reports.registered(NodeId("n2"), (m.ShardReport(ReplicaId(22), reported, True, 1, -1, -1),), IndexedMap(before))
+    assert reports.newer_descriptors(IndexedMap(before)) == []
+    after = IndexedMap(
+        structs.replace(before, shards=(shard(1), structs.replace(shard(2), leader=ReplicaId(0), term=0)))
+    )
     assert [(info.shard, info.leader, info.term) for info in reports.newer_descriptors(after)] == [(2, 22, 2)]
 
 

@@ -201,7 +201,7 @@ def test_single_node_splits_nothing_by_load() -> None:
     assert len(ranges(cluster)) == 1
 
 
-def test_load_splits_stop_at_half_the_shard_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_load_splits_stop_at_their_shard_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(splits, "HOT_SHARDS_MAX", 3)
     cluster = LoadedCluster(hot_spot())
     cluster.advance(10 * HOT_MS)

@@ -4,13 +4,15 @@ from random import Random
 
 import pytest
 
-from tests.core.coordinator.builders import shard, shard_map
+from tests.core.coordinator.builders import delta, shard, shard_map
 from tests.core.node.three_nodes import CLIENT, NAMES, RIGHT, SHARD, Trio
 from zkv.core.client import operations as ops
 from zkv.core.client.request import Request
 from zkv.core.client.router import Router
 from zkv.core.node.conditions import Turn
-from zkv.core.node.local_map import with_newer_ranges
+from zkv.core.node.local_map import StoredMap, with_newer_ranges
+from zkv.core.shard.key_layout import WriteBatch
+from zkv.storage.memory import MemoryEngine
 from zkv.wire import codec
 
 
@@ -89,3 +91,18 @@ def test_local_map_contains_newer_ranges_of_replicas() -> None:
         (4, b"c", b"g"),
     ]
     assert held.snapshot() == before
+
+
+def test_new_range_is_stored_at_once_and_new_leader_later() -> None:
+    held, stored = shard_map(shard(1, end=b"m"), shard(2, b"m")), StoredMap(MemoryEngine())
+
+    def is_stored(now_ms: int) -> bool:
+        changes: WriteBatch = {}
+        stored.save(held, changes, now_ms)
+        return bool(changes)
+
+    assert is_stored(1_000)
+    held.apply(delta(2, shards=(shard(2, b"m", leader=1, term=1),)))
+    assert [is_stored(now_ms) for now_ms in (1_001, 1_002, 1_009)] == [False, True, False]
+    held.apply(delta(3, shards=(shard(2, b"m", b"t", ranges=2), shard(3, b"t", ranges=2))))
+    assert is_stored(1_002)

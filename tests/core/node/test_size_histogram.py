@@ -86,3 +86,11 @@ def test_middle_with_delimiter_begins_group() -> None:
     assert spread.middle() not in (b"b/", b"")
     assert filled({b"a/1": 10, b"a/2": 10}, seed=1).middle(b"/") == b""
     assert SizeHistogram().middle(b"/") == b""
+
+
+@pytest.mark.parametrize("shared", [0, 30])
+def test_long_middle_key_is_cut_after_its_first_byte_that_differs(shared: int) -> None:
+    keys = [b"p" * shared + b"%03d" % number + b"x" * 500 for number in range(100)]
+    middle = filled(dict.fromkeys(keys, 100), seed=1).middle()
+    assert keys[49] < middle <= keys[50]
+    assert len(middle) == max(16, shared + 2)

@@ -291,6 +291,8 @@ class AdminCalls:
     def _request_stats(self, call: _Call, now_ms: int) -> None:
         shard_map = self._map_cache.map
         assert shard_map is not None
+        for info in shard_map.nodes.values():
+            self._endpoints.use(info, now_ms)
         endpoints = self._endpoints.by_address.values()
         connecting = any(not one.connected or not (one.cluster or one.reject_reason) for one in endpoints)
         if connecting and now_ms - call.submitted_ms < CONNECT_MS:

@@ -3,12 +3,17 @@
 If the leader of a shard is unreachable, it may have failed, or only the client's connection may be broken. The client
 first sends requests to followers without forwarding: after an election they reject at once and name the new leader.
 After FORWARD_MS it lets followers forward. A request that is forwarded to a failed leader costs a whole attempt.
+
+In a small cluster, the client connects to all nodes at once. In a large one, it connects to a node on first use, and
+requests wait for that connection for up to FIRST_USE_MS.
 """
 
 from collections.abc import Iterable, Mapping
+from itertools import islice
 from math import inf
 from typing import Final, NamedTuple
 
+from zkv import limits
 from zkv.core.protocol import versions
 from zkv.core.protocol.coordinator_selector import CoordinatorSelector
 from zkv.core.protocol.messages import Hello
@@ -17,6 +22,7 @@ from zkv.core.shardmap.messages import NodeInfo, NodeState
 from zkv.errors import ClusterReplaced, ProtocolError
 from zkv.ids import NodeId
 
+FIRST_USE_MS: Final = 250
 FOREIGN: Final = "belongs to another cluster"
 FORWARD_MS: Final = 1_000
 GREET_AGAIN_MS: Final = 100  # a process that has not stated a cluster is asked again after this time
@@ -97,6 +103,7 @@ class Endpoints:
         self.to_reconnect: set[str] = set()  # silent connections, to be closed and replaced
         self._next = 0  # round robin over followers
         self._down: set[str] = set()  # nodes that the map marks as down
+        self._connecting_until_ms: dict[str, int] = {}  # addresses of a first use
 
     def learn(
         self, nodes: Iterable[NodeInfo], coordinators: tuple[str, ...], publishers: tuple[str, ...], now_ms: int
@@ -107,7 +114,9 @@ class Endpoints:
         """
         by_address = {info.address: info for info in nodes}
         redirect = [self._redirect] if self._redirect else []
-        wanted = dict.fromkeys([*self.seed_addresses, *coordinators, *redirect, *(by_address if self.direct else ())])
+        is_small = len(by_address) <= limits.CONNECTED_NODES_MAX
+        used = [address for address in by_address if is_small or address in self.by_address] if self.direct else []
+        wanted = dict.fromkeys([*self.seed_addresses, *coordinators, *redirect, *used])
         if wanted.keys() != self.by_address.keys() or publishers != self.publishers:
             self.by_address = {address: self.by_address.get(address) or Endpoint(address, now_ms) for address in wanted}
             self.publishers = publishers
@@ -121,11 +130,34 @@ class Endpoints:
         return self._down - before
 
     def add_nodes(self, addresses: Iterable[str], now_ms: int) -> None:
-        """Also connect to these nodes, until the first map names all."""
-        new = {address: Endpoint(address, now_ms) for address in addresses if address not in self.by_address}
+        """Also connect to some of these nodes, until the first map names all."""
+        some = islice(addresses, max(limits.CONNECTED_NODES_MAX, limits.REPLICAS_MAX))
+        new = {address: Endpoint(address, now_ms) for address in some if address not in self.by_address}
         if new and self.direct and not self.cluster:
             self.by_address = self.by_address | new
             self.changes += 1
+
+    def use(self, info: NodeInfo | None, now_ms: int) -> Endpoint | None:
+        """The endpoint of a node. On first use, the client connects to it, unless it only uses the given addresses."""
+        if info is None:
+            return None
+        endpoint = self.by_address.get(info.address)
+        if endpoint is None and self.direct:
+            endpoint = Endpoint(info.address, now_ms)
+            endpoint.node, endpoint.role = info.node, "node"
+            self.by_address = self.by_address | {info.address: endpoint}
+            self._connecting_until_ms[info.address] = now_ms + (FIRST_USE_MS if info.state is NodeState.UP else 0)
+            self.changes += 1
+        return endpoint
+
+    def is_connecting(self, endpoint: Endpoint | None, now_ms: int) -> bool:
+        """Whether requests wait for the first connection to this endpoint."""
+        if endpoint is None or endpoint.address not in self._connecting_until_ms:
+            return False
+        if endpoint.connected or now_ms >= self._connecting_until_ms[endpoint.address]:
+            del self._connecting_until_ms[endpoint.address]
+            return False
+        return True
 
     def join(self, cluster: int) -> None:
         """The first map has arrived: avoid all processes of other clusters."""
@@ -218,15 +250,19 @@ class Endpoints:
         if not self.direct:
             return self._forwarding_target()
         member = info.leader_member()
-        leader = self._endpoint_of(member.node, nodes) if member is not None else None
+        leader = self.use(nodes.get(member.node), now_ms) if member is not None else None
         if leader is not None and leader.usable and not any_replica:
             return leader.direct_target
+        if not any_replica and self.is_connecting(leader, now_ms):
+            return None
         self._next += 1
-        replicas = [self._endpoint_of(voter.node, nodes) for voter in info.membership.voters]
+        replicas = [self.use(nodes.get(voter.node), now_ms) for voter in info.membership.voters]
         usable = [endpoint for endpoint in replicas if endpoint is not None and endpoint.usable]
         if usable:
             endpoint = usable[self._next % len(usable)]
             return RequestTarget(endpoint.address, not any_replica and _allows_forwarding(leader, now_ms))
+        if any(self.is_connecting(endpoint, now_ms) for endpoint in replicas):
+            return None
         others = [endpoint for endpoint in self.by_address.values() if endpoint.usable and endpoint.role == "node"]
         if others:
             return RequestTarget(others[self._next % len(others)].address, _allows_forwarding(leader, now_ms))
@@ -267,10 +303,6 @@ class Endpoints:
         connected = [one for one in endpoints if one.connected and not one.reject_reason and one.role != "coordinator"]
         chosen = next((endpoint for endpoint in connected if endpoint.usable), connected[0] if connected else None)
         return RequestTarget(chosen.address, True) if chosen is not None else None
-
-    def _endpoint_of(self, node: NodeId, nodes: Mapping[NodeId, NodeInfo]) -> Endpoint | None:
-        info = nodes.get(node)
-        return self.by_address.get(info.address) if info is not None else None
 
 
 def _allows_forwarding(leader: Endpoint | None, now_ms: int) -> bool:

@@ -5,6 +5,7 @@ connections, reports and pending requests, may be lost at any time: nodes and cl
 """
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -15,6 +16,7 @@ from zkv.core.coordinator.admin.tables import DefaultTable, remove_dropped_table
 from zkv.core.coordinator.event_log import EventLog
 from zkv.core.coordinator.incoming import AccessMessage, AdminMessage, AdmittedMessage, IncomingMessage, NodeMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
+from zkv.core.coordinator.nodes.map_sender import MapSender
 from zkv.core.coordinator.nodes.node_view import NodeView
 from zkv.core.coordinator.nodes.reachability import Reachability
 from zkv.core.coordinator.nodes.registry import NodeRegistry
@@ -83,7 +85,8 @@ class PlacementDriver:
         self.reachability = Reachability(self.liveness)
         self.reports = ReplicaReports()
         self.table_sizes = TableSizes(state, self.liveness)
-        self.node_registry = NodeRegistry(state, self.liveness, self.reports)
+        self.maps = MapSender(state)
+        self.node_registry = NodeRegistry(state, self.liveness, self.reports, self.maps)
         self.dispatcher = OrderDispatcher(state, self.reports, self.liveness, self.node_registry.lost_replicas)
         self.leader_scheduler = LeaderScheduler()
         self.split_scheduler = SplitScheduler()
@@ -159,6 +162,7 @@ class PlacementDriver:
         self.table_sizes.clear()
         self.dispatcher.clear()
         self.node_registry.clear()
+        self.maps.clear()
 
     def receive(self, source: bytes, message: IncomingMessage) -> None:
         """Handle one message. `source` is the routing id for replies."""
@@ -184,13 +188,14 @@ class PlacementDriver:
     def tick(self, now_ms: int) -> None:
         """Advance the clock: detect silent nodes, retry commands, and broadcast the map version when it is due."""
         self.liveness.tick(now_ms)
+        self._outbox += self.maps.begin_turn()
         if self.state.map.version and now_ms >= self._beacon_at_ms:
             self.broadcast_version()
         if not self._leading:
             return
         self._outbox += self.access.publisher.due(self.state.access)
         self._outbox += self.table_sizes.due()
-        self.reachability.update(self.state.map.shards.values())
+        self.reachability.update(self.state.map.shards_on)
         is_changed = self._has_changes or self.liveness.differs(self.state.map.nodes.values())
         self._has_changes = is_changed or self._has_pending_work()
         if not self.leader_scheduler.is_due(now_ms):
@@ -285,7 +290,7 @@ class PlacementDriver:
                 number = 0 if isinstance(message, NodeMessage) else message.id
                 self._outbox.append((source, NotLeader(number, self.leader)))
             case m.MapRequest():
-                self._outbox.append((source, m.MapAnswer(message.id, self.state.map.snapshot())))
+                self._outbox += self.maps.send(source, partial(m.MapAnswer, message.id))
             case m.ShardStatsReport():
                 self.replica_scheduler.range_balance.record_stats(message.sizes)
                 if self._leading and self.split_scheduler.record_stats(message.sizes, self.state, self.liveness.now_ms):

@@ -4,31 +4,40 @@ from collections.abc import Iterable, Mapping
 
 from msgspec import structs
 
-from zkv.core.coordinator.admin.tables import count_replicas
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.reachability import Reachability
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.operators.limits import runnable_plans
 from zkv.core.coordinator.operators.recovery import needs_recovery, recovery_advice
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import OperatorRow, merge_row, operator_row, shard_state_row, split_row
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.placement.table_placement import ReplicaCounts
 from zkv.core.protocol.released_names import with_released_names
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shardmap.messages import NodeInfo
+from zkv.core.shardmap.messages import NodeInfo, NodeState
 from zkv.core.shardmap.shard_map import ShardMap, live_voters
 from zkv.ids import NodeId, ShardId
 
 Figure = int | float | str | bool | None | Mapping[str, "Figure"] | Iterable["Figure"]
 
 
-def below_replica_count(shard_map: ShardMap) -> list[ShardId]:
-    """Return the shards with fewer live voters than the replica count of their table."""
+def below_replica_count(shard_map: ShardMap, among: Iterable[ShardId] | None = None) -> list[ShardId]:
+    """Return the shards with fewer live voters than the replica count of their table. `among`: check only these."""
+    shards = (shard_map.shards[shard] for shard in sorted(shard_map.shards if among is None else among))
     return [
-        shard
-        for shard, info in sorted(shard_map.shards.items())
+        info.shard
+        for info in shards
         if info.state != ShardState.DROPPING and live_voters(shard_map, info) < shard_map.tables[info.table].replicas
     ]
+
+
+def _may_lack_voters(shard_map: IndexedMap) -> set[ShardId]:
+    down = [node.node for node in shard_map.nodes.values() if node.state != NodeState.UP]
+    return (
+        shard_map.irregular
+        | shard_map.on_lost_disks()
+        | {info.shard for node in down for info in shard_map.shards_on(node)}
+    )
 
 
 def operator_rows(state: CoordinatorState, reports: ReplicaReports) -> list[OperatorRow]:
@@ -39,8 +48,8 @@ def operator_rows(state: CoordinatorState, reports: ReplicaReports) -> list[Oper
         for _, plan in sorted(state.operators.items())
     ]
     blocked = {
-        shard: recovery_advice(state.map, info)
-        for shard, info in state.map.shards.items()
+        info.shard: recovery_advice(state.map, info)
+        for info in state.map.descriptors({row.shard for row in rows})
         if needs_recovery(state.map, info)
     }
     rows = [row._replace(step="blocked", why=blocked[row.shard]) if row.shard in blocked else row for row in rows]
@@ -51,7 +60,7 @@ def operator_rows(state: CoordinatorState, reports: ReplicaReports) -> list[Oper
     for member, info in reports.removed_members(state.map):
         why = f"replica {member.replica} was removed from its group"
         rows.append(OperatorRow("delete-replica", info.shard, "delete", member.node, why))
-    for _, info in sorted(state.map.shards.items()):
+    for info in state.map.descriptors(state.map.inactive):
         waited = next((voter.node for voter in info.membership.voters if not reports.has(voter)), None)
         row = shard_state_row(info, waited)
         if row is not None:
@@ -70,7 +79,7 @@ def coordinator_stats(
 ) -> dict[str, Figure]:
     """Return the statistics by name. `messages` counts received messages by type since the start of the process."""
     shard_map = state.map
-    loads = count_replicas(list(shard_map.shards.values()))
+    reporters = reachability.reporters_by_node()
     tuning = structs.asdict(shard_map.tuning) | state.thresholds._asdict()
     return {
         "role": "coordinator",
@@ -80,9 +89,9 @@ def coordinator_stats(
         "map_version": shard_map.version,
         "tables": len(shard_map.tables),
         "tables_made": state.counters.table - 1,
-        "nodes": [_node(info, loads, liveness, reachability) for _, info in sorted(shard_map.nodes.items())],
+        "nodes": [_node(info, shard_map, liveness, reporters) for _, info in sorted(shard_map.nodes.items())],
         "shards": {str(shard): _shard(info, reports) for shard, info in sorted(shard_map.shards.items())},
-        "below_replicas": list(below_replica_count(shard_map)),
+        "below_replicas": below_replica_count(shard_map, _may_lack_voters(shard_map)),
         "operators": [row._asdict() for row in operator_rows(state, reports)],
         "tuning": tuning,
         "messages": with_released_names(received),
@@ -91,9 +100,8 @@ def coordinator_stats(
 
 
 def _node(
-    info: NodeInfo, loads: Mapping[NodeId, ReplicaCounts], liveness: Liveness, reachability: Reachability
+    info: NodeInfo, shard_map: IndexedMap, liveness: Liveness, reporters: Mapping[NodeId, list[NodeId]]
 ) -> dict[str, Figure]:
-    load = loads.get(info.node, ReplicaCounts())
     return {
         "node": info.node,
         "state": info.state.name.lower(),
@@ -103,9 +111,9 @@ def _node(
         "weight": info.weight,
         "incarnation": info.incarnation,
         "heard_ms_ago": _heard_ago(info.node, liveness),
-        "unreachable_by": reachability.reporters(info.node) if liveness.is_up(info.node) else [],
-        "replicas": load.replicas,
-        "leaders": load.leaders,
+        "unreachable_by": reporters.get(info.node, []),
+        "replicas": shard_map.voter_counts[info.node],
+        "leaders": shard_map.leader_counts[info.node],
     }
 
 

@@ -42,19 +42,28 @@ def with_newer_ranges(held: ShardMap, own: Iterable[ShardDescriptor]) -> MapSnap
 
 
 class StoredMap:
-    """The newest shard map in the engine. After a restart without a coordinator, the node still knows its peers."""
+    """The newest shard map in the engine. After a restart without a coordinator, the node still knows its peers.
+
+    Addresses, ranges and members are stored at once. Leaders are hints and change often: they wait for 1 ms for each
+    shard, so that a large map takes a small share of the node's time.
+    """
 
     def __init__(self, rows: KvReader) -> None:
         self._rows = rows
         self._version = (0, 0)
+        self._layout: tuple[ShardMap | None, int] = (None, 0)
+        self._saved_ms = 0
 
     def load(self) -> MapSnapshot | None:
         """The stored map, if there is one."""
         stored = self._rows.get(_MAP_ROW)
         return None if stored is None else _decoder.decode(stored)
 
-    def save(self, shard_map: ShardMap | None, changes: WriteBatch) -> None:
-        """Add the map to `changes`, unless that version is stored."""
-        if shard_map is not None and (shard_map.incarnation, shard_map.version) != self._version:
-            self._version = (shard_map.incarnation, shard_map.version)
+    def save(self, shard_map: ShardMap | None, changes: WriteBatch, now_ms: int) -> None:
+        """Add the map to `changes`, unless that version is stored or can wait."""
+        if shard_map is None or (shard_map.incarnation, shard_map.version) == self._version:
+            return
+        layout = (shard_map, shard_map.layout_changes)
+        if layout != self._layout or now_ms - self._saved_ms >= len(shard_map.shards):
+            self._version, self._layout, self._saved_ms = (shard_map.incarnation, shard_map.version), layout, now_ms
             changes[_MAP_ROW] = msgspec.msgpack.encode(shard_map.snapshot())

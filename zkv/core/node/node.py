@@ -78,7 +78,7 @@ _SNAPSHOT_TURN_MS = 20  # between two turns while a snapshot is sent or received
 _TURN_MS = 5  # the longest turn with only reads
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
-CoordinatorReply = m.Registered | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer
+CoordinatorReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer
 CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply
 
 
@@ -243,7 +243,7 @@ class Node:
             return
         self._coordinator_spoke = True
         match message:
-            case m.Registered():
+            case m.Registered() | m.RegisteredAgain():
                 self._on_registered(message)
             case m.RegisterRefused():
                 self._on_refused(message.what)
@@ -314,7 +314,7 @@ class Node:
         out, self._out = self._out, Turn(host.effects)
         if self._coordinator_spoke:
             self._coordinator_spoke, out.is_map_new = False, True
-            self._stored_map.save(self.follower.map, effects.changes)
+            self._stored_map.save(self.follower.map, effects.changes, host.now_ms)
             self.access.save(effects.changes)
         if self.pending.answers:
             out.answers = self.take_ready_replies() + out.answers
@@ -384,7 +384,7 @@ class Node:
 
     # Requests -------------------------------------------------------------------------------------------------------
 
-    def _on_registered(self, message: m.Registered) -> None:
+    def _on_registered(self, message: m.Registered | m.RegisteredAgain) -> None:
         if self.cluster and message.cluster != self.cluster:
             return
         if not versions.is_compatible(message.protocol):
@@ -392,7 +392,10 @@ class Node:
             return
         self.cluster = message.cluster
         self.registration.on_registered(message.protocol)
-        self.follower.on_snapshot(message.map)
+        if isinstance(message, m.Registered):
+            self.follower.on_snapshot(message.map)
+        else:
+            self.follower.on_broadcast(message.map)
 
     def _on_refused(self, reason: str) -> None:
         """The process ends if no coordinator accepted it since its start, or if its shard map lacks this node.

@@ -14,7 +14,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge.entries import Merge
 from zkv.core.shard.split import Split
 from zkv.core.shardmap import creation_options
-from zkv.core.shardmap.messages import Address, MapSnapshot, Name, Partitioner
+from zkv.core.shardmap.messages import Address, MapSnapshot, MapVersion, Name, Partitioner
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 
@@ -298,6 +298,14 @@ class Registered(Message, tag=61, frozen=True, gc=False):
     cluster: int
     map: MapSnapshot
     protocol: int = 1
+
+
+class RegisteredAgain(Message, tag=124, frozen=True, gc=False):
+    """Like Registered, for a large map. A node without this version requests the map. Protocol version 4."""
+
+    cluster: int
+    map: MapVersion
+    protocol: int
 
 
 class RegisterRefused(Message, tag=62, frozen=True, gc=False):

@@ -26,6 +26,8 @@ INCREMENT_TTL_SINCE: Final = 4  # first version with an increment that gives a n
 EXPIRY_IN_ROWS_SINCE: Final = 4  # first version with expiry times in rows, and Expire entries
 PARTS_SINCE: Final = 4  # first version with transactions that have several parts for each shard
 LARGE_VALUES_SINCE: Final = 4  # first version with values in pieces
+SHORT_REGISTRATION_SINCE: Final = 4  # first version whose nodes accept a registration without the map
+FAST_WRITES_SINCE: Final = 4  # first version whose coordinators split a large shard for its rate of writes
 APART_MAX: Final = 1
 
 

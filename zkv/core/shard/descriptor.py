@@ -52,6 +52,11 @@ def have_common_keys(one: ShardDescriptor, other: ShardDescriptor) -> bool:
     return (not one.end or other.start < one.end) and (not other.end or one.start < other.end)
 
 
+def members_of(info: ShardDescriptor) -> tuple[Member, ...]:
+    """The voters and learners of the shard."""
+    return (*info.membership.voters, *info.membership.learners)
+
+
 def leader_of(info: ShardDescriptor | None) -> NodeId:
     """The node of the shard's leader, or "" if it is unknown."""
     leader = info.leader_member() if info is not None else None

@@ -41,12 +41,30 @@ class _Table:
         self.shards = sorted(shards, key=lambda info: info.start)
         self.starts = [info.start for info in self.shards]
 
+    def position(self, info: ShardDescriptor) -> int:
+        """Return the position of a shard. After a redirect during a split, two shards may share a start."""
+        position = bisect_right(self.starts, info.start) - 1
+        while self.shards[position].shard != info.shard:
+            position -= 1
+        return position
+
+    def insert(self, info: ShardDescriptor) -> None:
+        """Add a shard, after those with the same start."""
+        position = bisect_right(self.starts, info.start)
+        self.shards.insert(position, info)
+        self.starts.insert(position, info.start)
+
+    def remove(self, info: ShardDescriptor) -> None:
+        """Remove a shard."""
+        position = self.position(info)
+        del self.shards[position], self.starts[position]
+
 
 class ShardMap:
     """The map at one version, plus newer descriptors from redirects.
 
     Invariants: `version` rises by one with each delta. Per shard, (range version, membership version, term) never
-    falls. A descriptor with the same range is replaced in place. Other changes rebuild the table's index.
+    falls. `layout_changes` counts all changes except those of leaders and terms.
     """
 
     def __init__(self, snapshot: MapSnapshot) -> None:
@@ -60,8 +78,11 @@ class ShardMap:
         self.nodes: dict[NodeId, NodeInfo] = {info.node: info for info in snapshot.nodes}
         self.shards: dict[ShardId, ShardDescriptor] = {info.shard: info for info in snapshot.shards}
         self.tuning = snapshot.tuning
-        self._index: dict[TableId, _Table] = {}
-        self._reindex({info.table for info in snapshot.shards})
+        self.layout_changes = 0
+        by_table: dict[TableId, list[ShardDescriptor]] = {}
+        for info in self.shards.values():
+            by_table.setdefault(info.table, []).append(info)
+        self._index = {table: _Table(shards) for table, shards in by_table.items()}
 
     def table(self, name: str) -> TableInfo | None:
         """Return the table of that name, or None."""
@@ -92,6 +113,11 @@ class ShardMap:
         index = self._index.get(table)
         return tuple(index.shards) if index is not None else ()
 
+    def shard_count(self, table: TableId) -> int:
+        """Return the number of the table's shards."""
+        index = self._index.get(table)
+        return len(index.shards) if index is not None else 0
+
     def snapshot(self) -> MapSnapshot:
         """Return the whole map, with tables, nodes and shards in the order of their ids."""
         return MapSnapshot(
@@ -114,6 +140,7 @@ class ShardMap:
             raise MapVersionGap(f"a delta to version {delta.version} for a map at {self.version}")
         self.version = delta.version
         self.tuning = delta.tuning or self.tuning
+        self.layout_changes += any((delta.tuning, delta.tables, delta.dropped_tables, delta.nodes, delta.dropped_nodes))
         self._apply_tables(delta)
         for node in delta.nodes:
             self.nodes[node.node] = node
@@ -148,8 +175,7 @@ class ShardMap:
         # an older one may have been split or merged since
         for info in sorted(created, key=lambda info: -info.range_version):
             if not self._overlapping(info):
-                self.shards[info.shard] = info
-                self._reindex({info.table})
+                self._place(info)
 
     def _is_created_since(self, info: ShardDescriptor) -> bool:
         index = self._index.get(info.table)
@@ -165,10 +191,9 @@ class ShardMap:
 
     def _absorb(self, info: ShardDescriptor) -> None:
         """Drop the shards that a merge has made part of this one."""
-        merged = [shard.shard for shard in self._overlapping(info) if shard.range_version < info.range_version]
-        for shard in merged:
-            del self.shards[shard]
-        self._reindex({info.table} if merged else set())
+        for shard in self._overlapping(info):
+            if shard.range_version < info.range_version:
+                self._remove(shard)
 
     def _overlapping(self, info: ShardDescriptor) -> list[ShardDescriptor]:
         return [
@@ -186,47 +211,42 @@ class ShardMap:
                 del self.tables_by_name[dropped.name]
 
     def _apply_shards(self, delta: MapDelta) -> None:
-        stale: set[TableId] = set()
         for info in delta.shards:
-            held = self.shards.get(info.shard)
-            if held is None or info.table in stale:
-                self.shards[info.shard] = info if held is None else newer_descriptor(info, held)
-                stale.add(info.table)
-            else:
-                self._place(newer_descriptor(info, held))
-        table_shards = [info.shard for table in delta.dropped_tables for info in self.shards_of(table)]
-        for shard_id in (*delta.dropped_shards, *table_shards):
-            dropped = self.shards.pop(shard_id, None)
-            if dropped is not None:
-                stale.add(dropped.table)
-        self._reindex(stale)
+            self._place(newer_descriptor(info, self.shards.get(info.shard, info)))
+        for table in delta.dropped_tables:
+            for info in reversed(self.shards_of(table)):  # from the end, so that no list is shifted
+                self._remove(info)
+        for shard in delta.dropped_shards:
+            if shard in self.shards:
+                self._remove(self.shards[shard])
 
     def _place(self, info: ShardDescriptor) -> None:
-        """Replace the descriptor of a known shard. Rebuild the index only if its start has changed."""
-        held = self.shards[info.shard]
+        """Add a shard, or replace its descriptor."""
+        held = self.shards.get(info.shard)
         self.shards[info.shard] = info
-        index = self._index[info.table]
-        if held.start != info.start:
-            self._reindex({info.table})
-            return
-        # After a redirect during a split, two shards may share a start for a moment. So search by id.
-        position = bisect_right(index.starts, info.start) - 1
-        while index.shards[position].shard != info.shard:
-            position -= 1
-        index.shards[position] = info
+        self.layout_changes += held is None or not has_same_layout(info, held)
+        index = self._index.get(info.table)
+        if index is None:
+            self._index[info.table] = _Table([info])
+        elif held is not None and held.start == info.start:
+            index.shards[index.position(held)] = info
+        else:
+            if held is not None:
+                index.remove(held)
+            index.insert(info)
 
-    def _reindex(self, tables: set[TableId]) -> None:
-        if not tables:
-            return
-        members: dict[TableId, list[ShardDescriptor]] = {table: [] for table in tables}
-        for info in self.shards.values():
-            if info.table in members:
-                members[info.table].append(info)
-        for table, shards in members.items():
-            if shards:
-                self._index[table] = _Table(shards)
-            else:
-                self._index.pop(table, None)
+    def _remove(self, info: ShardDescriptor) -> None:
+        del self.shards[info.shard]
+        self.layout_changes += 1
+        index = self._index[info.table]
+        index.remove(info)
+        if not index.shards:
+            del self._index[info.table]
+
+
+def has_same_layout(one: ShardDescriptor, other: ShardDescriptor) -> bool:
+    """Return whether two descriptors differ at most in leader and term."""
+    return structs.replace(one, leader=other.leader, term=other.term) == other
 
 
 def newer_descriptor(published: ShardDescriptor, held: ShardDescriptor) -> ShardDescriptor:

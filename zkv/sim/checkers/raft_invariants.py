@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from zlib import crc32
 
-from zkv.core.coordinator.admin.tables import is_dropping
+from zkv.core.coordinator.admin.tables import dropping_tables
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.turn_state import M
@@ -35,6 +35,7 @@ from zkv.core.raft.replica import Replica, Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ReplicaId, ShardId
+from zkv.sim.checkers.coordinator_indexes import IndexChecker
 from zkv.sim.checkers.exactly_once import AppliedOnce
 from zkv.sim.checkers.replica_removal import RemovalChecker
 from zkv.sim.checkers.shard_map import MapChecker
@@ -102,6 +103,7 @@ class RaftInvariants:
         self._once = AppliedOnce()
         self._removals = RemovalChecker(state, self._nodes)
         self.maps = MapChecker()
+        self._indexes = IndexChecker()
 
     def add(self, node: SimNode) -> None:
         """Check this node from now on."""
@@ -132,6 +134,7 @@ class RaftInvariants:
         """Check a coordinator after a turn."""
         self._check_replicas(coordinator, coordinator.host)
         self.maps.coordinator(coordinator.name, coordinator.core.state.map)
+        self._indexes.check(coordinator.name, coordinator.core.driver)
 
     def _check_replicas(self, process: Server, host: MultiRaft[M]) -> None:
         run = self._process_runs.get(process.name)
@@ -291,7 +294,7 @@ class RaftInvariants:
         if group.was_in_map or not isinstance(machine, ShardStateMachine):
             return group.was_in_map
         table = machine.descriptor.table
-        return table not in tables or is_dropping(self._state().map, table)
+        return table not in tables or table in dropping_tables(self._state().map)
 
     def _on_disk(self, node: str, replica: ReplicaId, index: int, term: int | None) -> bool:
         """Whether the node's disk has the entry, or had it when the disk was lost."""

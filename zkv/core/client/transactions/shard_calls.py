@@ -125,7 +125,7 @@ class ShardCalls:
         if not node:
             target = self._endpoints.target(info, nodes, now_ms, any_replica=False)
         else:
-            known = self._endpoints.by_address.get(nodes[node].address) if node in nodes else None
+            known = self._endpoints.use(nodes.get(node), now_ms)
             other = known if known is not None and known.usable else self._endpoints.first_usable("node")
             target = RequestTarget(other.address, other is not known) if other is not None else None
         if target is None:

@@ -266,8 +266,8 @@ class NodeRequests(PendingRequests[Change]):
 
     def _shards_on(self, node: NodeId) -> list[ShardId]:
         return [
-            shard
-            for shard, info in sorted(self._state.map.shards.items())
+            info.shard
+            for info in self._state.map.shards_on(node)
             if any(voter.node == node for voter in info.membership.voters)
         ]
 

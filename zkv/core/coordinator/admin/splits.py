@@ -4,13 +4,14 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
+from zkv.core.coordinator.admin.tables import dropping_tables
 from zkv.core.coordinator.operators.split import plan_split
 from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.state import SplitMergeThresholds
 from zkv.core.protocol.messages import AdminError, AdminOk, SetSplitThresholds, SplitTable
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
-from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.key_groups import group_start, key_text, split_key_between_groups
 from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
@@ -94,12 +95,11 @@ def _size_reject_reason(size: int) -> str:
     return f"the split size is at least {least} bytes, or 0 for no splits by size" if 0 < size < least else ""
 
 
-def _reject_reason(shard_map: ShardMap, table: TableInfo, at: bytes) -> str:
+def _reject_reason(shard_map: IndexedMap, table: TableInfo, at: bytes) -> str:
     """Return why the table cannot be split at this key. Empty: it can."""
-    shards = shard_map.shards_of(table.table)
-    if len(shards) >= limits.SHARDS_PER_TABLE_MAX:
-        return f"table {table.name} has {len(shards)} shards, which is the maximum"
-    if any(info.state == ShardState.DROPPING for info in shards):
+    if shard_map.bytes >= limits.MAP_BYTES_MAX:
+        return "the shard map is full: drop a table or merge shards"
+    if table.table in dropping_tables(shard_map):
         return f"table {table.name} is being dropped"
     return _group_reject_reason(shard_map, table, at)
 

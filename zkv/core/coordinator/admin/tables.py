@@ -10,6 +10,7 @@ from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, Pendi
 from zkv.core.coordinator.admin.table_options import is_supported, unsupported_reason
 from zkv.core.coordinator.operators.drop import TableDrops
 from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, CoordinatorState, TableSettings
 from zkv.core.placement.shard_counts import default_shards
 from zkv.core.placement.table_placement import Placement, ReplicaCounts, place_table
@@ -23,7 +24,7 @@ from zkv.core.shardmap.partitioner import KeyRange, initial_ranges
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import InvalidRequest
 from zkv.ids import NodeId, TableId
-from zkv.limits import DEFAULT_REPLICAS
+from zkv.limits import DEFAULT_REPLICAS, SHARD_MAP_BYTES
 
 ADMIN_WAIT_MS: Final = 10_000  # then the reply is Timeout; the change itself continues
 FIRST_NODES_MS: Final = 3_000  # the default table waits this long for DEFAULT_REPLICAS nodes
@@ -70,22 +71,20 @@ def _is_up(shard_map: ShardMap, member: Member) -> bool:
     return node is not None and node.state == NodeState.UP
 
 
-def is_dropping(shard_map: ShardMap, table: TableId) -> bool:
-    """Whether the table is being dropped."""
-    return any(info.state == ShardState.DROPPING for info in shard_map.shards_of(table))
+def dropping_tables(shard_map: IndexedMap) -> set[TableId]:
+    """Return the tables that are being dropped."""
+    return {info.table for info in shard_map.in_state(ShardState.DROPPING)}
 
 
-def count_replicas(shards: Sequence[ShardDescriptor]) -> dict[NodeId, ReplicaCounts]:
-    """Return the number of replicas and leaders on each node."""
-    replicas: dict[NodeId, int] = {}
-    leaders: dict[NodeId, int] = {}
-    for info in shards:
-        leader = info.leader_member()
-        if leader is not None:
-            leaders[leader.node] = leaders.get(leader.node, 0) + 1
-        for member in info.membership.voters:
-            replicas[member.node] = replicas.get(member.node, 0) + 1
-    return {node: ReplicaCounts(count, leaders.get(node, 0)) for node, count in replicas.items()}
+def count_replicas(changeset: Changeset) -> dict[NodeId, ReplicaCounts]:
+    """Return the number of replicas and of committed leaders on each node."""
+    leaders = changeset.committed.leader_counts
+    return {node: ReplicaCounts(count, leaders[node]) for node, count in changeset.voter_counts().items() if count}
+
+
+def map_bytes(request: CreateTable, nodes: int) -> int:
+    """Return the room that the table needs in the map. Each split point ends one shard and starts another."""
+    return sum(len(start) + len(end) + SHARD_MAP_BYTES for start, end in requested_ranges(request, nodes))
 
 
 def add_table(changeset: Changeset, request: CreateTable, nodes: Sequence[NodeInfo], first_version: int = 1) -> None:
@@ -93,7 +92,7 @@ def add_table(changeset: Changeset, request: CreateTable, nodes: Sequence[NodeIn
     ranges = requested_ranges(request, len(nodes))
     table = changeset.new_table()
     replicas = min(request.replicas, len(nodes)) if request.replicas_grow else request.replicas
-    loads = count_replicas(changeset.shards())
+    loads = count_replicas(changeset)
     changeset.add_table(
         TableInfo(table, request.name, request.partitioner, replicas, request.nonce),
         _settings_of(table, request),
@@ -163,7 +162,10 @@ class TableRequests(PendingRequests[CreateTable | DropTable]):
 
     def _can_create(self, changeset: Changeset, request: CreateTable) -> bool:
         is_new = not changeset.has_table(request.name)
-        return is_new and is_supported(request, self.protocols()) and changeset.has_room()
+        return is_new and is_supported(request, self.protocols()) and self._has_room(changeset, request)
+
+    def _has_room(self, changeset: Changeset, request: CreateTable) -> bool:
+        return changeset.has_room(map_bytes(request, max(self._state.map.accepting_nodes, 1)))
 
     def _apply_drop(self, changeset: Changeset, request: DropTable, checked: int) -> None:
         table = self._state.map.table(request.name)
@@ -185,7 +187,7 @@ class TableRequests(PendingRequests[CreateTable | DropTable]):
         if table is None:
             return self._missing_table_result(request, waited_ms)
         settings = self._state.settings.get(table.table)
-        if is_dropping(self._state.map, table.table):
+        if table.table in dropping_tables(self._state.map):
             return AdminError(request.id, "Unavailable", f"table {request.name} is being dropped", EFFECT_NONE)
         if settings is None or not _is_same_request(settings, request):
             return AdminError(request.id, "TableExists", f"table {request.name} already exists", EFFECT_NONE)
@@ -207,7 +209,7 @@ class TableRequests(PendingRequests[CreateTable | DropTable]):
         if not is_supported(request, self.protocols()):
             reason = unsupported_reason(self.protocols(), waited_ms)
             return AdminError(request.id, "NotPossible", reason, EFFECT_NONE) if reason else None
-        if not Changeset(self._state).has_room():
+        if not self._has_room(Changeset(self._state), request):
             what = "the shard map is full: drop a table or merge shards"
             return AdminError(request.id, "Unavailable", what, EFFECT_NONE)
         up = sum(node.accepts_replicas for node in self._state.map.nodes.values())
@@ -258,10 +260,10 @@ def remove_dropped_tables(
 ) -> None:
     """Remove dropped tables without remaining shards. The last DROPPED_SETTINGS_MAX creation requests are kept."""
     dropped = [settings.table for settings in state.settings.values() if settings.dropped]
-    for table in state.map.tables.values():
-        shards = state.map.shards_of(table.table)
-        if not is_dropping(state.map, table.table) or not drops.is_gone(table.table):
+    for table in [state.map.tables[table] for table in sorted(dropping_tables(state.map))]:
+        if not drops.is_gone(table.table):
             continue
+        shards = state.map.shards_of(table.table)
         first_versions.table_dropped(changeset, shards, is_known=drops.are_versions_known(table.table))
         changeset.drop_table(table.table)
         for info in shards:

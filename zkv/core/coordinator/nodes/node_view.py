@@ -7,9 +7,9 @@ from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause
 from zkv.core.placement.hash_ring import RingNode, zone_of
 from zkv.core.raft.messages import Member
-from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.descriptor import ShardDescriptor, members_of
 from zkv.core.shardmap.messages import NodeAdminState, NodeInfo, NodeState
-from zkv.ids import NodeId, ReplicaId
+from zkv.ids import NodeId, ReplicaId, ShardId
 
 
 class RemovalCause(NamedTuple):
@@ -42,6 +42,16 @@ class NodeView:
         """Whether the replica is lost: its node has a new data directory, or came back without it."""
         node = self.changeset.node(member.node)
         return member.replica in self.lost_replicas or (node is not None and node.incarnation != member.incarnation)
+
+    def shards_with_lost_members(self) -> set[ShardId]:
+        """Return the committed shards with a member that `is_lost`, and perhaps others."""
+        committed = self.changeset.committed
+        found = committed.on_lost_disks()
+        for node in self.changeset.changed_nodes():
+            found.update(
+                info.shard for info in committed.shards_on(node.node) if any(map(self.is_lost, members_of(info)))
+            )
+        return found.union([committed.members[lost] for lost in self.lost_replicas if lost in committed.members])
 
     def is_permanently_lost(self, member: Member) -> bool:
         """Whether the member can never return: its node has a new data directory or was removed.
@@ -118,9 +128,6 @@ def zone_of_node(node: NodeInfo) -> str:
 
 def replicas_by_node(changeset: Changeset) -> dict[NodeId, int]:
     """Return how many replicas each node has, planned ones included."""
-    loads: dict[NodeId, int] = {}
-    targets = [member.node for info in changeset.shards() for member in info.membership.voters]
-    targets += [plan.new_replica.node for plan in changeset.operators() if not plan.was_added]
-    for target in targets:
-        loads[target] = loads.get(target, 0) + 1
+    loads = changeset.voter_counts()
+    loads.update(plan.new_replica.node for plan in changeset.operators() if not plan.was_added)
     return loads

@@ -3,7 +3,7 @@
 The replicas of such a node receive nothing, so the node counts as down.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from zkv.core.coordinator.nodes.liveness import Liveness
@@ -39,25 +39,25 @@ class Reachability:
         self._reports.clear()
         self._liveness.unreachable_since_ms.clear()
 
-    def reporters(self, node: NodeId) -> list[NodeId]:
-        """Return the live nodes that cannot reach the node.
+    def reporters_by_node(self) -> dict[NodeId, list[NodeId]]:
+        """Return the live nodes that cannot reach each live node.
 
         If two nodes report each other, the one that receives nothing has the wrong address. Its own report is ignored.
         """
-        found = [reporter for reporter, (_, report) in self._reports.items() if node in report.peers]
-        return sorted(
-            reporter
-            for reporter in found
-            if self._liveness.is_up(reporter) and (self._reports[reporter][1].hears or not self._blames(node, reporter))
-        )
+        found: dict[NodeId, list[NodeId]] = {}
+        for reporter, (_, report) in sorted(self._reports.items()):
+            for node in report.peers if self._liveness.is_up(reporter) else ():
+                if self._liveness.is_up(node) and (report.hears or not self._blames(node, reporter)):
+                    found.setdefault(node, []).append(reporter)
+        return found
 
     def describe(self, info: NodeInfo) -> str:
         """Return why the node counts as down although it sends heartbeats, or ""."""
         if info.node not in self._liveness.unreachable_since_ms:
             return ""
-        return describe_unreachable(info.node, info.address, self.reporters(info.node))
+        return describe_unreachable(info.node, info.address, self.reporters_by_node().get(info.node, []))
 
-    def update(self, shards: Iterable[ShardDescriptor]) -> None:
+    def update(self, shards_on: Callable[[NodeId], Iterable[ShardDescriptor]]) -> None:
         """Determine the unreachable nodes.
 
         A node becomes unreachable when all peers that must send to it report it, and stays so until no peer does.
@@ -71,13 +71,12 @@ class Reachability:
             for node, (at_ms, report) in self._reports.items()
             if now_ms - at_ms <= REPORT_VALID_MS
         }
-        reported = {peer for _, report in self._reports.values() for peer in report.peers if self._liveness.is_up(peer)}
-        by_node = {node: set(self.reporters(node)) for node in sorted(reported)}
+        by_node = {node: set(found) for node, found in sorted(self.reporters_by_node().items())}
         for node in [node for node in unreachable if not by_node.get(node)]:
             del unreachable[node]
-        senders = self._senders(shards, by_node) if by_node.keys() - unreachable.keys() else {}
         for node, reporters in by_node.items():
-            if node not in unreachable and senders.get(node) and senders[node] <= reporters:
+            senders = self._senders(node, shards_on(node)) if node not in unreachable else set()
+            if senders and senders <= reporters:
                 unreachable[node] = now_ms
 
     def _hears(self, node: NodeId) -> bool:
@@ -86,18 +85,15 @@ class Reachability:
     def _blames(self, node: NodeId, peer: NodeId) -> bool:
         return node in self._reports and peer in self._reports[node][1].peers
 
-    def _senders(self, shards: Iterable[ShardDescriptor], nodes: Iterable[NodeId]) -> dict[NodeId, set[NodeId]]:
-        """Return the live peers that send to each node: the leaders of its shards, or the other voters without one."""
-        found: dict[NodeId, set[NodeId]] = {node: set() for node in nodes}
+    def _senders(self, node: NodeId, shards: Iterable[ShardDescriptor]) -> set[NodeId]:
+        """Return the live peers that send to the node: the leaders of its shards, or the other voters without one."""
+        found: set[NodeId] = set()
         for info in shards:
-            voters = [voter.node for voter in info.membership.voters]
-            members = {*voters, *(learner.node for learner in info.membership.learners)}
             leader = info.leader_member()
-            is_led = leader is not None and self._liveness.is_up(leader.node)
-            for node in members & found.keys():
-                if leader is not None and is_led:
-                    found[node] |= {leader.node} - {node}
-                else:
-                    others = [voter for voter in voters if voter != node and self._liveness.is_up(voter)]
-                    found[node] |= {voter if self._hears(voter) else _UNKNOWN for voter in others}
+            if leader is not None and self._liveness.is_up(leader.node):
+                found |= {leader.node} - {node}
+            else:
+                voters = [voter.node for voter in info.membership.voters]
+                others = [voter for voter in voters if voter != node and self._liveness.is_up(voter)]
+                found |= {voter if self._hears(voter) else _UNKNOWN for voter in others}
         return found

@@ -5,7 +5,9 @@ from typing import Final
 
 from msgspec import structs
 
+from zkv import limits
 from zkv.core.coordinator.nodes.liveness import Liveness
+from zkv.core.coordinator.nodes.map_sender import MapSender
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.split_plan import shards_being_created
@@ -13,9 +15,16 @@ from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.message import Message
 from zkv.core.protocol import versions
 from zkv.core.protocol.addresses import invalid_advertise_address
-from zkv.core.protocol.messages import HeartbeatAck, NodeHeartbeat, Register, Registered, RegisterRefused
+from zkv.core.protocol.messages import (
+    HeartbeatAck,
+    NodeHeartbeat,
+    Register,
+    Registered,
+    RegisteredAgain,
+    RegisterRefused,
+)
 from zkv.core.shard.descriptor import ShardState
-from zkv.core.shardmap.messages import NodeAdminState, NodeInfo, NodeState
+from zkv.core.shardmap.messages import MapVersion, NodeAdminState, NodeInfo, NodeState
 from zkv.ids import NodeId, ReplicaId
 
 NODES_MAX: Final = 1_000
@@ -92,11 +101,12 @@ class NodeRegistry:
     `lost_replicas`: replicas that are missing after their node came back with the same data directory.
     """
 
-    def __init__(self, state: CoordinatorState, liveness: Liveness, reports: ReplicaReports) -> None:
+    def __init__(self, state: CoordinatorState, liveness: Liveness, reports: ReplicaReports, maps: MapSender) -> None:
         self.lost_replicas: set[ReplicaId] = set()
         self._state = state
         self._liveness = liveness
         self._reports = reports
+        self._maps = maps
         self.has_changes = False  # a message may require a map change; reset by the placement driver
         self._pending: dict[NodeId, tuple[bytes, Register]] = {}
         self._log_lines: list[str] = []
@@ -154,7 +164,8 @@ class NodeRegistry:
         if not self._liveness.heartbeat_received(source, alive.node, alive.incarnation):
             return [(source, HeartbeatAck(alive.number, known=False))]
         # a late Register may have lacked these replicas
-        self.lost_replicas -= {report.replica for report in alive.reports}
+        if alive.reports:
+            self.lost_replicas -= {report.replica for report in alive.reports}
         if self._reports.update(alive.node, alive.reports, self._state.map) or was_silent:
             self.has_changes = True
         replies: Replies = [(source, HeartbeatAck(alive.number, known=True))]
@@ -170,7 +181,8 @@ class NodeRegistry:
         for _, register in self._pending.values():
             changeset.put_node(registered(register, changeset.node(register.node)))
         for info in changeset.nodes():
-            changeset.put_node(structs.replace(info, state=self._liveness.state_of(info)))
+            if (state := self._liveness.state_of(info)) != info.state:
+                changeset.put_node(structs.replace(info, state=state))
 
     def replies(self) -> Replies:
         """Return the replies to registered nodes that the map shows by now."""
@@ -178,11 +190,18 @@ class NodeRegistry:
         for node, (source, register) in list(self._pending.items()):
             current = self._state.map.nodes.get(node)
             if current is not None and current == structs.replace(registered(register, current), state=current.state):
-                map_now = self._state.map
-                welcome = Registered(map_now.cluster, map_now.snapshot(), versions.PROTOCOL_VERSION)
-                replies.append((source, welcome))
+                replies += self._accept(source, register)
                 del self._pending[node]
         return replies
+
+    def _accept(self, source: bytes, register: Register) -> Replies:
+        """Return the reply. After a change of the leader, all nodes register at once, and nearly all have the map."""
+        shard_map, protocol = self._state.map, versions.PROTOCOL_VERSION
+        may_have_map = register.cluster and register.protocol >= versions.SHORT_REGISTRATION_SINCE
+        if may_have_map and shard_map.bytes > limits.REGISTRATION_MAP_BYTES_MAX:
+            version = MapVersion(shard_map.incarnation, shard_map.version)
+            return [(source, RegisteredAgain(shard_map.cluster, version, protocol))]
+        return self._maps.send(source, lambda snapshot: Registered(snapshot.cluster, snapshot, protocol))
 
     def _refuse(self, source: bytes, what: str) -> Replies:
         now_ms = self._liveness.now_ms
@@ -202,7 +221,7 @@ class NodeRegistry:
         being_created = shards_being_created(self._state.splits.values())
         # the source may be deleted before the map shows the merge
         merged_shards = {plan.merge.source for plan in self._state.merges.values()}
-        node, shards = register.node, self._state.map.shards.values()
+        node, shards = register.node, self._state.map.shards_on(register.node)
         for info, voter in [
             (shard, voter) for shard in shards for voter in shard.membership.voters if voter.node == node
         ]:

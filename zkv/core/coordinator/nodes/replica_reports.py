@@ -1,15 +1,16 @@
 """Replica reports of the nodes, and the descriptors among them that are newer than the map (rule 24)."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import structs
 
+from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.split_plan import shards_being_created
 from zkv.core.coordinator.state.state import CoordinatorState, is_from_before_recovery
 from zkv.core.protocol.messages import ShardReport
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
-from zkv.core.shard.descriptor import ShardDescriptor, ShardState, have_common_keys
+from zkv.core.shard.descriptor import ShardDescriptor, ShardState, have_common_keys, members_of
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import ShardMap, descriptor_epoch
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
@@ -39,37 +40,38 @@ class ReplicaReports:
         self.by_node: dict[NodeId, dict[ReplicaId, ShardReport]] = {}
         self.leading: dict[ShardId, ShardReport] = {}
         self._newer: dict[ShardId, ShardDescriptor] = {}
-        self._unknown_shards: set[ShardId] = set()  # reported shards that the map lacks: dropped, or not published yet
-        self._revision = 0  # counts changes of `by_node`
-        self._leftovers: tuple[object, bool] = (None, False)  # cached result of `has_leftovers`, with its inputs
-        # cached replica ids of all members, with the map version
-        self._members: tuple[object, frozenset[ReplicaId]] = (None, frozenset())
+        # the replicas of reported shards that the map lacks: dropped, or not published yet
+        self._unknown_shards: dict[ShardId, dict[ReplicaId, NodeId]] = {}
+        self._suspects: dict[ReplicaId, NodeId] = {}  # includes each reported replica that is no member by the map
+        self._cursor = MapCursor()
 
     def clear(self) -> None:
         """Forget all reports."""
-        self._revision += 1
         self.by_node.clear()
         self.leading.clear()
         self._newer.clear()
         self._unknown_shards.clear()
+        self._suspects.clear()
 
-    def registered(self, node: NodeId, reports: tuple[ShardReport, ...], shard_map: ShardMap) -> None:
+    def registered(self, node: NodeId, reports: tuple[ShardReport, ...], shard_map: IndexedMap) -> None:
         """Replace all earlier reports of the node by those of its registration."""
-        self._revision += 1
         self.by_node[node] = {}
         self.update(node, reports, shard_map)
 
-    def update(self, node: NodeId, reports: tuple[ShardReport, ...], shard_map: ShardMap) -> bool:
+    def update(self, node: NodeId, reports: tuple[ShardReport, ...], shard_map: IndexedMap) -> bool:
         """Store changed reports of a node. Return whether they may require a map change or a command."""
         stored = self.by_node[node]
         has_changes = False
-        self._revision += bool(reports)
         for report in reports:
             current = stored.get(report.replica)
             if current is not None and descriptor_epoch(report.info) < descriptor_epoch(current.info):
                 continue  # a late message; the node knows that the newer report arrived and will not repeat it
             has_changes |= current is None
             stored[report.replica] = report
+            if report.replica not in shard_map.members:
+                self._suspects[report.replica] = node
+            if report.info.shard not in shard_map.shards:
+                self._unknown_shards.setdefault(report.info.shard, {})[report.replica] = node
             has_changes |= self._update_one(report, shard_map)
         return has_changes
 
@@ -77,13 +79,12 @@ class ReplicaReports:
         """Store one report. Return whether it is newer than the map."""
         shard = report.info.shard
         shown = shard_map.shards.get(shard)
-        if shown is None:
-            self._unknown_shards.add(shard)
         if shown is None or shown.state == ShardState.DROPPING:
             return False
-        current = self._newer.get(shard) or shown
         self._record_leader_report(report)
-        info = merge_report(current, report.info)
+        if report.info == shown and shard not in self._newer:
+            return False  # as nearly all reports of a registration
+        info = merge_report(self._newer.get(shard) or shown, report.info)
         if info == shown:
             return False
         self._newer[shard] = info
@@ -91,7 +92,6 @@ class ReplicaReports:
 
     def replica_deleted(self, node: NodeId, replica: ReplicaId) -> None:
         """Forget a replica that its node has deleted."""
-        self._revision += 1
         report = self.by_node.get(node, {}).pop(replica, None)
         leading = self.leading.get(report.info.shard) if report is not None else None
         if leading is not None and leading.replica == replica:  # no other replica has led since: the shard is deleted
@@ -101,16 +101,15 @@ class ReplicaReports:
         """Whether the member's node has reported it. Reports belong to the node's current data directory."""
         return member.replica in self.by_node.get(member.node, {})
 
-    def newer_descriptors(self, shard_map: ShardMap) -> list[ShardDescriptor]:
+    def newer_descriptors(self, shard_map: IndexedMap) -> list[ShardDescriptor]:
         """Return the descriptors that are newer than in the map."""
-        shown = {shard for shard in self._unknown_shards if shard in shard_map.shards}
-        if shown:  # a split has been published, so earlier reports of its replicas count now
-            self._unknown_shards -= shown
-            for report in [report for reports in self.by_node.values() for report in reports.values()]:
-                if report.info.shard in shown:
-                    self._update_one(report, shard_map)
-        if len(self.leading) > len(shard_map.shards):
-            self.leading = {shard: last for shard, last in self.leading.items() if shard in shard_map.shards}
+        self._follow(shard_map)
+        for shard, replicas in list(self._unknown_shards.items()):
+            reports = [report for _, report in self._stored(replicas)]
+            if shard in shard_map.shards or not reports:
+                del self._unknown_shards[shard]
+            for report in reports:  # once a split is published, the earlier reports of its replicas count
+                self._update_one(report, shard_map)
         newer: dict[ShardId, ShardDescriptor] = {}
         for shard, info in self._newer.items():
             current = shard_map.shards.get(shard)
@@ -124,36 +123,26 @@ class ReplicaReports:
 
     def unknown_shards(self, shard_map: ShardMap) -> list[ShardDescriptor]:
         """Return the reported descriptors of shards that the map lacks."""
-        unknown = self._unknown_shards - shard_map.shards.keys()
-        reports = (report for reports in self.by_node.values() for report in reports.values()) if unknown else ()
-        return [report.info for report in reports if report.info.shard in unknown]
+        unknown = [replicas for shard, replicas in self._unknown_shards.items() if shard not in shard_map.shards]
+        return [report.info for replicas in unknown for _, report in self._stored(replicas)]
 
     def forget(self, node: NodeId) -> None:
         """Forget a node that left the cluster."""
-        self._revision += 1
         self.by_node.pop(node, None)
 
     def has_leftovers(
         self,
-        shard_map: ShardMap,
+        shard_map: IndexedMap,
         next_shard: ShardId,
         being_created: Collection[ShardId],
         dropped: Collection[TableId] = (),
     ) -> bool:
-        """Whether there are `orphans` or `removed_members`.
-
-        Called every turn, so the result is cached for each state.
-        """
-        basis = (shard_map, shard_map.version, next_shard, frozenset(being_created), self._revision)
-        if basis != self._leftovers[0]:
-            orphans = self.orphans(shard_map, next_shard, being_created, dropped)
-            is_found = any(orphans) or any(self.removed_members(shard_map))
-            self._leftovers = (basis, is_found)
-        return self._leftovers[1]
+        """Whether there are `orphans` or `removed_members`."""
+        return any(self.orphans(shard_map, next_shard, being_created, dropped)) or any(self.removed_members(shard_map))
 
     def orphans(
         self,
-        shard_map: ShardMap,
+        shard_map: IndexedMap,
         next_shard: ShardId,
         being_created: Collection[ShardId],
         dropped: Collection[TableId] = (),
@@ -165,21 +154,21 @@ class ReplicaReports:
         these are only yielded if their table is among the `dropped` ones, or if the map has their range in a later
         version.
         """
-        for node, report in self._non_members(shard_map):
+        for node, report in self.non_members(shard_map):
             shard = report.info.shard
             if not 0 < shard < next_shard or shard in shard_map.shards or shard in being_created:
                 continue
             if not is_from_before_recovery(shard, next_shard) or _is_superseded(report.info, shard_map, dropped):
                 yield node, report
 
-    def removed_members(self, shard_map: ShardMap) -> Iterator[tuple[Member, ShardDescriptor]]:
+    def removed_members(self, shard_map: IndexedMap) -> Iterator[tuple[Member, ShardDescriptor]]:
         """Yield replicas on live nodes that are no longer members. Their group tells them to delete themselves (rule
         22).
 
         A majority of the members must have applied the removal first. A voter that has not applied it may still need
         the vote of the removed replica.
         """
-        for node, report in self._non_members(shard_map):
+        for node, report in self.non_members(shard_map):
             info, shard = shard_map.nodes.get(node), shard_map.shards.get(report.info.shard)
             if info is None or info.state != NodeState.UP:
                 continue
@@ -188,21 +177,30 @@ class ReplicaReports:
             if report.info.membership.version <= shard.membership.version and self._majority_applied(shard):
                 yield Member(report.replica, node, info.incarnation), shard
 
-    def _non_members(self, shard_map: ShardMap) -> list[tuple[NodeId, ShardReport]]:
-        """Return the replicas that are no members by the map. The set test skips all other replicas cheaply."""
-        basis = (shard_map, shard_map.version)
-        if basis != self._members[0]:
-            groups = [info.membership for info in shard_map.shards.values()]
-            found = [member.replica for group in groups for member in (*group.voters, *group.learners)]
-            self._members = (basis, frozenset(found))
-        members = self._members[1]
-        return [
-            (node, reports[replica])
-            for node, reports in self.by_node.items()
-            if not members.issuperset(reports)
-            for replica in reports
-            if replica not in members
-        ]
+    def non_members(self, shard_map: IndexedMap) -> list[tuple[NodeId, ShardReport]]:
+        """Return the reported replicas that are no members by the map."""
+        self._follow(shard_map)
+        found = [pair for pair in self._stored(self._suspects) if pair[1].replica not in shard_map.members]
+        self._suspects = {report.replica: node for node, report in found}
+        return found
+
+    def _follow(self, shard_map: IndexedMap) -> None:
+        """Note the replicas and shards that have left the map since the last call."""
+        replaced = self._cursor.advance(shard_map)
+        if replaced is None:
+            self.leading = {shard: last for shard, last in self.leading.items() if shard in shard_map.shards}
+            for node, reports in self.by_node.items():
+                self._suspects.update((replica, node) for replica in reports if replica not in shard_map.members)
+            return
+        for info in replaced:
+            self._suspects.update((member.replica, member.node) for member in members_of(info))
+            if info.shard not in shard_map.shards:
+                self.leading.pop(info.shard, None)
+
+    def _stored(self, replicas: Mapping[ReplicaId, NodeId]) -> list[tuple[NodeId, ShardReport]]:
+        """Return the reports of those of the replicas that their nodes still have."""
+        reports = ((node, self.by_node.get(node, {}).get(replica)) for replica, node in replicas.items())
+        return [(node, report) for node, report in reports if report is not None]
 
     def _majority_applied(self, shard: ShardDescriptor) -> bool:
         """Whether a majority of the shard's voters has reported the membership that the map shows."""
@@ -229,9 +227,7 @@ def _is_superseded(info: ShardDescriptor, shard_map: ShardMap, dropped: Collecti
 
 def has_unfinished_changes(state: CoordinatorState, reports: ReplicaReports) -> bool:
     """Whether the committed state has plans, shards that are not active, or replicas that must still be deleted."""
-    if state.operators or state.splits or state.merges or state.counters.table == 1:
-        return True
-    if any(info.state != ShardState.ACTIVE for info in state.map.shards.values()):
+    if state.operators or state.splits or state.merges or state.map.inactive or state.counters.table == 1:
         return True
     created, dropped = shards_being_created(state.splits.values()), state.dropped_tables()
     return reports.has_leftovers(state.map, ShardId(state.counters.shard), created, dropped)

@@ -5,7 +5,7 @@ from typing import Final
 
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
-from zkv.core.coordinator.operators.drop import TableDrops, members_of
+from zkv.core.coordinator.operators.drop import TableDrops
 from zkv.core.coordinator.operators.limits import runnable_plans
 from zkv.core.coordinator.state.merge_plan import order_for_merge
 from zkv.core.coordinator.state.replace_plan import order_for
@@ -22,7 +22,7 @@ from zkv.core.protocol.messages import (
 )
 from zkv.core.protocol.versions import VERSION_FLOOR_SINCE
 from zkv.core.raft.messages import Member
-from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 RETRY_MS: Final = 500  # a command is sent again until its effect is reported
@@ -78,9 +78,8 @@ class OrderDispatcher:
         return self._liveness.is_up(node)
 
     def _commands(self) -> Iterator[tuple[NodeId, NodeCommand]]:
-        for info in self._state.map.shards.values():
-            if info.state == ShardState.CREATING:
-                yield from self._creations(info)
+        for info in self._state.map.in_state(ShardState.CREATING):
+            yield from self._creations(info)
         for info in self.drops.shards():
             yield from self._deletions(info)
         yield from self._replica_changes()

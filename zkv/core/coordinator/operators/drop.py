@@ -13,7 +13,7 @@ from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import ReplicaDeleted, VersionedDeletion
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
-from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.split import right_of
 from zkv.core.shardmap.messages import NodeAdminState, NodeState
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
@@ -50,7 +50,7 @@ class TableDrops:
 
     def shards(self) -> list[ShardDescriptor]:
         """The shards that are being dropped, with those that a split may have created without a report."""
-        dropping = {shard: info for shard, info in self._state.map.shards.items() if info.state == ShardState.DROPPING}
+        dropping = {info.shard: info for info in self._state.map.in_state(ShardState.DROPPING)}
         splits = [plan for plan in self._state.splits.values() if plan.shard in dropping and not plan.is_applied]
         return [*dropping.values(), *(right_of(dropping[plan.shard], plan.split) for plan in splits)]
 
@@ -108,8 +108,3 @@ class TableDrops:
         if not self._may_exist(member):
             return False
         return self._liveness.state_of(self._state.map.nodes[member.node]) != NodeState.UP
-
-
-def members_of(info: ShardDescriptor) -> tuple[Member, ...]:
-    """The voters and learners of the shard."""
-    return (*info.membership.voters, *info.membership.learners)

@@ -7,6 +7,7 @@ from msgspec import structs
 
 from zkv.core.coordinator.nodes.node_view import NodeView
 from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import (
     Cause,
     ReplacePlan,
@@ -22,7 +23,6 @@ from zkv.core.raft.membership import find
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ReplicaId
 
 _replica_of = attrgetter("replica")
@@ -33,13 +33,10 @@ def update_replace_plans(changeset: Changeset, view: NodeView) -> None:
     for plan in changeset.operators():
         _update_plan(changeset, plan, view)
     covered = {member for plan in changeset.operators() for member in plan.old_replicas}
-    incarnations = {(node.node, node.incarnation) for node in changeset.nodes()}
-    for info in changeset.shards():
+    for info in changeset.shards_among(changeset.committed.irregular | view.shards_with_lost_members()):
         if info.state != ShardState.ACTIVE:
             continue
         for voter in info.membership.voters:
-            if (voter.node, voter.incarnation) in incarnations and voter.replica not in view.lost_replicas:
-                continue  # nearly all voters are healthy, and there may be tens of thousands
             if voter not in covered and view.is_lost(voter):
                 _replace_voter(changeset, info, voter, view)
         too_many = len(info.membership.voters) > changeset.replicas_of(info)
@@ -231,14 +228,13 @@ def _remove_extra_member(changeset: Changeset, info: ShardDescriptor, member: Me
 
 
 def update_creating_shards(
-    changeset: Changeset, shard_map: ShardMap, view: NodeView, is_reported: Callable[[Member], bool], skipped: int
+    changeset: Changeset, shard_map: IndexedMap, view: NodeView, is_reported: Callable[[Member], bool], skipped: int
 ) -> None:
     """Update each shard that is being created. See `update_creating_shard`."""
-    for shard, info in shard_map.shards.items():
-        if info.state == ShardState.CREATING:
-            current = changeset.shard(shard)
-            assert current is not None, "a shard that is being created is in the map"
-            update_creating_shard(changeset, current, view, is_reported, skipped)
+    for info in shard_map.in_state(ShardState.CREATING):
+        current = changeset.shard(info.shard)
+        assert current is not None, "a shard that is being created is in the map"
+        update_creating_shard(changeset, current, view, is_reported, skipped)
 
 
 def update_creating_shard(

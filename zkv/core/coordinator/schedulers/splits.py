@@ -1,5 +1,7 @@
 """Splits shards that are too large or get too many requests.
 
+The split size doubles as the cluster gets more shards (`split_size`), so that the map stays small.
+
 A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE of the average rate of a node. It must be
 hot in every report of its leader for `hot_ms`, so a short burst causes no split. An evenly loaded table is split until
 each node can lead its fair share of the load, and no further.
@@ -13,13 +15,13 @@ Reports for an outdated range version are ignored. A shard is therefore never sp
 needs reports of its own.
 """
 
-from collections import Counter
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.operators.split import plan_split
 from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.indexed_map import MapCursor
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import ShardStats
@@ -27,11 +29,11 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import nearest_split_key
-from zkv.ids import ShardId
+from zkv.ids import ShardId, TableId
 
 CONCURRENT_SPLITS_MAX: Final = 4  # size and load splits that run at a time in the whole cluster
 HOT_SHARE: Final = 0.5  # of the average request rate of a node, so a node's fair share has at least two shards
-HOT_SHARDS_MAX: Final = limits.SHARDS_PER_TABLE_MAX // 2  # a table with this number of shards is split by size only
+HOT_SHARDS_MAX: Final = 2_048  # a table with this number of shards is split by size only
 
 
 class SplitScheduler:
@@ -43,83 +45,118 @@ class SplitScheduler:
         self._hot: dict[ShardId, tuple[int, int, int]] = {}
         # last known requests a second; after a split, the old value stands for both halves
         self._asked: dict[ShardId, int] = {}
-        self._version = 0  # version of the map that the shards were last compared with
+        self._asked_sum = 0
+        self._large: set[ShardId] = set()  # the shards of `latest` above `_split_size`
+        self._split_size = 0
+        self._cursor = MapCursor()
 
     def clear(self) -> None:
         """Forget all statistics."""
         self.latest.clear()
         self._hot.clear()
         self._asked.clear()
+        self._large.clear()
+        self._asked_sum = 0
 
     def record_stats(self, sizes: Iterable[ShardStats], state: CoordinatorState, now_ms: int) -> bool:
         """Record statistics of shard leaders. Return whether a split may be necessary."""
-        if state.map.version != self._version:
-            self._version = state.map.version
-            self._keep_only(state.map.shards)
+        self._follow(state)
         received = {
             size.shard: size for size in sizes if size.shard in state.map.shards and not self._is_outdated(size)
         }
         self.latest.update(received)
-        self._asked.update((shard, size.requests) for shard, size in received.items() if size.requests >= 0)
-        bounds, above = state.thresholds, self._hot_threshold(state)
+        large = [shard for shard, size in received.items() if self._is_large(size)]
+        self._large.difference_update(received)
+        self._large.update(large)
+        for shard, size in received.items():
+            if size.requests >= 0:
+                self._asked_sum += size.requests - self._asked.get(shard, 0)
+                self._asked[shard] = size.requests
+        above, is_hot = self._hot_threshold(state), False
         for shard, size in received.items():
             version, first_ms, _ = self._hot.pop(shard, (-1, 0, 0))
             if 0 < above < size.requests:
                 first_ms = first_ms if version == size.range_version else now_ms
                 self._hot[shard] = (size.range_version, first_ms, now_ms)
-        large = bounds.split_bytes and any(size.bytes > bounds.split_bytes for size in received.values())
-        return bool(large) or any(self._is_hot(size, bounds.hot_ms) for size in received.values())
+                is_hot = is_hot or self._is_hot(size, state.thresholds.hot_ms)
+        return bool(large) or is_hot
 
     def schedule(self, changeset: Changeset, is_excluded: Callable[[ShardId], bool]) -> None:
         """Plan splits by size, largest first, then by load, up to CONCURRENT_SPLITS_MAX."""
-        plans, bounds = changeset.splits(), changeset.bounds
+        plans = changeset.splits()
         busy = (
             {plan.shard for plan in plans} | {plan.split.shard for plan in plans} | shards_in_merge(changeset.merges())
         )
-        shards = {info.shard: info for info in changeset.shards()}
-        busy |= {shard for shard in self.latest if is_excluded(shard)}
-        free = [size for shard, size in self.latest.items() if shard in shards and shard not in busy]
-        wanted: list[tuple[ShardStats, bytes, str, int]] = []
-        if bounds.split_bytes:
-            large = sorted((size for size in free if size.bytes > bounds.split_bytes), key=lambda size: -size.bytes)
-            why = "its size is {0.bytes} bytes, above " + str(bounds.split_bytes)
-            wanted += [(size, size.size_split_key, why.format(size), limits.SHARDS_PER_TABLE_MAX) for size in large]
-        if bounds.split_requests and changeset.tuning.balance:
-            hot = [size for size in free if self._is_hot(size, bounds.hot_ms)]
-            hot.sort(key=lambda size: -size.requests)
-            why = "it gets {0.requests} requests a second, too much of the load of one node"
-            wanted += [(size, size.load_split_key, why.format(size), HOT_SHARDS_MAX) for size in hot]
-        under_way = sum(_is_group_up(changeset, shards[plan.shard]) for plan in plans if plan.shard in shards)
-        room = CONCURRENT_SPLITS_MAX - under_way if wanted and changeset.has_room() else 0
-        counts = Counter(info.table for info in shards.values())
-        counts.update(shards[plan.shard].table for plan in plans if not plan.is_applied and plan.shard in shards)
-        for size, at, why, most in wanted:
-            info = shards[size.shard]
+        parents = [info for plan in plans if (info := changeset.shard(plan.shard)) is not None]
+        room = CONCURRENT_SPLITS_MAX - sum(_is_group_up(changeset, info) for info in parents)
+        for size, at, why in self._wanted(changeset) if room > 0 and changeset.has_room() else ():
+            info = changeset.shard(size.shard)
+            if info is None or size.shard in busy or is_excluded(size.shard):
+                continue
             key = nearest_split_key(info, at, changeset.delimiter_of(info))
-            is_free = room > 0 and size.shard not in busy and counts[info.table] < most
-            is_ready = is_free and _is_group_up(changeset, info) and is_valid_split_key(info, size, key)
+            is_ready = is_valid_split_key(info, size, key) and _is_group_up(changeset, info)
             if is_ready and plan_split(changeset, info, key, why) is not None:
                 busy.add(size.shard)
-                counts[info.table] += 1
                 room -= 1
+            if not room:
+                return
+
+    def _wanted(self, changeset: Changeset) -> Iterator[tuple[ShardStats, bytes, str]]:
+        """Yield the shards to split, the most urgent first, each with a key and the reason."""
+        bounds, committed = changeset.bounds, changeset.committed
+        self._set_split_size(split_size(bounds.split_bytes, committed))
+        for size in sorted(map(self.latest.__getitem__, self._large), key=lambda size: (-size.bytes, size.shard)):
+            yield size, size.size_split_key, f"its size is {size.bytes} bytes, above {self._split_size}"
+        if not bounds.split_requests or not changeset.tuning.balance:
+            return
+        hot = [self.latest[shard] for shard in self._hot if self._is_hot(self.latest[shard], bounds.hot_ms)]
+        for size in sorted(hot, key=lambda size: (-size.requests, size.shard)):
+            info = committed.shards.get(size.shard)
+            if info is not None and _planned_shard_count(changeset, info.table) < HOT_SHARDS_MAX:
+                why = f"it gets {size.requests} requests a second, too much of the load of one node"
+                yield size, size.load_split_key, why
 
     def statistics(self, state: CoordinatorState) -> dict[str, float | list[int]]:
         """Return the threshold for hot shards in requests a second (0: off), and the hot shards without a split key.
 
-        `one_group`: the shards whose bytes are all in one key group.
+        `split_above`: the present split size. `one_group`: the shards whose bytes are all in one key group.
         """
+        self._follow(state)
         above = self._hot_threshold(state)
         hot = [size for size in self.latest.values() if 0 < above < size.requests]
         return {
             "hot_above": round(above, 1),
+            "split_above": self._split_size,
             "hot_keys": [size.shard for size in hot if size.sampled and not size.load_split_key],
             "one_group": [size.shard for size in self.latest.values() if _is_one_group(size, state.map)],
         }
 
-    def _keep_only(self, there: Container[ShardId]) -> None:
-        self.latest = {shard: size for shard, size in self.latest.items() if shard in there}
-        self._asked = {shard: requests for shard, requests in self._asked.items() if shard in there}
-        self._hot = {shard: times for shard, times in self._hot.items() if shard in there}
+    def kept_and_recomputed(self, state: CoordinatorState) -> tuple[dict[str, object], dict[str, object]]:
+        """Return the sums and sets that each report updates, and the same computed from all statistics."""
+        self._follow(state)
+        known = [size for size in self.latest.values() if size.shard in state.map.shards]
+        large = {size.shard for size in known if self._is_large(size)}
+        asked = sum(self._asked.get(size.shard, 0) for size in known)
+        return {"large": self._large, "asked": self._asked_sum}, {"large": large, "asked": asked}
+
+    def _follow(self, state: CoordinatorState) -> None:
+        """Forget the shards that have left the map."""
+        replaced = self._cursor.advance(state.map)
+        for shard in list(self.latest) if replaced is None else [info.shard for info in replaced]:
+            if shard not in state.map.shards:
+                self.latest.pop(shard, None)
+                self._hot.pop(shard, None)
+                self._large.discard(shard)
+                self._asked_sum -= self._asked.pop(shard, 0)
+        self._set_split_size(split_size(state.thresholds.split_bytes, state.map))
+
+    def _set_split_size(self, size: int) -> None:
+        if size != self._split_size:
+            self._split_size = size
+            self._large = {shard for shard, stats in self.latest.items() if self._is_large(stats)}
+
+    def _is_large(self, size: ShardStats) -> bool:
+        return 0 < self._split_size < size.bytes
 
     def _is_outdated(self, size: ShardStats) -> bool:
         """Whether a former leader sent the statistics before it applied a change of the range."""
@@ -133,14 +170,27 @@ class SplitScheduler:
 
     def _hot_threshold(self, state: CoordinatorState) -> float:
         """Return the threshold for hot shards in requests a second. 0: off."""
-        nodes, asked = sum(node.accepts_replicas for node in state.map.nodes.values()), sum(self._asked.values())
+        nodes, asked = state.map.accepting_nodes, self._asked_sum
         return hot_above(state.thresholds.split_requests, asked, nodes) if state.map.tuning.balance else 0.0
 
 
+def split_size(first_bytes: int, shard_map: ShardMap) -> int:
+    """Return the size above which a shard of this cluster is split, given that of a cluster with few shards. 0: off."""
+    per_nodes = limits.SPLIT_DOUBLING_SHARDS_PER_NODE * max(len(shard_map.nodes), 1)
+    doublings = len(shard_map.shards) // min(per_nodes, limits.SPLIT_DOUBLING_SHARDS_MAX)
+    return max(first_bytes, min(first_bytes << doublings, limits.SPLIT_BYTES_DOUBLED_MAX))
+
+
+def _planned_shard_count(changeset: Changeset, table: TableId) -> int:
+    new = [info for info in changeset.shards_among(()) if info.shard not in changeset.committed.shards]
+    splitting = [changeset.shard(plan.shard) for plan in changeset.splits() if not plan.is_applied]
+    more = sum(info is not None and info.table == table for info in (*new, *splitting))
+    return changeset.committed.shard_count(table) + more
+
+
 def _is_one_group(size: ShardStats, shard_map: ShardMap) -> bool:
-    info = shard_map.shards.get(size.shard)
-    has_delimiter = info is not None and bool(shard_map.tables[info.table].delimiter)
-    return has_delimiter and size.bytes > 0 and not size.size_split_key
+    info = shard_map.shards.get(size.shard) if size.bytes > 0 and not size.size_split_key else None
+    return info is not None and bool(shard_map.tables[info.table].delimiter)
 
 
 def _is_group_up(changeset: Changeset, info: ShardDescriptor) -> bool:

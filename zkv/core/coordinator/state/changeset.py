@@ -1,11 +1,13 @@
 """Collects changes over the committed state and encodes them as the next map command."""
 
+from collections import Counter
 from collections.abc import Iterable
 
 import msgspec
 
 from zkv import limits
 from zkv.core.access.rules import AccessPolicy
+from zkv.core.coordinator.state.indexed_map import IndexedMap, encoded_bytes
 from zkv.core.coordinator.state.merge_plan import MergePlan
 from zkv.core.coordinator.state.replace_plan import ReplacePlan
 from zkv.core.coordinator.state.split_plan import SplitPlan
@@ -15,12 +17,11 @@ from zkv.core.coordinator.state.state import (
     MapCommand,
     SplitMergeThresholds,
     TableSettings,
-    encode,
 )
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.quotas import Quota, Quotas
 from zkv.core.raft.messages import Member
-from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.descriptor import ShardDescriptor, members_of
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, NodeInfo, TableInfo
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
@@ -67,14 +68,47 @@ class Changeset:
         current = self._state.map.nodes | self._nodes
         return [info for node, info in current.items() if node not in self._dropped_nodes]
 
+    def changed_nodes(self) -> list[NodeInfo]:
+        """Return the nodes that this changeset adds or changes."""
+        return list(self._nodes.values())
+
     def shards(self) -> list[ShardDescriptor]:
         """Return all shards with pending changes."""
         current = self._state.map.shards | self._shards
         return [info for shard, info in current.items() if shard not in self._dropped_shards]
 
-    def has_room(self) -> bool:
-        """Whether the map can hold more shards. The whole map must fit into one frame."""
-        return sum([len(encode(info)) for info in self.shards()]) < limits.MAP_BYTES_MAX
+    @property
+    def committed(self) -> IndexedMap:
+        """The map without the pending changes."""
+        return self._state.map
+
+    def shards_among(self, candidates: Iterable[ShardId]) -> list[ShardDescriptor]:
+        """Return these shards and all that this changeset changes, with pending changes, in the order of their ids.
+
+        So an index of the committed map is enough to find all shards with some property.
+        """
+        return [info for shard in sorted({*candidates, *self._shards}) if (info := self.shard(shard)) is not None]
+
+    def shards_on(self, node: NodeId) -> list[ShardDescriptor]:
+        """Return the shards with a voter or learner on the node, with pending changes."""
+        shards = self.shards_among(info.shard for info in self._state.map.shards_on(node))
+        return [info for info in shards if any(member.node == node for member in members_of(info))]
+
+    def voter_counts(self) -> Counter[NodeId]:
+        """Return the number of voters on each node, with pending changes."""
+        committed = self._state.map
+        counts = committed.voter_counts.copy()
+        replaced = committed.descriptors({*self._shards, *self._dropped_shards})
+        counts.subtract(voter.node for info in replaced for voter in info.membership.voters)
+        counts.update(voter.node for info in self.shards_among(()) for voter in info.membership.voters)
+        return counts
+
+    def has_room(self, more_bytes: int = 0) -> bool:
+        """Whether the map can hold more shards, beside those of planned splits. It must fit into one frame."""
+        committed = self._state.map
+        added = sum(encoded_bytes(info) for shard, info in self._shards.items() if shard not in committed.shards)
+        planned = sum(2 * len(plan.split.at) + limits.SHARD_MAP_BYTES for plan in self.splits() if not plan.is_applied)
+        return committed.bytes + added + planned + more_bytes < limits.MAP_BYTES_MAX
 
     def shard(self, shard: ShardId) -> ShardDescriptor | None:
         """Return the shard with pending changes. None: it is unknown or dropped."""

@@ -11,6 +11,7 @@ import msgspec
 
 from zkv import limits
 from zkv.core.access.rules import AccessPolicy
+from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.merge_plan import MergePlan
 from zkv.core.coordinator.state.replace_plan import ReplacePlan
 from zkv.core.coordinator.state.split_plan import SplitPlan
@@ -20,7 +21,7 @@ from zkv.core.protocol.quotas import Quotas
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, NodeInfo, Partitioner, TableInfo
-from zkv.core.shardmap.shard_map import ShardMap, newer_descriptor
+from zkv.core.shardmap.shard_map import newer_descriptor
 from zkv.errors import BadFrame
 from zkv.ids import NodeId, TableId
 
@@ -174,7 +175,7 @@ class CoordinatorState:
     """
 
     def __init__(self) -> None:
-        self.map = ShardMap(MapSnapshot(0, 0, 0, (), (), (), (), ()))
+        self.map = IndexedMap(MapSnapshot(0, 0, 0, (), (), (), (), ()))
         self.counters = Counters()
         self.operators: dict[int, ReplacePlan] = {}
         self.settings: dict[TableId, TableSettings] = {}
@@ -232,7 +233,7 @@ class CoordinatorState:
                 case kind:
                     raise ValueError(f"unknown kind of coordinator row: {kind!r}")
         everything = (tuple(tables), tuple(nodes), tuple(shards), tuning)
-        state.map = ShardMap(MapSnapshot(meta.incarnation, meta.version, meta.cluster, (), (), *everything))
+        state.map = IndexedMap(MapSnapshot(meta.incarnation, meta.version, meta.cluster, (), (), *everything))
         state.counters = meta.counters
         state.thresholds = SplitMergeThresholds(**bounds)
         state._publish_addresses()

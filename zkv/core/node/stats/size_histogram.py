@@ -1,11 +1,12 @@
 """The distribution of the bytes of a shard over its keys, with at most 2 * MARKS_MAX keys."""
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from typing import Final
 
 from zkv.core.shardmap.key_groups import group_start
 
 MARKS_MAX: Final = 64  # when thinned; twice as many before that
+SHORT_KEY_BYTES: Final = 16
 
 
 class SizeHistogram:
@@ -30,7 +31,7 @@ class SizeHistogram:
             self.add(key, size)
 
     def middle(self, delimiter: bytes = b"") -> bytes:
-        """The known key that is nearest to the middle of the bytes; b"" if there is none.
+        """The known key that is nearest to the middle of the bytes, `shortened`; b"" if there is none.
 
         With a delimiter, it is the beginning of a key group, but not of the first one.
         """
@@ -42,11 +43,11 @@ class SizeHistogram:
         marks, before = sorted(self._marks), 0
         if delimiter and marks:
             (_, before), *marks = _by_group(marks, delimiter)
-        best, off = b"", self.bytes
+        best, off, previous = b"", self.bytes, b""
         for key, size in marks:
             if not best or abs(2 * before - self.bytes) < off:
-                best, off = key, abs(2 * before - self.bytes)
-            before += size
+                best, off = key if delimiter else shortened(key, previous), abs(2 * before - self.bytes)
+            before, previous = before + size, key
         return best
 
     def split(self, at: bytes) -> tuple["SizeHistogram", "SizeHistogram"]:
@@ -66,6 +67,14 @@ class SizeHistogram:
             else:
                 thinned.append((key, size))
         self._marks = thinned
+
+
+def shortened(key: bytes, previous: bytes) -> bytes:
+    """The shortest prefix of a long key that lies above the previous one. Split keys take room in the shard map."""
+    if len(key) <= SHORT_KEY_BYTES or not previous:
+        return key
+    length = SHORT_KEY_BYTES + bisect_right(range(SHORT_KEY_BYTES, len(key)), previous, key=lambda end: key[:end])
+    return key[:length] if key[length - 1] else key  # a zero byte may lead to the pieces of a large value
 
 
 def _by_group(marks: list[tuple[bytes, int]], delimiter: bytes) -> list[tuple[bytes, int]]:

@@ -15,14 +15,17 @@ from zkv.testing import Cluster
 
 _TABLE = "cache"
 _TOLERANCE = 0.2
-_BATCH_BYTES = 500_000
+_BATCHES = 400  # fill the quota; with the default sizes, 4 MB are in flight
 _IN_FLIGHT = 8
 _SETTLE_S = 5.0
 
 
 def write(client: zkv.Client, options: argparse.Namespace) -> tuple[int, list[int]]:
     """Write all rows. Returns the number of refused batches, and the size of the table after each batch."""
-    value, rows = Random(1).randbytes(options.value_bytes), max(_BATCH_BYTES // options.value_bytes, 1)
+    value, rows = (
+        Random(1).randbytes(options.value_bytes),
+        max(options.quota_mb * 10**6 // _BATCHES // options.value_bytes, 1),
+    )
     pending: deque[zkv.ResultFuture[dict[bytes, int]]] = deque()
     refused, sizes = 0, list[int]()
     batches = options.written_mb * 10**6 // (rows * options.value_bytes)

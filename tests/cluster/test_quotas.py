@@ -88,6 +88,21 @@ def test_locks_leases_and_queues_refuse_a_table_that_evicts(client: zkv.Client) 
 
 
 @pytest.mark.release
+def test_a_large_value_counts_and_goes_with_its_row(client: zkv.Client) -> None:
+    client.create_table("large", shards=1)
+    client.set_quota("large", 7_000_000, "evict")
+    for key in "dcbae":
+        client.put(key, key * 3_000_000, table="large")
+    wait_until(lambda: client.get("b", table="large") is None, "the oldest values are evicted")
+    wait_until(lambda: 6_000_000 < client.quotas()["large"].used_bytes < 6_001_000, "two values count")
+    assert dict(client.scan(table="large")) == {key: key * 3_000_000 for key in (b"a", b"e")}
+    client.set_quota("large", 1_000, "refuse")
+    until_refused(lambda number: client.put(str(number), bytes(2_000_000), table="large"), zkv.QuotaExceeded)
+    client.put("a", bytes(500_000), table="large")
+    client.drop_table("large")
+
+
+@pytest.mark.release
 def test_redis_evicts_whole_keys_or_replies_oom(cluster: Cluster, client: zkv.Client) -> None:
     with redis.Redis.from_url(cluster.redis_url) as cache:
         cache.config_set("maxmemory", "200k", "maxmemory-policy", "allkeys-lru")

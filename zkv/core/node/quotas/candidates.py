@@ -8,19 +8,17 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zkv import limits
-from zkv.core.node.quotas.shard_size import SLICE_ROWS, row_bytes, scan_now
+from zkv.core.node.quotas.shard_size import SLICE_ROWS, row_bytes
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
     HAS_EXPIRY,
-    LARGE_HEADER,
     LARGE_PIECE,
-    ROW_HEADER_BYTES,
     SPACE_BYTES,
-    TTL_BYTES,
     VERSION_BYTES,
+    KvReader,
     expiry_of,
 )
-from zkv.core.shard.large_values.messages import decode_header
+from zkv.core.shard.large_values.rows import pieces_around
 from zkv.core.shard.space_map import read_slice
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.known_tables import Layout
@@ -39,9 +37,17 @@ class Candidate(NamedTuple):
     size: int
 
 
-def value_of(stored: bytes) -> bytes:
-    """The value of a stored row."""
-    return stored[ROW_HEADER_BYTES + (TTL_BYTES if stored[FLAGS_AT] & HAS_EXPIRY else 0) :]
+def _scan(engine: KvReader, ranges: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+    """The rows of the ranges, with only the first piece of each key."""
+    ranges.reverse()
+    while ranges:
+        start, end = ranges.pop()
+        for key, stored in engine.scan(start, end):
+            yield key, stored
+            if stored[FLAGS_AT] & LARGE_PIECE:
+                after = key[:SPACE_BYTES] + pieces_around(key[SPACE_BYTES:])[1]
+                ranges += [(after, end)] if after < end else []
+                break
 
 
 class Candidates:
@@ -59,7 +65,7 @@ class Candidates:
         self._start = machine.descriptor.start
         self._rows: Iterator[tuple[bytes, bytes]] | None = None
         self._sample: list[Candidate] = []
-        self._row_count = self._bytes = 0
+        self._row_count = self._bytes = self._read_bytes = 0
 
     def read(self) -> bool:
         """Read the next rows. Returns whether that has completed a sample."""
@@ -67,10 +73,10 @@ class Candidates:
         if self._rows is None:
             own, ranges = machine.descriptor, machine.spaces.ranges
             before = ranges(own.start, self._start) if self._start != own.start else []
-            self._rows = scan_now(machine.rows.engine, [*ranges(self._start, own.end), *before])
+            self._rows = _scan(machine.rows.engine, [*ranges(self._start, own.end), *before])
         rows, has_more = read_slice(self._rows, min(SLICE_ROWS, limits.EVICTION_SAMPLE_ROWS))
         self._add(rows)
-        if has_more and self._row_count < limits.EVICTION_SAMPLE_ROWS and self._bytes < _SAMPLE_BYTES:
+        if has_more and self._row_count < limits.EVICTION_SAMPLE_ROWS and self._read_bytes < _SAMPLE_BYTES:
             return False
         self._start = rows[-1][0][SPACE_BYTES:] if has_more else self._start
         self._sample.sort()
@@ -81,7 +87,8 @@ class Candidates:
 
     def end_sample(self) -> None:
         """Drop the sample in progress. Its scan keeps the engine from freeing old data."""
-        self._rows, self._sample, self._row_count, self._bytes = None, [], 0, 0
+        self._rows, self._sample = None, []
+        self._row_count = self._bytes = self._read_bytes = 0
 
     def _add(self, rows: list[tuple[bytes, bytes]]) -> None:
         self._row_count += len(rows)
@@ -89,10 +96,9 @@ class Candidates:
         for engine_key, stored in rows:
             key, flags, size = engine_key[SPACE_BYTES:], stored[FLAGS_AT], row_bytes(engine_key, stored)
             self._bytes += size
+            self._read_bytes += len(stored)
             if flags & LARGE_PIECE or is_dependent(key):
                 continue
-            if flags & LARGE_HEADER:
-                size += decode_header(value_of(stored)).size
             version = int.from_bytes(stored[:VERSION_BYTES], "big")
             if flags & HAS_EXPIRY:
                 add(Candidate(expiry_of(stored), key, version, size))

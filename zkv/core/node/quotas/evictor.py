@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv import limits
-from zkv.core.node.quotas.candidates import Candidates, value_of
-from zkv.core.node.quotas.shard_size import ShardSize, row_bytes
+from zkv.core.node.quotas.candidates import Candidates
+from zkv.core.node.quotas.shard_size import ShardSize, row_bytes, value_of
 from zkv.core.shard.eviction import EvictRows
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES
 from zkv.core.shard.large_values.rows import has_header

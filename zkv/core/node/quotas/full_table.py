@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from zkv.core.node.quotas.candidates import value_of
+from zkv.core.node.quotas.shard_size import piece_bytes, value_of
 from zkv.core.shard.atomic_batch import (
     AtomicGroup,
     AtomicOperation,
@@ -62,7 +62,7 @@ class FullTable:
         for one in operations:
             if isinstance(one, CheckVersion | CheckRange | ExtendTtl | RaiseVersion | ReleaseLocks):
                 continue
-            if isinstance(one, PutLarge | EndUpload):  # the pieces count, and were accepted
+            if isinstance(one, PutLarge | EndUpload):  # the pieces were accepted
                 continue
             if not isinstance(one, Put | PutIf | PutWithTtl | Delete | Increment | IncrementWithTtl):
                 growth += len(one.key) + value_bytes_in(one)  # it writes a new row
@@ -70,7 +70,7 @@ class FullTable:
             key = one.key
             if key not in sizes:
                 stored = machine.rows.get({}, machine.partition(key))
-                sizes[key] = 0 if stored is None else len(key) + len(value_of(stored))
+                sizes[key] = 0 if stored is None else len(key) + (piece_bytes(stored) or len(value_of(stored)))
             before = sizes[key]
             if isinstance(one, Delete):
                 sizes[key], deletes = 0, deletes or before > 0

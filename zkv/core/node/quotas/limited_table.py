@@ -112,9 +112,7 @@ class LimitedTable:
 
 
 def _size(led: LedShard) -> int:
-    """Without the pieces of replaced and evicted values, which are deleted within seconds."""
-    replaced = sum([record.size for record in led.machine.uploads.unnamed.values() if record.is_ended])
-    return max(led.size.size - replaced - (led.evictor.pending_bytes if led.evictor is not None else 0), 0)
+    return max(led.size.size - (led.evictor.pending_bytes if led.evictor is not None else 0), 0)
 
 
 def _evicted(led: LedShard) -> int:

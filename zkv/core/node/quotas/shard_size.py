@@ -4,25 +4,46 @@ Each change costs a read of the old row. Other tables have only the estimates of
 """
 
 from bisect import bisect
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from itertools import chain
 from typing import Final
 
-from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, WriteBatch
+from zkv.core.shard.key_layout import (
+    FLAGS_AT,
+    HAS_EXPIRY,
+    LARGE_HEADER,
+    LARGE_PIECE,
+    ROW_HEADER_BYTES,
+    SPACE_BYTES,
+    TTL_BYTES,
+    KvReader,
+    WriteBatch,
+)
+from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.space_map import read_slice
 from zkv.core.shard.state_machine import ShardStateMachine
 
 SLICE_ROWS: Final = 1_000
 
 
+def value_of(stored: bytes) -> bytes:
+    """The value of a stored row, or its header."""
+    return stored[ROW_HEADER_BYTES + (TTL_BYTES if stored[FLAGS_AT] & HAS_EXPIRY else 0) :]
+
+
+def piece_bytes(stored: bytes) -> int:
+    """The size of the large value that the row names, or 0."""
+    return decode_header(value_of(stored)).size if stored[FLAGS_AT] & LARGE_HEADER else 0
+
+
 def row_bytes(engine_key: bytes, stored: bytes | None) -> int:
-    """The bytes of a row in a quota: its partition key, header and value."""
-    return 0 if stored is None else len(engine_key) - SPACE_BYTES + len(stored)
+    """The bytes of a row in a quota: its partition key, header and value.
 
-
-def scan_now(engine: KvReader, ranges: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """The rows of all these ranges as they are at this call."""
-    return chain.from_iterable([engine.scan(start, end) for start, end in ranges])
+    Pieces count in the row that names them. They outlast it for a while, and other rows would be evicted for them.
+    """
+    if stored is None or stored[FLAGS_AT] & LARGE_PIECE:
+        return 0
+    return len(engine_key) - SPACE_BYTES + len(stored) + (piece_bytes(stored) if stored[FLAGS_AT] else 0)
 
 
 class ShardSize:
@@ -32,7 +53,7 @@ class ShardSize:
         self.ranges = machine.row_ranges()
         self.size = 0
         self.is_counted = False
-        self._rows = scan_now(machine.rows.engine, self.ranges)
+        self._rows = chain.from_iterable([machine.rows.engine.scan(*one) for one in self.ranges])  # all as of now
 
     def count(self) -> None:
         """Count the next rows."""

@@ -18,7 +18,7 @@ from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 
-ROWS = {b"row%d" % number: bytes(1_000) for number in range(3_000)}
+ROWS = {b"row%d" % number: bytes(3_000) for number in range(1_000)}
 
 
 @pytest.fixture(scope="module")
@@ -38,7 +38,7 @@ def test_cursors_and_backups_survive_splits_by_size_and_merges(cluster: Cluster,
         before_writes = client.watch("", table="grown").cursor
         client.mput(ROWS, table="grown")
         scan = client.scan(table="grown")
-        first = [key for key, _ in islice(scan, 700)]
+        first = [key for key, _ in islice(scan, 200)]
 
         def check_cursors() -> None:
             assert sorted(first + [key for key, _ in client.scan(table="grown", cursor=scan.cursor)]) == sorted(ROWS)
@@ -53,7 +53,7 @@ def test_cursors_and_backups_survive_splits_by_size_and_merges(cluster: Cluster,
         while len(present := shards(client, "grown")) > 1:
             client.merge_shards("grown", key_at(present[1]))
         check_cursors()
-        assert run(["restore", str(tmp_path / "backup"), "--replace", "--yes", "--address", cluster.address]) == 0
+        assert run(["restore", str(tmp_path / "backup"), "--replace", "--address", cluster.address]) == 0
         assert dict(client.scan(table="grown")) == ROWS
         assert len(shards(client, "grown")) >= 4
 

@@ -116,6 +116,14 @@ def test_hot_shard_splits_until_each_node_can_lead_its_share() -> None:
     assert cluster.starts == list(range(0, HASH_SLOTS, HASH_SLOTS // 8))
 
 
+def test_even_load_splits_no_table_with_two_shards_for_each_node() -> None:
+    cluster = HashCluster(shards=0)
+    cluster.ask(m.SetSplitThresholds(3, -1, -1, 2_000))
+    cluster.requests = 60_000
+    cluster.advance(10_000)
+    assert len(cluster.starts) == 6
+
+
 def test_joining_nodes_get_shards_and_leaders_that_no_merge_takes_back() -> None:
     cluster = HashCluster(shards=0)
     cluster.ask(m.SetMergeThresholds(3, -1, 0))

@@ -213,7 +213,7 @@ def test_status_shows_threshold_and_indivisible_shards() -> None:
     one_key.advance(2 * SAYS_MS)
     (info,) = one_key.shards_of("ordered")
     stats = status_of(one_key)
-    assert (stats["hot_above"], stats["hot_keys"]) == (limits.SPLIT_REQUESTS, [info.shard])
+    assert (stats["hot_above"], stats["hot_keys"]) == (pytest.approx(HOT_SHARE * 5_100 / 3), [info.shard])
 
 
 @pytest.mark.parametrize("bound", [1, 30, limits.SPLIT_REQUESTS, 1_000_000])

@@ -32,7 +32,7 @@ from zkv.core.shardmap.slots import nearest_split_key
 from zkv.ids import ShardId, TableId
 
 CONCURRENT_SPLITS_MAX: Final = 4  # size and load splits that run at a time in the whole cluster
-HOT_SHARE: Final = 0.5  # of the average request rate of a node, so a node's fair share has at least two shards
+HOT_SHARE: Final = 0.6  # of the average request rate of a node; two evenly loaded shards for each node stay below it
 HOT_SHARDS_MAX: Final = 2_048  # a table with this number of shards is split by size only
 
 

@@ -9,11 +9,13 @@ import pytest
 
 from tests.core.node.three_nodes import CLIENT, SHARD, Trio
 from zkv.core.node.merge.merge_source import MergeSizeCheck
+from zkv.core.node.stats import row_counter
 from zkv.core.node.stats.request_sampler import RequestSampler
 from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.node.stats.shard_stats import ShardStatsCollector
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.commands import MAJORITY, Delete, Increment, Operation, Put, PutIf, WriteGroup
+from zkv.core.shard.key_layout import row_key, row_range
 from zkv.core.shard.space_map import SLICE_BYTES
 from zkv.ids import ShardId
 from zkv.storage.memory import MemoryEngine
@@ -259,3 +261,41 @@ def test_slice_of_large_rows_is_bounded_in_bytes(what: str) -> None:
         assert rows.size - before < SLICE_BYTES + large
     assert rows.size == 100 * large
     assert census.counted == ({SHARD: 100} if what == "counted" else {})
+
+
+def large_and_small() -> tuple[Read, Any, Any]:
+    """The engine, a shard of 10,000 rows, and both shards by number."""
+    rows = Read()
+    rows.apply({row_key(1, b"%06d" % number): b"v" for number in range(10_000)} | {row_key(2, b"k"): b"v"})
+    hosted = {
+        shard: SimpleNamespace(
+            machine=SimpleNamespace(
+                counter=0,
+                spaces=SimpleNamespace(space=shard),
+                descriptor=SimpleNamespace(range_version=1),
+                row_ranges=lambda shard=shard: [row_range(shard, b"", b"")],
+            )
+        )
+        for shard in (1, 2)
+    }
+    return rows, hosted[1].machine, hosted
+
+
+@pytest.mark.interpreted
+def test_long_count_continues_by_key_and_is_repeated_after_an_eighth(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(row_counter, "_ROWS_PER_MS", 1)
+    rows, large, hosted = large_and_small()
+    census, now_ms = RowCounter(rows), 0
+    while ShardId(2) not in census.counted:
+        census.go_on(hosted, now_ms := now_ms + 1_000, busy=False)
+    assert SHARD not in census.counted, "the small shard has waited for the large one"
+    while SHARD not in census.counted:
+        census.go_on(hosted, now_ms := now_ms + 1_000, busy=False)
+    assert (census.counted[SHARD], rows.size) == (10_000, 10_001)
+    large.counter += 1
+    while census.go_on(hosted, now_ms := now_ms + 1, busy=False) or rows.size < 20_000:
+        pass
+    large.counter += 1_200
+    assert not census.go_on(hosted, now_ms + 6_000, busy=False)
+    large.counter += 50
+    assert census.go_on(hosted, now_ms + 7_000, busy=False)

@@ -66,7 +66,7 @@ class PeriodicWork:
         now_ms, events = self._host.now_ms, list[str]()
         self._due_ms = now_ms + _PERIOD_MS
         changefeeds.run_periodic_work()
-        row_counter.give_up_late(now_ms)
+        row_counter.pause_long_count(now_ms)
         if now_ms >= self._check_at_ms:
             self._check_at_ms = now_ms + _CHECK_MS
             events = self._leader_count_changed()

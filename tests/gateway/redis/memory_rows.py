@@ -91,6 +91,9 @@ class MemoryRows:
         order = (old.when_full, old.label) if when_full is None else (when_full, label)
         self.quota = Quota(old.name, old.max_bytes if max_bytes is None else max_bytes, *order)
 
+    async def count(self, database):
+        return len((await self.names(database, 0, 0))[0])
+
     async def flush(self, databases):
         for address in [one for one in self.rows if one.database in databases] if databases else ():
             if not (r.is_head(address.key) and r.is_marker(self.rows[address].value)):

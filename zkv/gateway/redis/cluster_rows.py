@@ -198,13 +198,17 @@ class ClusterRows:
         return rows
 
     async def _entries(self, reader: TableReader, last_slot: bytes = b"\xff") -> AsyncIterator[SnapshotEntry]:
-        while (request := reader.next_request()) is not None:
-            page = await self._client.ask(request, timeout_s=limits.REQUEST_S)
-            reader.add_page(page)
-            for entry in page.entries:
+        async for entries in self._pages(reader):
+            for entry in entries:
                 if entry.key[: r.SLOT_BYTES] > last_slot:
                     return
                 yield entry
+
+    async def _pages(self, reader: TableReader) -> AsyncIterator[tuple[SnapshotEntry, ...]]:
+        while (request := reader.next_request()) is not None:
+            page = await self._client.ask(request, timeout_s=limits.REQUEST_S)
+            reader.add_page(page)
+            yield page.entries
 
     async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
         """See Rows.wait."""
@@ -241,6 +245,21 @@ class ClusterRows:
             return []
         finally:
             charge.set(0)
+
+    async def count(self, database: int) -> int:
+        """See Rows.count."""
+        table, now_ms = table_name(database), r.now_ms()
+        async for page in scan_pages(self._client, table):
+            if page.position is None:
+                return sum([r.name_of(key, row, now_ms) is not None for key, _, row in page.rows])
+            break
+        count = 0
+        with suppress(NoSuchTable):
+            async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
+                async for entries in self._pages(TableReader(snapshot.contents, table)):
+                    count += sum([r.name_of(one.key, one.value, now_ms) is not None for one in entries])
+            return count
+        return 0
 
     # Writes ----------------------------------------------------------------------------------------------------------
 

@@ -80,6 +80,9 @@ class Rows(Protocol):
         `limit`: the least number of keys after which the reply ends with a slot; 0: return all, at one moment.
         """
 
+    async def count(self, database: int) -> int:
+        """The number of keys at one moment. It needs no memory for each."""
+
     async def flush(self, databases: Sequence[int]) -> None:
         """Delete all keys of these databases, however many they have."""
 

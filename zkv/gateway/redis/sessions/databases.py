@@ -30,6 +30,16 @@ class Databases:
         self._rights.require_read(database)
         return found
 
+    async def count(self, database: int) -> int:
+        """See Rows.count."""
+        self._rights.require_read(database)
+        try:
+            count = await self._executor.rows.count(database)
+        except ZkvError as error:
+            raise error_reply(error) from error
+        self._rights.require_read(database)
+        return count
+
     async def flush(self, databases: Sequence[int]) -> None:
         """Delete all keys of some databases."""
         for database in databases:

@@ -77,7 +77,7 @@ async def _flushall(session: Session, words: Words) -> Reply:
 
 @outside_transactions("dbsize")
 async def _dbsize(session: Session, words: Words) -> Reply:
-    return len((await session.databases.names(session.database, 0, 0))[0])
+    return await session.databases.count(session.database)
 
 
 @session_command("info", -1, "Describe the gateway", right=ANY_USER)

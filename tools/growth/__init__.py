@@ -1,0 +1,1 @@
+"""Benchmarks of growth, one module each: `python -m tools.growth.NAME`."""

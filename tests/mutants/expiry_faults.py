@@ -4,6 +4,9 @@ from tests.mutants.mutant import Edit, Mutant
 
 _EXPIRATIONS = "zkv/core/shard/expiry/expirations.py"
 _CLOCKS = "zkv/core/node/shard_clocks.py"
+_DELETIONS = "zkv/core/shard/expiry/deletions.py"
+_IN_ROWS = "tests/core/shard/test_expiry_in_rows.py"
+_SEARCH = "tests/core/node/test_expiry_search.py"
 _LATE = "the simulator does not bound the time for which a row stays after its expiry"
 
 FAULTS = (
@@ -56,6 +59,42 @@ FAULTS = (
         seeds=0,
         tests=("tests/core/node/test_shard_clocks.py",),
         why=_LATE,
+    ),
+    Mutant(
+        "Expire deletes each named row",
+        "34",
+        "a client gets a lock that its holder has renewed",
+        (Edit(_DELETIONS, "return is_gone(key, stored, horizon_ms, self._rows.is_locked)", "return True"),),
+        seeds=10,
+        include=("expiry", "quiet"),
+        tests=(_IN_ROWS,),
+    ),
+    Mutant(
+        "prepare leaves the gone rows that it locks",
+        "34",
+        "an expired row returns",
+        (Edit(_DELETIONS, "for key in sorted(gone):", "for key in sorted(gone)[:0]:"),),
+        seeds=0,
+        tests=(_IN_ROWS,),
+        why="a transaction must lock a row between its expiry and its deletion",
+    ),
+    Mutant(
+        "target of a merge does not log its clock",
+        "34",
+        "a merged row expires early",
+        (Edit(_CLOCKS, " and self._advance(hosted, machine, must_log=True)", ""),),
+        seeds=0,
+        tests=(_SEARCH,),
+        why="too rare for a few seeds",
+    ),
+    Mutant(
+        "rows that the heap has dropped are never searched",
+        "34",
+        "expired rows fill the disk",
+        (Edit("zkv/core/node/expiry/due_rows.py", "return max(self.unknown_ms, self._scan_at_ms)", "return NEVER_MS"),),
+        seeds=0,
+        tests=(_SEARCH,),
+        why="a seed must draw a small heap, or change a leader before a row expires",
     ),
     Mutant(
         "leader continues its own old clock",

@@ -48,6 +48,7 @@ class Machine:
     cut_from: set[str] = field(default_factory=set)
     gather_ms: int = 0
     lease_reads: bool = True
+    protocol: int = PROTOCOL_VERSION  # that its frames state
     clock_behind_ms: int = 0  # the time for which the clock stood still
     conditions: NodeConditions = NORMAL
     backlogged_clients: set[bytes] = field(default_factory=set)
@@ -167,7 +168,7 @@ class Trio:
         machine = self.machines[leader]
         for other in self.others(leader):
             machine.node.from_peer(
-                PeerFrame(CLUSTER, NodeId(other), machine.incarnation, (), protocol=PROTOCOL_VERSION)
+                PeerFrame(CLUSTER, NodeId(other), machine.incarnation, (), protocol=self.machines[other].protocol)
             )
         machine.node.from_coordinator(m.SplitShard(SHARD, Split(at, 1, 1, RIGHT, Membership(1, members))))
         self.run(lambda: self.leads(leader, RIGHT))
@@ -227,6 +228,6 @@ class Trio:
         kept = tuple(message for message in messages if not self.lost(machine.name, target, message))
         if kept or not messages:  # an empty frame is a heartbeat
             frame = PeerFrame(
-                CLUSTER, NodeId(machine.name), incarnation or other.incarnation, kept, protocol=PROTOCOL_VERSION
+                CLUSTER, NodeId(machine.name), incarnation or other.incarnation, kept, protocol=machine.protocol
             )  # type: ignore[arg-type]  # a peer's messages
             other.inbox.append(codec.encode(frame))

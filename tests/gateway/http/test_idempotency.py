@@ -8,9 +8,7 @@ from http.client import HTTPException
 
 import pytest
 
-import zkv
 from tests.gateway.http.test_http_cluster import ask
-from zkv import limits
 from zkv.gateway.http.transactions import REQUESTS_TABLE
 from zkv.testing import Cluster
 
@@ -68,18 +66,3 @@ def test_list_of_tables_shows_the_change_of_another_gateway(cluster: Cluster) ->
     for method, status in [("PUT", 200), ("DELETE", 404)] * 3:
         assert ask(one, method, "/v1/tables/brief")[0] in (201, 204)
         assert ask(other, "GET", "/v1/tables/brief")[0] == status
-
-
-def test_request_takes_effect_once_if_no_further_entry_can_have_a_ttl(cluster: Cluster) -> None:
-    with cluster.client(timeout_s=60) as client:
-        with suppress(zkv.NoSuchTable):
-            client.drop_table(REQUESTS_TABLE)
-        client.create_table(REQUESTS_TABLE, shards=1)
-        for first in range(0, limits.ENDS_PER_SHARD_MAX, 1_000):
-            with client.transaction() as txn:
-                for number in range(first, first + 1_000):
-                    txn.put(str(number), "", table=REQUESTS_TABLE, ttl_s=3_600)
-        responses = [order(address_of(cluster, name), "full") for name in ("gateway1", "gateway2")]
-        assert responses == ['{"succeeded":true,"results":[{"value":1},{"deleted":false}]}\n'] * 2
-        assert client.get("full") == b"1"
-        client.drop_table(REQUESTS_TABLE)

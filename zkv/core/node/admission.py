@@ -80,7 +80,7 @@ def ttl_reject_reason(group: AtomicGroup) -> str:
 
 
 def old_records_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
-    """Why the group must wait, or "". A member of protocol 3 keeps each expiry time in memory."""
+    """Why the group cannot give more rows a TTL now, or "". A member of protocol 3 keeps each expiry time in memory."""
     by_key = machine.expirations.old.by_key
     if len(by_key) < limits.ENDS_PER_SHARD_MAX or machine.expirations.in_rows:
         return ""

@@ -158,10 +158,8 @@ class RequestService:
             self.reads.accept(hosted, group, route)
         elif reason := locks_reject_reason(group, machine, self._host.hosted.values()):
             self.refuse(group, route, Reason.OVERLOADED, reason, retry_ms=50)
-        elif reason := ttl_reject_reason(group):
-            self.refuse(group, route, Reason.BAD_REQUEST, reason)
-        elif reason := old_records_reason(group, machine):
-            self.refuse(group, route, Reason.OVERLOADED, reason, retry_ms=_UNSUPPORTED_RETRY_MS)
+        elif reason := ttl_reject_reason(group) or old_records_reason(group, machine):
+            self.refuse(group, route, Reason.BAD_REQUEST if group.is_part else Reason.OVERLOADED, reason)
         else:
             self.clocks.accepted(group)
             self._accept_write(hosted, machine, group, route)

@@ -76,7 +76,7 @@ def unpack_row_with_ttl(raw: bytes) -> tuple[Row, int | None]:
     row = unpack_row(raw)
     if not raw[FLAGS_AT] & HAS_EXPIRY:
         return row, None
-    return row._replace(value=row.value[TTL_BYTES:]), int.from_bytes(row.value[:TTL_BYTES], "big")
+    return row._replace(value=row.value[TTL_BYTES:]), expiry_of(raw)
 
 
 class KvReader(Protocol):

@@ -100,7 +100,7 @@ async def run(call: Call, body: TransactionBody, once: Once | None) -> Result:
     except InvalidRequest as error:
         if once is None or isinstance(error, KeyReused) or error.effect != "none":
             raise
-    # The shard of the response may have its maximum of rows with a TTL. Any other cause gives the same error again.
+    # During an upgrade, the shard of the response may refuse more TTLs. Any other cause gives the same error again.
     return await transact(client.ask, lambda txn: attempts.run(txn, None), limits.TRANSACTION_S_MAX)
 
 

@@ -48,8 +48,8 @@ def leaked_bytes(nodes: Iterable[SimNode]) -> Iterator[str]:
 
 
 def replica_errors(nodes: Iterable[SimNode]) -> list[str]:
-    """Lost voters, transactions that have not ended, and differences between replicas."""
-    return _unreplaced_voters(nodes) + _open_transactions(nodes) + replica_differences(nodes)
+    """Lost voters, transactions that have not ended, differences between replicas, and expired rows."""
+    return _unreplaced_voters(nodes) + _open_transactions(nodes) + (replica_differences(nodes) or undeleted_rows(nodes))
 
 
 def _unreplaced_voters(nodes: Iterable[SimNode]) -> list[str]:
@@ -72,6 +72,20 @@ def _open_transactions(nodes: Iterable[SimNode]) -> list[str]:
         for process in nodes
         for hosted in process.node.host.hosted.values()
         if hosted.machine is not None and not hosted.machine.transactions.is_empty
+    ]
+
+
+def undeleted_rows(nodes: Iterable[SimNode]) -> list[str]:
+    """Rows that are gone, and still stored by a leader (rule 34)."""
+    return [
+        f"shard {hosted.shard}: {process.name} has not deleted the expired row {key!r}"
+        for process in nodes
+        for hosted in process.node.host.hosted.values()
+        if hosted.replica.role is Role.LEADER and hosted.machine is not None and hosted.machine.expirations.in_rows
+        for key, stored in hosted.machine.rows.in_range(
+            {}, hosted.machine.descriptor.start, hosted.machine.descriptor.end
+        )
+        if hosted.machine.rows.is_gone(key, stored)
     ]
 
 

@@ -1,0 +1,164 @@
+"""The leader deletes expired rows with bounded memory, and stores expiry times as its members can read them."""
+
+import pytest
+from msgspec import structs
+
+from tests.core.node.test_merge_driver import begin_merge, info_of
+from tests.core.node.test_request_service import read, rows, write
+from tests.core.node.test_shard_clocks import batch, transfer_to
+from tests.core.node.three_nodes import RIGHT, SHARD, Trio
+from zkv import limits
+from zkv.core.node.expiry.expiry_heap import ExpiryHeap
+from zkv.core.shard.atomic_batch import CheckRange, CheckVersion, ExtendTtl, PutWithTtl
+from zkv.core.shard.commands import Put, Reason, Rejected, Written
+from zkv.core.shard.key_layout import Row
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shard.waiting.messages import Changed, WaitForChange
+from zkv.ids import ShardId
+
+
+def machine_of(trio: Trio, name: str, shard: ShardId = SHARD) -> ShardStateMachine:
+    machine = trio.machines[name].node.host.hosted[shard].machine
+    assert machine is not None
+    return machine
+
+
+def stored_keys(trio: Trio) -> set[bytes]:
+    return {key for name in trio.machines for key, _ in machine_of(trio, name).rows.in_range({}, b"", b"")}
+
+
+@pytest.fixture
+def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"EXPIRY_HEAP_KEYS": 20, "EXPIRY_SCAN_ROWS": 3, "EXPIRE_KEYS_MAX": 2}.items():
+        monkeypatch.setattr(limits, name, value)
+
+
+def mixed() -> tuple[Trio, str, str]:
+    """A cluster, its leader, and a follower that states protocol 3."""
+    trio = Trio()
+    leader = trio.leader()
+    old = trio.others(leader)[0]
+    trio.machines[old].protocol = 3
+    trio.pass_ms(300)
+    return trio, leader, old
+
+
+def test_heap_keeps_the_earliest_keys_and_counts_long_ones_more() -> None:
+    heap = ExpiryHeap()
+    for key, at_ms in [(b"a", 5), (b"b", 1), (b"c" * 300, 3), (b"d", 2), (b"b", 9), (b"d", 2)]:
+        heap.add(key, at_ms)
+    assert (heap.size, heap.shrink(4), heap.size) == (6, 5, 4)
+    assert [heap.take(2), heap.take(2), heap.take(9), heap.take(9)] == [b"d", None, b"c" * 300, None]
+
+
+@pytest.mark.usefixtures("small_limits")
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_scan_finds_the_rows_that_the_heap_does_not_have(*, has_new_leader: bool) -> None:
+    trio = Trio()
+    leader = trio.leader()
+    puts = [PutWithTtl(b"%02d" % number, b"", 500 + number * 7 % 40 * 10) for number in range(40)]
+    trio.answer(leader, batch(1, *puts, Put(b"kept", b""), PutWithTtl(b"late", b"", 60_000)))
+    assert trio.machines[leader].node.service.clocks.search.shards[SHARD].unknown_ms < 600
+    if has_new_leader:
+        transfer_to(trio, trio.others(leader)[0])
+    trio.run(lambda: stored_keys(trio) == {b"kept", b"late"}, ms_max=5_000)
+
+
+def test_rows_are_deleted_under_constant_writes() -> None:
+    trio = Trio()
+    leader = trio.leader()
+    trio.answer(leader, batch(1, PutWithTtl(b"short", b"", 100), PutWithTtl(b"long", b"", 60_000)))
+    for number in range(3, 50):
+        trio.ask(leader, write(number, Put(b"long 2", b"")))
+        trio.turn(5)
+    assert stored_keys(trio) == {b"long", b"long 2"}
+
+
+@pytest.mark.usefixtures("small_limits")
+@pytest.mark.parametrize("condition", [CheckVersion(b"z", 201), CheckRange(b"y", b"", 1, 201)])
+def test_wait_ends_on_time_and_not_at_a_renewal(condition: CheckVersion | CheckRange) -> None:
+    trio = Trio()
+    leader = trio.leader()
+    puts = [PutWithTtl(b"%03d" % number, b"", 900) for number in range(200)]
+    trio.answer(leader, batch(1, *puts, PutWithTtl(b"z", b"", 950)))
+    trio.ask(leader, WaitForChange(7, SHARD, 1, 5_000, (condition,)))
+    assert isinstance(trio.answer(leader, batch(300, ExtendTtl(b"z", 1_000)))[0], Written)
+    trio.answers[leader].clear()
+    trio.pass_ms(970)
+    assert trio.answers[leader] == []
+    trio.pass_ms(60)
+    assert trio.answers[leader] == [Changed(7, True)]
+    assert len(stored_keys(trio)) > 100, "the scan has not reached the row"
+
+
+def test_old_records_stay_until_all_members_are_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ENDS_PER_SHARD_MAX", 2)
+    trio, leader, old = mixed()
+    trio.answer(leader, batch(1, PutWithTtl(b"k", b"v", 3_000), PutWithTtl(b"short", b"", 200)))
+    (refusal,) = trio.answer(leader, batch(3, PutWithTtl(b"l", b"", 3_000)))
+    assert isinstance(refusal, Rejected)
+    assert refusal.reason is Reason.OVERLOADED
+    trio.pass_ms(400)
+    assert (stored_keys(trio), machine_of(trio, old).expirations.in_rows) == ({b"k"}, False)
+    trio.machines[old].protocol = 4
+    trio.run(lambda: not machine_of(trio, old).expirations.old.by_key, ms_max=1_500)
+    (written,) = trio.answer(leader, batch(4, *[PutWithTtl(b"l%d" % number, b"", 100) for number in range(3)]))
+    assert isinstance(written, Written)
+    assert rows(trio.answer(leader, read(b"k"))[0]) == (Row(1, b"v"),)
+    trio.run(lambda: not stored_keys(trio), ms_max=3_000)
+
+
+def test_snapshot_with_expiry_times_waits_for_the_upgrade() -> None:
+    trio = Trio()
+    leader = trio.leader()
+    trio.answer(leader, batch(1, PutWithTtl(b"first", b"v", 60_000)))
+    behind = trio.others(leader)[0]
+    for name in trio.others(behind):
+        trio.cut(behind, name)
+    trio.answer(leader, batch(2, PutWithTtl(b"k", b"v", 60_000)))
+    trio.pass_ms(200)
+    for name in trio.others(behind):
+        replica = trio.machines[name].node.host.hosted[SHARD].replica
+        replica.compact(replica.applied)
+    trio.machines[behind].protocol = 3
+    trio.heal()
+    trio.pass_ms(2_000)
+    assert machine_of(trio, behind).read((b"k",)) == [None]
+    trio.machines[behind].protocol = 4
+    trio.run(lambda: machine_of(trio, behind).read((b"k",)) != [None])
+
+
+def test_merged_row_does_not_expire_early() -> None:
+    """The last logged clock of the target is 3 s old."""
+    trio = Trio()
+    trio.split(b"m")
+    leader = trio.leader()
+    trio.answer(leader, structs.replace(batch(1, PutWithTtl(b"a", b"", 60_000)), range_version=2))
+    trio.pass_ms(3_000, step_ms=20)
+    trio.answer(leader, structs.replace(batch(2, PutWithTtl(b"x", b"", 2_000)), range_version=2, shard=RIGHT))
+    begin_merge(trio, leader)
+    trio.run(lambda: machine_of(trio, leader).merging.state.copying is not None and has_copied(trio, leader))
+    trio.ask(leader, structs.replace(write(3, Put(b"b", b"")), range_version=2))
+    trio.run(lambda: not info_of(trio, leader, SHARD).end)
+    trio.pass_ms(1_700, step_ms=20)
+    get = structs.replace(read(b"x"), range_version=3)
+    assert rows(trio.answer(leader, get)[0]) != (None,)
+    trio.run(lambda: b"x" not in stored_keys(trio), ms_max=1_500)
+
+
+def has_copied(trio: Trio, name: str) -> bool:
+    """Whether the rows of the source are in the log of the target, and not applied yet."""
+    replica = trio.machines[name].node.host.hosted[SHARD].replica
+    return machine_of(trio, name, RIGHT).merging.state.frozen is not None and replica.last.index > replica.applied
+
+
+def test_merge_of_expiry_times_waits_for_the_upgrade_of_the_target() -> None:
+    trio = Trio()
+    trio.split(b"m")
+    leader = trio.leader()
+    trio.answer(leader, structs.replace(batch(1, PutWithTtl(b"x", b"", 60_000)), range_version=2, shard=RIGHT))
+    trio.machines[trio.others(leader)[0]].protocol = 3
+    trio.pass_ms(300)
+    begin_merge(trio, leader)
+    trio.run(lambda: info_of(trio, leader, SHARD).range_version == 3)
+    assert (info_of(trio, leader, SHARD).end, machine_of(trio, leader).expirations.in_rows) == (b"m", False)

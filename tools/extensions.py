@@ -52,6 +52,11 @@ _CALLED: Final = (
     "client/pipeline.py",
     *("client/tables.py", "client/queues.py", "client/codecs.py", "client/lock_rules.py"),  # jobs inherit from the last
     *(f"client/queues/{name}.py" for name in ("claims", "held_job", "queue", "rows", "settings")),
+    "client/files.py",
+    *(f"large_values/{name}.py" for name in ("files", "reads", "whole_reads")),
+    "client/large_values/uploads.py",
+    # A value that they have as bytes can be a LargeValue.
+    *("core/client/range_delete.py", "transactions/waiting.py", "transactions/snapshot_requests.py"),
     "core/client/operations.py",
     "core/client/admin.py",
     "core/client/durations.py",

@@ -7,6 +7,7 @@ from tests.mutants import (
     expiry_faults,
     gateway_faults,
     guard_faults,
+    large_value_faults,
     queue_faults,
     quota_faults,
     raft_faults,
@@ -27,4 +28,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *gateway_faults.FAULTS,
     *guard_faults.FAULTS,
     *queue_faults.FAULTS,
+    *large_value_faults.FAULTS,
 )

@@ -6,8 +6,10 @@ from zkv.checkers.history import Call
 from zkv.sim.changefeeds import check_changefeeds
 from zkv.sim.environment.world import World
 from zkv.sim.expiry import check_expiry
+from zkv.sim.large_values import check_large_values
 from zkv.sim.mixed_transactions import check_transactions
 from zkv.sim.processes.client import SimClient
+from zkv.sim.processes.node import SimNode
 from zkv.sim.queues import check_queues
 from zkv.sim.quotas import check_quotas
 from zkv.sim.transfers import check_transfers
@@ -15,7 +17,13 @@ from zkv.sim.workload import ClientWorkload
 
 
 def check_loads(
-    world: World, loads: Sequence[ClientWorkload], clients: Sequence[SimClient], calls: Sequence[Call], wait_us: int
+    world: World,
+    loads: Sequence[ClientWorkload],
+    clients: Sequence[SimClient],
+    calls: Sequence[Call],
+    wait_us: int,
+    *,
+    nodes: Sequence[SimNode],
 ) -> list[str]:
     """The failures of transfers, transactions, locks, queues and changefeeds. `clients` read the final state."""
     failures: list[str] = []
@@ -29,5 +37,7 @@ def check_loads(
         failures += check_queues(world, clients[0], queues, wait_us)
     if caches := [load.cache for load in loads if load.cache is not None]:
         failures += check_quotas(world, clients[0], caches, wait_us)
+    if large := [load.large for load in loads if load.large is not None]:
+        failures += check_large_values(world, large, nodes, wait_us)
     consumers = [load.consumer for load in loads if load.consumer is not None]
     return failures + check_changefeeds(world, clients, consumers, calls)

@@ -354,7 +354,8 @@ class Run:
             self._admin_client().read_set(set_of(table), elements_of(table), 10_000)
         if not self.world.run(self.world.now_us + SETTLE_US, self._has_recovered):
             self._report_unrecovered()
-        for failure in check_loads(self.world, self.loads, self._usable_clients(), self.recorder.calls, SETTLE_US):
+        calls, nodes = self.recorder.calls, self.cluster.alive()
+        for failure in check_loads(self.world, self.loads, self._usable_clients(), calls, SETTLE_US, nodes=nodes):
             self.report.fail(failure)
 
     def _recovers_when_awake(self) -> bool:

@@ -20,6 +20,7 @@ from zkv.sim.changefeeds import Consumer
 from zkv.sim.environment.world import MS, SECOND, World
 from zkv.sim.expiry import ExpiryLoad
 from zkv.sim.faults.swarm import Swarm
+from zkv.sim.large_values import LargeValueLoad
 from zkv.sim.mixed_transactions import MixedTransactions
 from zkv.sim.processes.client import PagedScan, RecordedCall, SimClient
 from zkv.sim.queues import QueueLoad
@@ -49,7 +50,7 @@ class ClientWorkload:
     "levels" uses other `w` and `r` levels. "haste" sets short deadlines. "pages" scans a set in small pages.
     "transactions" transfers amounts between accounts, and reads and writes a few rows in many ways. "changefeeds" reads
     the changes of a table. "expiry" takes locks, writes rows with a TTL, and waits for changes. "queue" puts and
-    claims the jobs of work queues. "quota" lets the first client write a cache.
+    claims the jobs of work queues. "quota" lets the first client write a cache. "large values" uploads and reads them.
     """
 
     def __init__(
@@ -88,7 +89,8 @@ class ClientWorkload:
         self.expiry = ExpiryLoad(world, client, swarm.clock_rate_max) if "expiry" in kinds else None
         self.queue = QueueLoad(world, client, swarm) if "queue" in kinds else None
         self.cache = CacheLoad(world, client) if "quota" in kinds and client.name == "client1" else None
-        scheduled = (self.cache, self.transfers, self.mixed, self.expiry, self.queue)
+        self.large = LargeValueLoad(world, client) if "large values" in kinds else None
+        scheduled = (self.large, self.cache, self.transfers, self.mixed, self.expiry, self.queue)
         self._schedules = [load.schedule for load in scheduled if load is not None]
         watched = world.rng(f"watched table {client.name}").choice(TABLES)
         self.consumer = Consumer(world, client, watched) if "changefeeds" in kinds else None

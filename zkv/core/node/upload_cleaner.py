@@ -1,4 +1,4 @@
-"""Finds the uploads that no row names, and proposes to delete their pieces (rule 60).
+"""Finds the uploads that no row names, and proposes to delete their pieces (rule 56).
 
 Each node measures by its own clock how long an upload has not changed. Followers do that too, so a change of leader
 does not delay the deletion.

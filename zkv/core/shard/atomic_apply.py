@@ -205,7 +205,7 @@ class AtomicApplier:
         return self._write(Put(operation.key, operation.value), overlay, operation.ttl_ms)
 
     def _write_large(self, operation: PutLarge | AppendLarge, overlay: Overlay) -> Result:
-        """Write a header, if its upload is complete and is not the value of another row (rule 60)."""
+        """Write a header, if its upload is complete and is not the value of another row (rule 56)."""
         key, value = self._partition(operation.key), _header_in(operation)
         if value is None:
             return _NO_PIECES

@@ -57,6 +57,7 @@ CONDITIONS = (
     "changefeeds",
     "expiry",  # locks, rows with a TTL, and waits
     "quota",  # a cache with a tiny quota
+    "large values",  # in tiny pieces
     "queue",  # workers of work queues that pause and fail
 )
 FAULT_KINDS = TIMED_FAULTS + CONDITIONS
@@ -70,7 +71,8 @@ _FACTOR = {
     "failed flush": 3,
 }  # factor on the time between faults
 # Factor on the probability of a kind that impairs most other cluster-wide faults, or that tests only clients.
-_RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4}
+_RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4, "large values": 0.4}
+_SHORT_UPLOADS = {"UPLOAD_IDLE_MS": 1_000, "REPLACED_PIECES_MS": 0}
 _SMALL_LIMITS = {
     "APPEND_BYTES_MAX": (150, 1_000),
     "INFLIGHT_BYTES_PER_PEER_MAX": (400, 4_000),
@@ -138,6 +140,7 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
     kinds = tuple(kind for kind in kinds if kind not in without)
     squeeze = rng("squeeze")
     reduced = {name: squeeze.choice(values) for name, values in _SMALL_LIMITS.items() if squeeze.random() < 0.4}
+    uploads = _SHORT_UPLOADS if "large values" in kinds else {}
     return Swarm(
         kinds,
         _draw_weather(rng("weather"), kinds),
@@ -145,7 +148,7 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
         # Two clocks may differ by LEASE_DRIFT_MS over LEASE_MS, 10 %.
         0.04 if "drift" in kinds else 0.0001,
         _draw_timing(rng, kinds),
-        (reduced if "squeeze" in kinds else {}) | draw_parts(rng, kinds),
+        (reduced if "squeeze" in kinds else {}) | draw_parts(rng, kinds) | uploads,
         every_us,
     )
 

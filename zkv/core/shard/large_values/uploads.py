@@ -1,4 +1,4 @@
-"""The uploads of one shard: which pieces each has, and which row names it (rule 60).
+"""The uploads of one shard: which pieces each has, and which row names it (rule 56).
 
 Each upload has one record in the shard metadata. So a put stays blind, and no entry has to read a piece.
 """

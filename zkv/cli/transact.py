@@ -14,7 +14,7 @@ from zkv.cli.render import data_input, note, print_json
 from zkv.client.transaction import Transaction
 from zkv.errors import InvalidRequest
 
-_FILE_BYTES_MAX: Final = 8 * limits.BATCH_BYTES_MAX  # JSON takes more space than the rows
+_FILE_BYTES_MAX: Final = 2 * limits.TRANSACTION_BYTES_MAX  # JSON takes more space than the rows
 
 
 class _Operation(msgspec.Struct, tag_field="op", forbid_unknown_fields=True):

@@ -63,6 +63,7 @@ class Code(IntEnum):
     NotImplemented = 238
     NoSuchTransaction = 251
     TransactionCommitted = 256
+    TransactionTooLarge = 257
     InvalidResumeToken = 260
     OperationNotSupportedInTransaction = 263
     IndexBuildAborted = 276
@@ -113,7 +114,7 @@ class UnsupportedArgument(DocumentError, TypeError):
 
 
 class DocumentTooLarge(DocumentError, TooLarge):
-    """A document or its write exceeds a limit of size. The code is BSONObjectTooLarge."""
+    """A document, write or transaction exceeds a limit. The code is BSONObjectTooLarge or TransactionTooLarge."""
 
 
 LIMITS_OF_PYTHON: Final = (RecursionError, MemoryError, OverflowError, DecimalException)

@@ -121,7 +121,8 @@ def test_sort_beyond_memory_needs_an_index(monkeypatch: pytest.MonkeyPatch) -> N
     assert [user["_id"] for user in shop.find(sort={"place": 1})] == list(range(199, -1, -1))
 
 
-def test_document_with_too_many_index_entries_is_refused() -> None:
+def test_document_with_too_many_index_entries_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.documents.store.limits.INDEX_ENTRIES_MAX", 950)
     shop = Shop()
     shop.run(shop.client.create_indexes(USERS, [{"key": {"tags": 1}}]))
     answer = shop.insert({"_id": 1, "tags": list(range(limits.BATCH_OPERATIONS_MAX))})

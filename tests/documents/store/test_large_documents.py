@@ -121,14 +121,14 @@ def test_rows_of_sessions_get_their_ttl_with_the_commit() -> None:
     assert [type(one) for one in written] == [PutWithTtl] * 3
 
 
-def test_write_that_exceeds_a_log_entry_raises_too_large() -> None:
+def test_write_that_exceeds_a_transaction_raises_too_large() -> None:
     shop = Shop()
     shop.run(shop.client.create_indexes(USERS, [{"key": {"tags": 1}}]))
     methods, tags = CollectionMethods(shop.client, USERS), list(range(940))
     shop.insert({"_id": 0})
     change = {"$set": {"tags": tags}}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(zkv.limits, "BATCH_OPERATIONS_MAX", 900)
+        patch.setattr(zkv.limits, "TRANSACTION_OPERATIONS_MAX", 900)
         for steps in (
             methods.insert_one({"_id": 1, "tags": tags}),
             methods.update({"_id": 0}, change, multi=False, upsert=False, array_filters=()),

@@ -129,16 +129,21 @@ def test_concurrent_transactions_keep_the_sum() -> None:
     assert len([key for key in shop.memory.keys if b"/i" in key]) == 4
 
 
-def test_transaction_that_is_too_large_is_refused_before_the_commit() -> None:
+def test_transaction_that_is_too_large_is_refused_before_the_commit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.limits.TRANSACTION_BYTES_MAX", 4_000_000)
     shop = bank()
     transaction = shop.client.begin_transaction()
     large = [bson.encode({"_id": number, "text": "x" * 900_000}) for number in range(10, 15)]
-    with pytest.raises(DocumentError, match="writes at most 1000 rows"):
+    with pytest.raises(DocumentError, match="the maximum is 4000000") as raised:
         shop.run(transaction.within(transaction.store.insert(USERS, large)))
+    assert (raised.value.code, raised.value.effect) == (Code.TransactionTooLarge, "none")
+    with pytest.raises(DocumentError, match="the maximum is 4000000"):  # it has some of the documents
+        shop.run(transaction.commit())
     assert len(shop.find()) == 4
 
 
-def test_write_above_the_size_of_a_transaction_leaves_nothing_in_it() -> None:
+def test_write_above_the_size_of_a_transaction_leaves_nothing_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.limits.TRANSACTION_BYTES_MAX", 4_000_000)
     shop = Shop()
     shop.insert({"_id": -1})
     transaction = shop.client.begin_transaction()
@@ -147,7 +152,7 @@ def test_write_above_the_size_of_a_transaction_leaves_nothing_in_it() -> None:
         return shop.run(transaction.within(transaction.store.insert(USERS, [{"_id": identity, "x": "x" * 900_000}])))
 
     assert [insert(identity) for identity in range(4)] == [{"n": 1}] * 4
-    with pytest.raises(DocumentError, match="a transaction writes at most"):
+    with pytest.raises(DocumentError, match="the maximum is 4000000"):
         insert(4)
     shop.run(transaction.commit())
     assert shop.run(shop.client.count(USERS)) == 5

@@ -50,8 +50,8 @@ class MemoryRows:
         await self.between()
         return all(version_of(self._get(address)) == version for address, version in versions.items())
 
-    async def commit(self, required, writes, flushed=()):
-        if len(required) + len(writes) > BATCH_OPERATIONS_MAX:
+    async def commit(self, required, writes, flushed=(), in_parts=False):
+        if not in_parts and len(required) + len(writes) > BATCH_OPERATIONS_MAX:
             count = len(required) + len(writes)
             raise TooLarge(f"the transaction has {count} operations; the maximum is {BATCH_OPERATIONS_MAX}")
         if not await self.hold(required):

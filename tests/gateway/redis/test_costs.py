@@ -365,6 +365,7 @@ def test_a_cancelled_long_command_leaves_its_place_to_the_next(redis, other, loo
 )
 def test_a_write_of_too_many_keys_is_refused_at_the_first_one_above_the_limit(redis, rows, monkeypatch, words):
     monkeypatch.setattr(limits, "BRIEF_S", 1e9)  # a slow machine would begin the execution again
+    monkeypatch.setattr("zkv.gateway.redis.data.view.TRANSACTION_OPERATIONS_MAX", 1_000)
     written, set_ = count(), View.set
     monkeypatch.setattr(View, "set", lambda *arguments: (next(written), set_(*arguments)))
     assert "the maximum is 1000" in redis(*words)

@@ -49,11 +49,11 @@ class WatchedRows(MemoryRows):
         self.read.add(database)
         return await super().names(database, start, limit)
 
-    async def commit(self, required, writes, flushed=()):
+    async def commit(self, required, writes, flushed=(), in_parts=False):
         self.changed |= {database for database, _ in writes}
         for key in [one.key for database, one in writes if database == SYSTEM_DATABASE]:
             self.system_keys.add(next((known for known in (FLUSHED, STORED) if known in key), key))
-        return await super().commit(required, writes, flushed)
+        return await super().commit(required, writes, flushed, in_parts)
 
     async def flush(self, databases):
         self.changed |= {*databases}

@@ -6,7 +6,7 @@ are in one shard, and an atomic batch on them costs one log entry:
 
     ID [BUCKET] / c                        the indexes and the validator, equal in all buckets
     ID [BUCKET] / d ENCODED_ID             a document as BSON
-    ID [BUCKET] / e                        what the last changes of documents were, for change streams
+    ID [BUCKET] / e [NUMBER]               what the last changes of documents were, for change streams
     ID [BUCKET] / i INDEX VALUES ENCODED_ID    an entry of an index; the value is the length of VALUES
     ID [BUCKET] / n                        the number of documents
     ID [BUCKET] / o NAME PLACE             a piece of a large document

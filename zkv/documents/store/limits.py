@@ -12,8 +12,10 @@ SORT_BYTES_MAX = 100 * 1024 * 1024
 # The BSON that a pipeline reads at once from one collection: for a join, `$out` or `$merge`. Above it, error 146.
 PIPELINE_BYTES_MAX = 100 * 1024 * 1024
 ATTEMPTS_MAX = 1_000  # the attempts of an operation that other writes interfere with; then it fails with WriteConflict
-# The entries of one document in one index. One write must change fewer in all indexes together. Above it, error 67.
-INDEX_ENTRIES_MAX = limits.BATCH_OPERATIONS_MAX - 50
+# The entries of one document in one index. Above it, error 67.
+INDEX_ENTRIES_MAX = 100_000
+# The entries that the write of one document adds and removes in all indexes together. Above it, error 67.
+CHANGED_ENTRIES_MAX = limits.TRANSACTION_OPERATIONS_MAX - 1_000
 INDEXES_MAX = 200  # the indexes of a collection beside that of `_id`; above it, error 67
 INDEX_FIELDS_MAX = 64  # the fields of one index; above it, error 13103
 # The indexes of a sharded collection that one command creates. Above it, error 67.

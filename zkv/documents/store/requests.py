@@ -18,11 +18,12 @@ from zkv.core.client.request import (
 )
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
-from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.client.transactions.transaction import operation_bytes, require_transaction_size
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
 from zkv.core.shard.key_layout import Row, unpack_row
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
+from zkv.documents.meter import each
 from zkv.documents.store.keys import DELIMITER, SLASH, SPLITS, TABLE, group_of
 from zkv.errors import NoSuchTable, TooLarge, ZkvError
 
@@ -71,6 +72,24 @@ def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     return CommitRequest(tuple([(TABLE, operation) for operation in operations]), _outcome, size)
 
 
+def write_in_parts(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
+    """As `write`, up to the size of a transaction. Beyond the first part, the results have no versions."""
+    require_transaction_size(len(operations), 0)
+    size = sum(map(operation_bytes, each(operations)))
+    if len(operations) <= limits.PART_OPERATIONS_MAX and size <= limits.BATCH_BYTES_MAX:
+        return write(operations)
+    require_transaction_size(0, size)
+    return CommitRequest(tuple([(TABLE, operation) for operation in each(operations)]), _outcome, size)
+
+
+def read_many_rows(keys: Sequence[bytes], most: int) -> Steps[dict[bytes, Row | None]]:
+    """As `read_rows`, with one request for each `most` keys."""
+    rows: dict[bytes, Row | None] = {}
+    for start in range(0, len(keys), most):
+        rows |= yield read_rows(keys[start : start + most])
+    return rows
+
+
 def if_table(steps: Callable[[], Steps[T]], nothing: T) -> Steps[T]:
     """Do steps that read. Without the table `documents` there are no documents: the result is `nothing`."""
     try:
@@ -108,7 +127,7 @@ def _page(page: ScanPage, reply: ReplyInfo) -> ScanPage:
 
 def _outcome(results: Sequence[object], reply: ReplyInfo) -> Outcome:
     for place, result in enumerate(results):
-        if isinstance(result, Failed) and result.reason != ConditionError.NOT_APPLIED:
+        if type(result) is Failed and result.reason != ConditionError.NOT_APPLIED:
             is_lock = result.reason in (ConditionError.LOCKED, ConditionError.ABORTED)
             return Outcome(LOCKED if is_lock else place, results)
     return Outcome(None, results)

@@ -15,6 +15,7 @@ from zkv.gateway.http.call import Call
 from zkv.gateway.http.messages import Response, to_json
 from zkv.gateway.http.problems import members, status_of
 from zkv.gateway.http.transactions import TransactionBody, once_of, open_tables, run
+from zkv.limits import BATCH_OPERATIONS_MAX
 
 
 class BatchBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -32,7 +33,7 @@ async def batch(call: Call) -> Response:
     if b"idempotency-key" in call.request.headers:
         raise InvalidRequest("a batch takes no Idempotency-Key", advice="use /v1/transactions")
     operations = a.from_json(call.request.body, _batch_body).operations
-    client = open_tables(call, "batch", operations)
+    client = open_tables(call, "batch", BATCH_OPERATIONS_MAX, operations)
     requests = [_request(operation) for operation in operations]  # before the first is sent: one can be invalid
     outcomes = deque(await asyncio.gather(*map(client.ask, requests), return_exceptions=True))
     parts, budget = [b'{"results":['], call.budget()

@@ -32,7 +32,8 @@ def uses_of(request: Request[object]) -> Sequence[Use]:
         case KeyRequest():
             return [(Right.WRITE if request.kind == WRITE else Right.READ, request.table)]
         case CommitRequest():
-            return [(Right.READ if type(one) is CheckVersion else Right.WRITE, table) for table, one in request.items]
+            kinds = dict.fromkeys([(type(one), table) for table, one in request.items])
+            return [(Right.READ if kind is CheckVersion else Right.WRITE, table) for kind, table in kinds]
         case ChangesRequest():
             return [(Right.READ, request.feed.table)]
         case AdminRequest(command=None) | SnapshotRequest(tables=("",)):  # the shard map and the status

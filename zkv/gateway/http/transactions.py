@@ -15,13 +15,14 @@ import msgspec
 from zkv.client.aio import AsyncClient
 from zkv.client.async_transaction import AsyncTransaction, transact
 from zkv.core.access.rules import Right
+from zkv.core.client.transactions.transaction import parts_s
 from zkv.errors import InvalidRequest, NoSuchTable, TooLarge
 from zkv.gateway.http import limits, rows
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.conditions import TAG_HEADERS
 from zkv.gateway.http.messages import Request
 from zkv.gateway.http.problems import KeyReused
-from zkv.limits import BATCH_OPERATIONS_MAX
+from zkv.limits import BATCH_OPERATIONS_MAX, TRANSACTION_OPERATIONS_MAX
 
 REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key
 _OPERATION_BYTES: Final = 16 * 1024  # take as long to encode as an operation can: it applies earlier writes again
@@ -76,32 +77,32 @@ def once_of(request: Request) -> Once | None:
     return Once(key, digest.digest())
 
 
-def open_tables(call: Call, what: str, *lists: Sequence[rows.Operation | rows.Condition]) -> AsyncClient:
+def open_tables(call: Call, what: str, most: int, *lists: Sequence[rows.Operation | rows.Condition]) -> AsyncClient:
     """A client for these operations. Raises TooLarge, and AccessDeniedError if one of them lacks its right."""
-    if (count := max(map(len, lists))) > BATCH_OPERATIONS_MAX:
-        raise TooLarge(f"the {what} has {count} operations; the maximum is {BATCH_OPERATIONS_MAX}")
+    if (count := max(map(len, lists))) > most:
+        raise TooLarge(f"the {what} has {count} operations; the maximum is {most}")
     reads = (rows.Get, rows.Condition)
-    return call.open_all([(Right.READ if isinstance(one, reads) else Right.WRITE, one.table) for one in chain(*lists)])
+    kinds = dict.fromkeys([(type(one), one.table) for one in chain(*lists)])
+    return call.open_all([(Right.READ if issubclass(kind, reads) else Right.WRITE, table) for kind, table in kinds])
 
 
 async def run(call: Call, body: TransactionBody, once: Once | None) -> Result:
     """Execute the transaction; after a conflict with another write, again. Raises Conflict after the timeout."""
     parts = (body.conditions, body.then, body.otherwise)
-    client = open_tables(call, "transaction", *parts)
-    if once is not None and not any(call.may(Right.WRITE, one.table) for one in chain(*parts)):
+    client = open_tables(call, "transaction", TRANSACTION_OPERATIONS_MAX, *parts)
+    timeout_s = limits.TRANSACTION_S_MAX + parts_s(sum(map(len, parts)), len(call.request.body))
+    if once is not None and not any(call.may(Right.WRITE, table) for table in {one.table for one in chain(*parts)}):
         once = None  # the request changes nothing, and a reader must not fill the table of responses
     if once is not None:
         call.open_own(REQUESTS_TABLE)
     attempts = _Attempts(call, client, body, once)
     try:
-        return await transact(
-            client.ask, lambda txn: attempts.run(txn, limits.IDEMPOTENCY_KEY_S_MAX), limits.TRANSACTION_S_MAX
-        )
+        return await transact(client.ask, lambda txn: attempts.run(txn, limits.IDEMPOTENCY_KEY_S_MAX), timeout_s)
     except InvalidRequest as error:
         if once is None or isinstance(error, KeyReused) or error.effect != "none":
             raise
     # During an upgrade, the shard of the response may refuse more TTLs. Any other cause gives the same error again.
-    return await transact(client.ask, lambda txn: attempts.run(txn, None), limits.TRANSACTION_S_MAX)
+    return await transact(client.ask, lambda txn: attempts.run(txn, None), timeout_s)
 
 
 class _Attempts:
@@ -172,7 +173,16 @@ def _decoded(value: bytes | None) -> Stored | None:
 
 
 async def _read(txn: AsyncTransaction, named: Sequence[rows.Condition | rows.Operation]) -> list[bytes | None]:
-    """Read rows of any tables at the same time. Returns their values, in order."""
+    """Read rows of any tables, many at the same time. Returns their values, in order."""
+    values: list[bytes | None] = []
+    for start in range(0, len(named), BATCH_OPERATIONS_MAX):
+        if start:
+            await asyncio.sleep(0)  # rows that were read before need no request
+        values += await _read_together(txn, named[start : start + BATCH_OPERATIONS_MAX])
+    return values
+
+
+async def _read_together(txn: AsyncTransaction, named: Sequence[rows.Condition | rows.Operation]) -> list[bytes | None]:
     keys: dict[str, list[bytes]] = {}
     for one in named:
         keys.setdefault(one.table, []).append(one.name())

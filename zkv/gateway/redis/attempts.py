@@ -24,7 +24,8 @@ from zkv.gateway.redis.data.store import Placed, RowAddress, Rows, StoredRow, ve
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage, View
 from zkv.gateway.redis.replies import RedisError
-from zkv.gateway.redis.turns import briefly, in_slices
+from zkv.gateway.redis.turns import briefly, in_slices, slices_of
+from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
 T = TypeVar("T")
@@ -38,7 +39,8 @@ class Abandoned(Exception):
 class Attempts(Generic[T]):
     """`run` executes the commands on a view. `is_divisible`: they need not take effect together.
 
-    `long_executions` limits those that pause. `written`: the rows of the commit, after `result` has returned.
+    `is_shared`: they are of several clients. `long_executions` limits those that pause.
+    `written`: the rows of the commit, after `result` has returned.
     """
 
     def __init__(
@@ -50,6 +52,7 @@ class Attempts(Generic[T]):
         long_executions: asyncio.Semaphore,
         *,
         is_divisible: bool,
+        is_shared: bool = False,
     ) -> None:
         self._rows = rows
         self._recent = recent
@@ -58,6 +61,7 @@ class Attempts(Generic[T]):
         self._long_executions = long_executions
         self._is_long = False
         self._is_divisible = is_divisible
+        self._may_have_parts = not (is_divisible or is_shared)  # smaller commits need no locks
         self._began_s = machine.monotonic_s()
         self._conflicts = 0
         self._has_writes = False  # the last execution that has ended
@@ -82,7 +86,8 @@ class Attempts(Generic[T]):
                 result = await self._run_long(view) if self._is_long else briefly(self._run, view)
                 if type(result) is CoroutineType:
                     result = await result
-                writes = view.writes()
+                is_large = self._is_long or view.key_count > BATCH_OPERATIONS_MAX
+                writes = await in_slices(View.writes, view) if is_large else view.writes()
             except NotBrief:
                 self._is_long = True
                 continue
@@ -197,19 +202,24 @@ class Attempts(Generic[T]):
             return False
 
     async def _commit(self, view: View, writes: Sequence[Placed]) -> bool:
-        versions = await self._rows.commit(view.required, writes, view.flushed)
+        versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts)
         if versions is None:
             return False
         if view.left_pages:
             self._rows.sweep_at(view.left_pages)
         if view.flushed:
             self._recent.clear()
-        self.written = {
-            RowAddress(database, write.key): None if isinstance(write, Delete) else StoredRow(write.value, version)
-            for (database, write), version in zip(writes, versions, strict=True)
-            if isinstance(write, Delete | Put | PutWithTtl)
-        }
-        self._recent.written(self.written)
+        self.written = {}
+        for some in slices_of(len(writes)):
+            if some.start:
+                await asyncio.sleep(0)
+            written = {
+                RowAddress(database, one.key): None if isinstance(one, Delete) else StoredRow(one.value, version)
+                for (database, one), version in zip(writes[some], versions[some], strict=True)
+                if isinstance(one, Delete | Put | PutWithTtl)
+            }
+            self.written |= written
+            self._recent.written(written)
         return True
 
     def _count_conflict(self) -> None:

@@ -9,13 +9,13 @@ from zkv.budget import Charge, no_memory
 from zkv.client.aio import AsyncClient
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
-from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, ReplyInfo
+from zkv.core.client.request import LINEARIZABLE, READ, WRITE, CommitRequest, KeyRequest, ReplyInfo
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
-from zkv.core.client.transactions.transaction import commit_request
+from zkv.core.client.transactions.transaction import commit_request, operation_bytes, parts_s, require_transaction_size
 from zkv.core.client.transactions.waiting import wait_for_row
 from zkv.core.protocol.quotas import Quota, WhenFull
-from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
 from zkv.core.shard.key_layout import unpack_row
 from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
@@ -36,7 +36,8 @@ from zkv.gateway.redis.data.used_rows import NAME_BYTES, ROW_BYTES
 from zkv.gateway.redis.data.view import too_much_data
 from zkv.gateway.redis.table_drops import TableDrops
 from zkv.gateway.redis.tables import DATABASES, create_table, has_table, scan_pages, table_name
-from zkv.limits import SMALL_WORK_BYTES
+from zkv.gateway.redis.turns import slices_of
+from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, SMALL_WORK_BYTES
 from zkv.net import machine
 
 T = TypeVar("T")
@@ -264,12 +265,12 @@ class ClusterRows:
     # Writes ----------------------------------------------------------------------------------------------------------
 
     async def commit(
-        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = ()
+        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = (), in_parts: bool = False
     ) -> Sequence[int] | None:
         """See Rows.commit."""
         before = [*_checks(required), *await self._emptying(flushed)] if flushed else _checks(required)
         try:
-            return await self._commit(before, writes)
+            return await self._commit(before, writes, in_parts=in_parts)
         except Conflict:
             return None
         except NoSuchTable as error:
@@ -278,24 +279,31 @@ class ClusterRows:
         await self._create([*required, *writes])
         return None
 
-    async def _commit(self, before: Sequence[Placed], writes: Sequence[Placed]) -> Sequence[int]:
+    async def _commit(
+        self, before: Sequence[Placed], writes: Sequence[Placed], *, in_parts: bool = False
+    ) -> Sequence[int]:
         """Raises Conflict if one of the operations `before` fails."""
         if not before and len(writes) == 1:
             database, write = writes[0]
             if isinstance(write, Put):  # shares a batch with the writes of other clients
                 put = ops.put(write.key, write.value, table=table_name(database))
                 return [await self._client.ask(put, timeout_s=limits.REQUEST_S)]
-        reads = [(table_name(database), operation) for database, operation in before]
-        request = commit_request(reads, [(table_name(database), write) for database, write in writes])
+        count = len(before) + len(writes)
+        if count > BATCH_OPERATIONS_MAX:
+            request = await _large_request(before, writes) if in_parts else None
+        else:
+            request = commit_request(_named(before), _named(writes))
+        if request is None or (request.size > BATCH_BYTES_MAX and not in_parts):
+            raise TooLarge(f"one batch has at most {BATCH_OPERATIONS_MAX} operations and {BATCH_BYTES_MAX} bytes")
         convert, versions = request.convert, list[int]()
 
         def with_versions(results: Sequence[object], reply: ReplyInfo) -> object:
-            versions[:] = [one if isinstance(one, int) else 0 for one in results[len(reads) :]]
+            versions[:] = [one if isinstance(one, int) else 0 for one in results[len(before) :]]
             return convert(results, reply)
 
         request.convert = with_versions
         if request.items:
-            await self._client.ask(request, timeout_s=limits.REQUEST_S)
+            await self._client.ask(request, timeout_s=limits.REQUEST_S + parts_s(count, request.size))
         return versions
 
     async def _create(self, used: Iterable[tuple[int, object]]) -> None:
@@ -369,6 +377,23 @@ def _counted(name: tuple[bytes, str], charge: Charge) -> tuple[bytes, str]:
 def _require_few_rows(rows: int) -> None:
     if rows > limits.FLUSH_ROWS_MAX:
         raise TooLarge(f"a transaction or script flushes at most {limits.FLUSH_ROWS_MAX} rows")
+
+
+def _named(operations: Sequence[Placed]) -> list[tuple[str, AtomicOperation]]:
+    return [(table_name(database), operation) for database, operation in operations]
+
+
+async def _large_request(before: Sequence[Placed], writes: Sequence[Placed]) -> CommitRequest[None]:
+    """As `commit_request`, while other tasks go on."""
+    require_transaction_size(len(before) + len(writes), 0)
+    named: tuple[list[tuple[str, AtomicOperation]], ...] = ([], [])
+    size = 0
+    for operations, found in zip((before, writes), named, strict=True):
+        for some in slices_of(len(operations)):
+            await asyncio.sleep(0)
+            found += _named(operations[some])
+            size += sum([operation_bytes(operation) for _, operation in operations[some]])
+    return commit_request(named[0], named[1], size=size)
 
 
 def _checks(versions: Versions) -> list[Placed]:

@@ -144,7 +144,13 @@ class Executor:
         is_divisible = len(batches) == 1 and batches[0].is_divisible
         used = self._used_rows(batches)
         attempts = Attempts[list[_Outcome]](
-            self.rows, self.recent, used, run, self._long_executions, is_divisible=is_divisible
+            self.rows,
+            self.recent,
+            used,
+            run,
+            self._long_executions,
+            is_divisible=is_divisible,
+            is_shared=len(batches) > 1,
         )
         try:
             outcomes = await attempts.result()
@@ -277,7 +283,7 @@ class Executor:
 
 
 def _lock_order(keys: Collection[RowAddress]) -> list[RowAddress]:
-    """The keys to wait for. A commit cannot use more than BATCH_OPERATIONS_MAX."""
+    """The keys to wait for. With more than one batch can have, the versions alone order the commit."""
     return sorted(keys) if len(keys) <= BATCH_OPERATIONS_MAX else []
 
 

@@ -87,7 +87,7 @@ GATEWAY_TTL_S = 60.0  # of the row by which a gateway asks for messages
 GATEWAYS_KNOWN_S = 1.0  # how long the list of gateways is used; the same for all gateways of a cluster
 
 # The commands between MULTI and EXEC. A further one is refused, and so is EXEC.
-TRANSACTION_COMMANDS_MAX = 10_000
+TRANSACTION_COMMANDS_MAX = 100_000
 # The name of a connection, and the name and version of its client library. A longer one is refused.
 CLIENT_NAME_BYTES_MAX = 4_096
 # The keys that one command or transaction names. With more, it is refused.

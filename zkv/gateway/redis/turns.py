@@ -7,7 +7,7 @@ that does not suffice, again `in_slices`.
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from zkv.client.async_metering import run_metered
 from zkv.core.client.steps import Steps
@@ -17,6 +17,7 @@ from zkv.gateway.redis import limits as redis_limits
 from zkv.net import machine
 
 T = TypeVar("T")
+_SLICE_ROWS: Final = 2_000
 
 
 class Turn:
@@ -42,6 +43,11 @@ async def in_turns(items: Iterable[T]) -> AsyncIterator[T]:
         if turn.is_over():
             await turn.pause()
         yield item
+
+
+def slices_of(count: int) -> list[slice]:
+    """Divide the work on so many rows, so that other tasks can run between the slices."""
+    return [slice(start, start + _SLICE_ROWS) for start in range(0, count, _SLICE_ROWS)]
 
 
 class _BriefMeter(Meter):

@@ -148,14 +148,14 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
         # Two clocks may differ by LEASE_DRIFT_MS over LEASE_MS, 10 %.
         0.04 if "drift" in kinds else 0.0001,
         _draw_timing(rng, kinds),
-        (reduced if "squeeze" in kinds else {}) | draw_parts(rng, kinds) | uploads,
+        (reduced if "squeeze" in kinds else {}) | draw_parts(rng, kinds, (1, 2, 4)) | uploads,
         every_us,
     )
 
 
-def draw_parts(rng: Callable[[str], Random], kinds: tuple[str, ...]) -> dict[str, int]:
+def draw_parts(rng: Callable[[str], Random], kinds: tuple[str, ...], sizes: tuple[int, ...]) -> dict[str, int]:
     """The limits with which small transactions have several parts in a shard."""
-    return {"PART_OPERATIONS_MAX": rng("parts").choice([1, 2, 4])} if "parts" in kinds else {}
+    return {"PART_OPERATIONS_MAX": rng("parts").choice(sizes)} if "parts" in kinds else {}
 
 
 def _draw_timing(rng: Callable[[str], Random], kinds: tuple[str, ...]) -> Timing:

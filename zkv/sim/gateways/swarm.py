@@ -84,7 +84,7 @@ def with_gateways(
     sizes = rng("gateway limits")
     limits = {name: sizes.choice(values) for name, values in _ALWAYS.items()}
     limits |= {name: sizes.choice(values) for name, values in _SOMETIMES.items() if sizes.random() < 0.5}
-    limits |= draw_parts(rng, kinds)
+    limits |= draw_parts(rng, kinds, (4, 6))  # the description of a write and its document share a part
     return replace(
         swarm,
         kinds=kinds,

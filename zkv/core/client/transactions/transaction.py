@@ -28,10 +28,10 @@ from zkv.core.shard.atomic_batch import (
     PutLarge,
     PutWithTtl,
     appended_key,
-    pieces_bytes,
     value_bytes_in,
 )
 from zkv.core.shard.commands import OPERATION_BYTES, ConditionError, Delete, Failed, Increment, Operation, Put, PutIf
+from zkv.core.shard.transactions.records import parts_ms
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import ConditionFailed, Conflict, InvalidRequest, TooLarge, ZkvError
@@ -294,18 +294,23 @@ def commit_request(
     reads: Sequence[tuple[str, AtomicOperation]],
     writes: Sequence[tuple[str, AtomicOperation]],
     failures: Mapping[int, Callable[[], ZkvError]] | None = None,
+    *,
+    size: int | None = None,
 ) -> CommitRequest[None]:
     """The request for a transaction. A failed check of `reads` is a Conflict, one of `writes` a ConditionFailed.
 
-    `failures`: other errors for some of `writes`, by their place.
+    `failures`: other errors for some of `writes`, by their place. `size`: that of all operations, if it is known.
     """
     items = (*reads, *writes)
-    size = transaction_bytes([operation for _, operation in items])
+    if size is None:
+        require_transaction_size(len(items), 0)
+        size = sum([operation_bytes(operation) for _, operation in items])
+    require_transaction_size(len(items), size)
 
     def convert(results: Sequence[object], reply: ReplyInfo) -> ZkvError | None:
         if Failed not in map(type, results):
             return None
-        failed = [(place, one) for place, one in enumerate(results) if isinstance(one, Failed)]
+        failed = [(place, one) for place, one in enumerate(results) if type(one) is Failed]
         causes = [(place, one) for place, one in failed if one.reason != ConditionError.NOT_APPLIED]
         if not causes:
             return None
@@ -319,13 +324,9 @@ def commit_request(
     return CommitRequest(items, convert, size)
 
 
-def transaction_bytes(operations: Sequence[AtomicOperation]) -> int:
-    """The size of a transaction with these operations. Raises TooLarge."""
-    require_transaction_size(len(operations), 0)
-    size = sum(map(operation_bytes, operations))
-    if size > limits.TRANSACTION_BYTES_MAX:  # values in pieces do not count
-        require_transaction_size(0, size - sum(map(pieces_bytes, operations)))
-    return size
+def parts_s(count: int, size: int) -> float:
+    """The time that a transaction with so many operations and bytes may take, beside that of a small one."""
+    return parts_ms(count // limits.PART_OPERATIONS_MAX + size // limits.PART_BYTES_MAX) / 1_000
 
 
 def require_transaction_size(count: int, size: int) -> None:

@@ -16,7 +16,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import check, incomplete, index_rows, name_rows
 from zkv.documents.store.collection import Collection, Index
-from zkv.documents.store.indexes.entries import entries_of
+from zkv.documents.store.indexes.entries import entries_of, sorted_entries
 from zkv.documents.store.keys import BUILD, COUNT, DOCUMENT, INDEX_NUMBER_BYTES, index_number_bytes
 from zkv.documents.store.leases import Lease
 from zkv.documents.store.reading.large_documents import complete_some, read_documents
@@ -124,7 +124,8 @@ class Backfill:
         after = page[len(parts) - 1].encoded_id + b"\0"
         progress = PutIf(self._key, index_number_bytes(self._index.number) + after, self._version)
         batch = [check(self.collection, self._bucket), progress, *[one for part in parts for one in part]]
-        outcome: requests.Outcome = yield requests.write(batch)
+        is_large = len(parts[0]) > limits.WRITE_OPERATIONS  # the progress is in the part that commits
+        outcome: requests.Outcome = yield (requests.write_in_parts if is_large else requests.write)(batch)
         if outcome.failed is None:
             self._version, self._after = cast(int, outcome.results[1]), after
             self._rows = min(2 * self._rows, limits.BUILD_PAGE_ROWS)
@@ -161,7 +162,8 @@ class Backfill:
             if is_multikey and not self._index.is_multikey:
                 yield from self._mark_multikey()
             some = [
-                put_entry(self.collection, self._bucket, self._index, one, stored.encoded_id) for one in sorted(values)
+                put_entry(self.collection, self._bucket, self._index, one, stored.encoded_id)
+                for one in sorted_entries(values)
             ]
             count += len(some) + 1
             size += sum(map(operation_bytes, some)) + len(stored.encoded_id) + _CHECK_BYTES
@@ -178,11 +180,8 @@ class Backfill:
 
     def _owners(self, keys: Sequence[bytes]) -> Steps[dict[bytes, bytes]]:
         """The encoded `_id`s in those entries of a unique index that exist."""
-        owners: dict[bytes, bytes] = {}
-        for start in range(0, len(keys) if self._index.is_unique else 0, limits.READ_ROWS):
-            rows = yield requests.read_rows(keys[start : start + limits.READ_ROWS])
-            owners |= {key: row.value for key, row in rows.items() if row is not None}
-        return owners
+        rows = yield from requests.read_many_rows(keys if self._index.is_unique else (), limits.READ_ROWS)
+        return {key: row.value for key, row in rows.items() if row is not None}
 
     def _refuse(self, stored: Stored, error: DocumentError) -> Steps[None]:
         """Raise CannotBuild if the document still had its value when the entry of the other one was read."""

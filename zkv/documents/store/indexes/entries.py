@@ -1,6 +1,6 @@
 """The entries of a document in an index."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from hashlib import blake2b
 from itertools import chain
@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import fold
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.meter import tick
+from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import Filter, compile_filter
 from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document, decode, encode
@@ -49,11 +49,18 @@ def entries_of(index: Index, document: Document) -> Entries:
         raise DocumentError(f"{what}; the maximum is {limits.INDEX_ENTRIES_MAX}", Code.CannotCreateIndex)
     encoded = [
         [encode_key(value, descending=descending) for value, (_, descending) in zip(values, index.fields, strict=True)]
-        for values in found
+        for values in each(found)
     ]
     joined = [b"".join(values) for values in encoded]
-    is_long = any(len(one) > VALUES_BYTES_MAX for one in joined) or not all(map(is_exact, chain(*encoded)))
+    is_long = any(len(one) > VALUES_BYTES_MAX for one in joined) or not all(
+        map(is_exact, chain.from_iterable(each(encoded)))
+    )
     return Entries(frozenset(map(shortened, joined)), len(found) > 1 or is_long)
+
+
+def sorted_entries(values: frozenset[bytes]) -> Iterable[bytes]:
+    """The values in order, for one loop. Other operations can run between many of them."""
+    return each(ordered(values)) if len(values) > limits.READ_ROWS else sorted(values)
 
 
 def has_same_entries(index: Index, before: Document, after: Document) -> bool:

@@ -15,7 +15,6 @@ from zkv.documents.store.sessions import OutdatedNumber, RetryId
 
 COMMITTED: Final = b"committed"
 ABORTED: Final = b"aborted"
-_OWNER_OPERATIONS: Final = 2
 
 
 class StoredOutcome(NamedTuple):
@@ -47,11 +46,6 @@ class StoredOutcome(NamedTuple):
 
     def _value(self, outcome: bytes) -> bytes:
         return b"%d %b" % (self.retry.number, outcome)
-
-
-def outcome_operations(retry: RetryId | None) -> int:
-    """How many operations a commit needs at most for its outcome."""
-    return 0 if retry is None else 1 + _OWNER_OPERATIONS * bool(retry.owner)
 
 
 def read_outcome(retry: RetryId) -> Steps[StoredOutcome]:

@@ -1,11 +1,14 @@
 """The rows that a transaction has read, with its own writes over them."""
 
+from bisect import bisect_left, insort
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
+from zkv.core.client.transactions.transaction import require_transaction_size
 from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import (
+    OPERATION_BYTES,
     ConditionError,
     Delete,
     Deleted,
@@ -17,18 +20,32 @@ from zkv.core.shard.commands import (
     Result,
 )
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
+from zkv.documents.meter import each, ordered
 from zkv.documents.store.change_streams.records import only_of, shortened
-from zkv.documents.store.keys import DESCRIPTION, DOCUMENT, group_of, kind_of
+from zkv.documents.store.keys import DESCRIPTION, DOCUMENT, INDEXES, group_of, kind_of
 from zkv.documents.store.stored_documents import encoded_id
 from zkv.documents.store.writing.changes import DESCRIPTION_BYTES_MAX
-from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX
+from zkv.errors import TooLarge
 
 _OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
 ROW_OVERHEAD_BYTES: Final = 400  # of the Python objects for a row or a range that a transaction keeps
+_DESCRIPTION_OVERHEAD_BYTES: Final = 48
+_FURTHER_ROWS_MS: Final = 1_000
+_INSERTED_KEYS_MAX: Final = 100  # more new keys are sorted first
 _NOT_APPLIED: Final = Failed(ConditionError.NOT_APPLIED, 0)
 
 Rows = dict[bytes, Row | None]
+
+
+class _Step:
+    """The writes of one atomic batch, until all of its conditions hold."""
+
+    def __init__(self) -> None:
+        self.rows: Rows = {}
+        self.ttls: dict[bytes, int] = {}
+        self.increments: list[tuple[bytes, int]] = []
+        self.descriptions: list[tuple[bytes, bytes]] = []
 
 
 class Overlay:
@@ -39,13 +56,16 @@ class Overlay:
         self._written: Rows = {}
         self._increments: dict[bytes, int] = {}
         self._ttls: dict[bytes, int] = {}  # of the written rows that expire
+        self._descriptions: dict[bytes, list[bytes]] = {}  # by the key of their row, in order
+        self._sorted: list[bytes] = []  # these two have the keys of `_written`
+        self._unsorted: list[bytes] = []
         self._version = _OWN_VERSIONS
-        self._read_bytes = self._written_bytes = 0
+        self._read_bytes = self._written_bytes = self._described_bytes = 0
 
     @property
     def size(self) -> int:
         """The bytes of memory that the rows need."""
-        return self._read_bytes + self._written_bytes
+        return self._read_bytes + self._written_bytes + self._described_bytes
 
     @property
     def has_writes(self) -> bool:
@@ -78,91 +98,136 @@ class Overlay:
         """A page of a scan with the transaction's writes."""
         low, high = covered.start, covered.end
         rows: dict[bytes, ScanRow] = {row[0]: row for row in page.rows}
-        for key, row in self._written.items():
-            if low <= key < high and row is not None:
+        for key in each(self._written_keys(low, high)):
+            if (row := self._written[key]) is not None:
                 rows[key] = (key, row.version, row.value)
-            elif low <= key < high:
+            else:
                 rows.pop(key, None)
         merged = [rows[key] for key in sorted(rows, reverse=reverse)]
         return page._replace(rows=tuple(merged))
 
     def write(self, operations: Sequence[AtomicOperation]) -> list[Result]:
-        """Apply operations to what the transaction sees: all or none. All rows with a condition are known."""
-        before = dict(self._written), dict(self._increments)
+        """Apply operations to what the transaction sees: all or none. All rows with a condition are known.
+
+        Writes that no commit can have are refused before they fill the memory.
+        """
+        step = _Step()
         results: list[Result] = []
-        for place, operation in enumerate(operations):
-            result = self._apply(operation)
+        for place, operation in enumerate(each(operations)):
+            result = self._apply(operation, step)
             if isinstance(result, Failed):
-                self._written, self._increments = before
                 return [result if other == place else _NOT_APPLIED for other in range(len(operations))]
             results.append(result)
-        if self._is_too_large():
-            self._written, self._increments = before
-            what = f"a transaction writes at most {BATCH_OPERATIONS_MAX} rows and {BATCH_BYTES_MAX} bytes"
-            raise DocumentError(what, Code.OperationNotSupportedInTransaction)
-        self._written_bytes = _size(self._written)
+        replaced = {key: self._written[key] for key in step.rows if key in self._written}
+        count = len(self._written) + len(step.rows) - len(replaced)
+        size = self._written_bytes + _size(step.rows) - _size(replaced)
+        require_size(count, size - (ROW_OVERHEAD_BYTES - OPERATION_BYTES) * count)
+        self._unsorted += [key for key in step.rows if key not in replaced]
+        self._written |= step.rows
+        self._written_bytes = size
+        self._ttls |= step.ttls
+        for key, by in step.increments:
+            self._increments[key] = self._increments.get(key, 0) + by
+        for key, value in step.descriptions:
+            self._descriptions.setdefault(key, []).append(value)
+            self._described_bytes += len(value) + _DESCRIPTION_OVERHEAD_BYTES
         return results
 
-    def _is_too_large(self) -> bool:
-        """Whether no commit can have the writes. They are refused before they fill the memory."""
-        size = sum([len(row.value) for row in self._written.values() if row is not None])
-        return len(self._written) > BATCH_OPERATIONS_MAX or size > BATCH_BYTES_MAX
-
     def commit_operations(self, ranges: Iterable[CheckRange]) -> list[AtomicOperation]:
-        """The conditions on all that was read, then the writes. Without writes, the check of the reads was enough."""
+        """The conditions on all that was read, and the writes. Without writes, the check of the reads was enough.
+
+        A shard applies the parts of a large transaction in this order. Change streams need the descriptions before
+        their documents. The rows of the indexes come last, so that their locks delay a rename until all are applied.
+        """
         if not self._written:
             return []
         checks: list[AtomicOperation] = list(ranges)
-        writes: list[AtomicOperation] = [Increment(key, by) for key, by in self._increments.items() if by]
-        for key, read in self._read.items():
+        operations: list[AtomicOperation] = []
+        for key, described in self._descriptions.items():
+            operations += self._description_rows(key, described)
+        operations += [Increment(key, by) for key, by in self._increments.items() if by]
+        last: list[AtomicOperation] = []
+        for key, read in each(self._read.items()):
             version = read.version if read is not None else 0
             written = self._written.get(key)
+            found = last if kind_of(key) == INDEXES else operations
             if key not in self._written or (written is None and read is None):
-                checks.append(CheckVersion(key, version))
+                (last if found is last else checks).append(CheckVersion(key, version))
             elif written is not None and key in self._ttls:
-                writes.append(PutWithTtl(key, written.value, self._ttls[key], version))
+                found.append(PutWithTtl(key, written.value, self._ttls[key], version))
             else:
-                writes.append(Delete(key, version) if written is None else PutIf(key, written.value, version))
-        for key, written in self._written.items():
-            if key not in self._read and written is not None and kind_of(key) == DESCRIPTION:
-                writes.insert(0, Put(key, self._description(key, written.value)))
-            elif key not in self._read:
-                writes.append(Delete(key) if written is None else Put(key, written.value))
-        return [*checks, *writes]
+                found.append(Delete(key, version) if written is None else PutIf(key, written.value, version))
+        for key, written in each(self._written.items()):
+            if key not in self._read:
+                operations.append(Delete(key) if written is None else Put(key, written.value))
+        return checks + operations + last
 
-    def _description(self, key: bytes, value: bytes) -> bytes:
-        """What change streams get. A document that is new with the transaction has no history."""
+    def _description_rows(self, key: bytes, described: Sequence[bytes]) -> list[AtomicOperation]:
+        """What change streams get. A document that is new with the transaction has no history.
+
+        What one row cannot hold continues in further ones. Only the changefeed needs those, so they expire.
+        """
         prefix = group_of(key) + b"/" + DOCUMENT
-        found = only_of(value, lambda identity: self._read.get(prefix + encoded_id(identity)) is not None)
-        return found if len(found) <= DESCRIPTION_BYTES_MAX else shortened(found)
 
-    def _apply(self, operation: AtomicOperation) -> Result:
+        def existed(identity: object) -> bool:
+            return self._read.get(prefix + encoded_id(identity)) is not None
+
+        values = [only_of(value, existed) for value in each(described)]
+        if sum(map(len, values)) > DESCRIPTION_BYTES_MAX:
+            values = [shortened(value) for value in each(values)]
+        rows = [bytearray()]
+        for value in values:
+            if rows[-1] and len(rows[-1]) + len(value) > DESCRIPTION_BYTES_MAX:
+                rows.append(bytearray())
+            rows[-1] += value
+        further = [PutWithTtl(b"%b%d" % (key, n), bytes(row), _FURTHER_ROWS_MS) for n, row in enumerate(rows[1:])]
+        return [Put(key, bytes(rows[0])), *further]
+
+    def _written_keys(self, low: bytes, high: bytes) -> list[bytes]:
+        """The keys of [low, high) that the transaction has written."""
+        if len(self._unsorted) > _INSERTED_KEYS_MAX:
+            self._sorted = sorted(self._sorted + ordered(self._unsorted))  # one merge of two runs
+        else:
+            for key in self._unsorted:
+                insort(self._sorted, key)
+        self._unsorted = []
+        return self._sorted[bisect_left(self._sorted, low) : bisect_left(self._sorted, high)]
+
+    def _apply(self, operation: AtomicOperation, step: _Step) -> Result:
         if isinstance(operation, Increment):
-            self._increments[operation.key] = self._increments.get(operation.key, 0) + operation.by
+            step.increments.append((operation.key, operation.by))
             return Incremented(0, _OWN_VERSIONS)
         if not isinstance(operation, Put | PutIf | PutWithTtl | Delete | CheckVersion):
             what = "the operation is not supported in a transaction"
             raise DocumentError(what, Code.OperationNotSupportedInTransaction)
         key = operation.key
         if isinstance(operation, PutWithTtl):
-            self._ttls[key] = operation.ttl_ms
+            step.ttls[key] = operation.ttl_ms
         expected = ANY_VERSION if isinstance(operation, Put) else operation.version
         if expected != ANY_VERSION:
-            row = self.row(key)
+            row = step.rows[key] if key in step.rows else self.row(key)
             version = row.version if row is not None else 0
             if version != expected:
                 return Failed(ConditionError.VERSION, version)
         if isinstance(operation, CheckVersion):
             return expected
         self._version += 1
-        if isinstance(operation, Put) and kind_of(key) == DESCRIPTION:
-            earlier = self._written.get(key)
-            operation = Put(key, (earlier.value if earlier is not None else b"") + operation.value)
         if isinstance(operation, Delete):
-            self._written[key] = None
+            step.rows[key] = None
             return Deleted(True, self._version)
-        self._written[key] = Row(self._version, operation.value)
+        if isinstance(operation, Put) and kind_of(key) == DESCRIPTION:
+            step.descriptions.append((key, operation.value))
+        else:
+            step.rows[key] = Row(self._version, operation.value)
         return self._version
+
+
+def require_size(count: int, size: int) -> None:
+    """Raise TransactionTooLarge if no commit can have so many operations or bytes."""
+    try:
+        require_transaction_size(count, size)
+    except TooLarge as error:
+        raise DocumentTooLarge(error.what, Code.TransactionTooLarge) from None
 
 
 def _size(rows: Rows) -> int:

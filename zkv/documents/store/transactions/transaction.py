@@ -8,24 +8,25 @@ checked too. So a transaction never sees a part of another one.
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
-from zkv import limits
 from zkv.core.client.request import READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.steps import Together
-from zkv.core.client.transactions.transaction import commit_request
+from zkv.core.client.transactions.transaction import commit_request, operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Failed, Increment, Put
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import requests
+from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
+from zkv.documents.meter import each
+from zkv.documents.store import limits, requests
 from zkv.documents.store.keys import TABLE
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId, Sessions
 from zkv.documents.store.state import attempts
-from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, outcome_operations, read_outcome
-from zkv.documents.store.transactions.overlay import Overlay, range_check
+from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, read_outcome
+from zkv.documents.store.transactions.overlay import Overlay, range_check, require_size
 from zkv.documents.store.transactions.reads import Reads
 from zkv.errors import Conflict, NoSuchTable, Unavailable, ZkvError
+from zkv.limits import BATCH_OPERATIONS_MAX
 
 if TYPE_CHECKING:
     from zkv.documents.store.document_store import DocumentStore
@@ -45,6 +46,7 @@ class DocumentTransaction:
         self.store = store
         self.reserve: Callable[[int], object] = int
         self._has_conflict = False  # then all further operations raise WriteConflict
+        self._too_large = ""  # an operation has stopped halfway for this reason, so the commit is refused
         self._sessions = sessions
         self._overlay = Overlay()
         self._reads = Reads()
@@ -54,6 +56,8 @@ class DocumentTransaction:
         try:
             result = yield from self._run(steps)
         except Exception as error:
+            if isinstance(error, DocumentError) and error.code == Code.TransactionTooLarge and error.effect != "none":
+                self._too_large, error.effect = error.what, "none"
             if not isinstance(error, ZkvError) or isinstance(error, DocumentError):  # it can come from what was read
                 yield from self._check()
             raise
@@ -79,10 +83,9 @@ class DocumentTransaction:
         """
         if self._has_conflict:
             raise _write_conflict()
+        if self._too_large:
+            raise DocumentTooLarge(self._too_large, Code.TransactionTooLarge)
         operations = self._overlay.commit_operations(self._reads.ranges)
-        if len(operations) + outcome_operations(retry) > limits.BATCH_OPERATIONS_MAX:
-            what = f"the transaction has {len(operations)} rows; the maximum is {limits.BATCH_OPERATIONS_MAX}"
-            raise DocumentError(what, Code.OperationNotSupportedInTransaction)
         try:
             if retry is not None:
                 yield from self._commit_once(operations, retry)
@@ -173,13 +176,13 @@ class DocumentTransaction:
 
     def _write(self, operations: Sequence[Any], convert: Callable[[Any, ReplyInfo], T]) -> Steps[T]:
         """Write to the overlay. A write that succeeds shows nothing of the rows, so only the commit checks them."""
-        keys = [one.key for one in operations if not isinstance(one, Increment | Put)]
+        keys = [one.key for one in each(operations) if not isinstance(one, Increment | Put)]
         unknown = self._overlay.unknown(keys)
         if unknown:
-            self._overlay.add_rows((yield requests.read_rows(unknown)))
+            self._overlay.add_rows((yield from requests.read_many_rows(unknown, limits.READ_ROWS)))
         results = self._overlay.write(operations)
-        if isinstance(results[0], Failed):
-            yield from self._read(keys)
+        for start in range(0, len(keys) if isinstance(results[0], Failed) else 0, BATCH_OPERATIONS_MAX):
+            yield from self._read(keys[start : start + BATCH_OPERATIONS_MAX])
         return convert(results, _REPLY)
 
 
@@ -207,4 +210,6 @@ def _write_conflict() -> DocumentError:
 
 
 def _commit_request(operations: Sequence[AtomicOperation]) -> Request[None]:
-    return commit_request([(TABLE, operation) for operation in operations], ())
+    size = sum(map(operation_bytes, each(operations)))
+    require_size(len(operations), size)
+    return commit_request([(TABLE, operation) for operation in each(operations)], (), size=size)

@@ -11,7 +11,7 @@ from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.change_streams.records import DocumentChange, describe, describe_inserts
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
-from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value
+from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value, sorted_entries
 from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.large_values import piece_keys
 from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
@@ -72,11 +72,11 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Cha
         after = entries_of(index, new.document) if new is not None else NO_ENTRIES
         if after.is_multikey and not index.is_multikey:
             raise NewMultikey(index)
-        removed, added = sorted(before - after.values), sorted(after.values - before)
+        removed, added = sorted_entries(before - after.values), sorted_entries(after.values - before)
         entries += [Delete(entry_key(collection, bucket, index, one, encoded)) for one in removed]
         entries += [put_entry(collection, bucket, index, one, encoded) for one in added]
-    if len(entries) >= limits.INDEX_ENTRIES_MAX:
-        what = f"the write changes {len(entries)} index entries; the maximum is {limits.INDEX_ENTRIES_MAX}"
+    if len(entries) > limits.CHANGED_ENTRIES_MAX:
+        what = f"the write changes {len(entries)} index entries; the maximum is {limits.CHANGED_ENTRIES_MAX}"
         raise DocumentError(what, Code.CannotCreateIndex)
     return Change(bucket, encoded, document_key(collection, bucket, encoded), old, new, is_replacement, entries)
 

@@ -108,13 +108,13 @@ def commit_changes(
         return
     buckets = sorted({change.bucket for change in changes}) or [collection.prefixes.index(_prefix(recorded[0].key))]
     shared = shared_entries(collection, changes)
-    owners: dict[bytes, Row | None] = {}
-    for start in range(0, len(shared), limits.READ_ROWS):
-        owners |= yield requests.read_rows(shared[start : start + limits.READ_ROWS])
+    owners = yield from requests.read_many_rows(shared, limits.READ_ROWS)
     try:
         operations = [*conditions, *operations_of(collection, changes, owners)]
-        failed = yield from commit(state, collection, buckets, operations, recorded)
+        failed = yield from commit(state, collection, buckets, operations, recorded, in_parts=len(changes) == 1)
     except TooLarge as error:
+        if isinstance(error, DocumentError) and error.code == Code.TransactionTooLarge:
+            raise  # smaller batches do not help
         raise Refused(DocumentTooLarge(error.what, Code.BSONObjectTooLarge)) from error
     if failed is None:
         return
@@ -163,8 +163,13 @@ def commit(
     buckets: Sequence[int],
     operations: Sequence[AtomicOperation],
     recorded: Sequence[Recorded] = (),
+    *,
+    in_parts: bool = False,
 ) -> Steps[bytes | None]:
-    """Write to these buckets. The result: None, or a key that had to be new and is not, or AGAIN."""
+    """Write to these buckets. The result: None, or a key that had to be new and is not, or AGAIN.
+
+    `in_parts`: it may exceed one log entry. Several changes may not: smaller commits need no locks.
+    """
     conditions = [check(collection, bucket) for bucket in buckets]
     rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
     puts = [row.put(one.key) for one, row in zip(recorded, rows, strict=True)]
@@ -177,7 +182,7 @@ def commit(
         if not all(one.write.is_newest for one in recorded):
             yield from discard_pieces(state, marks)
             return AGAIN
-        outcome: requests.Outcome = yield requests.write(batch)
+        outcome: requests.Outcome = yield (requests.write_in_parts if in_parts else requests.write)(batch)
     except NoSuchTable:  # it was dropped with all documents: begin again in a new one
         state.catalogue.forget(collection.namespace)
         return AGAIN

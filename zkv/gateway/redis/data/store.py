@@ -58,11 +58,12 @@ class Rows(Protocol):
         """
 
     async def commit(
-        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = ()
+        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = (), in_parts: bool = False
     ) -> Sequence[int] | None:
         """If the rows have the required versions, delete all keys of the `flushed` databases and then write.
 
         Returns the versions of the writes; 0: unknown. None: there was a conflict, and nothing was written.
+        Raises TooLarge above the limits of one batch; with `in_parts`, above those of a transaction.
         """
 
     async def delete(self, versions: Versions) -> None:

@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
+from zkv.documents.meter import each
 from zkv.errors import Overloaded
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
@@ -18,12 +19,17 @@ from zkv.gateway.redis.data.collections import Collection, Value
 from zkv.gateway.redis.data.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.replies import ELEMENT_BYTES, RedisError, Reply, above_limit, reply_bytes
-from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, SMALL_WORK_BYTES, TTL_MS_MAX
+from zkv.limits import (
+    BATCH_OPERATIONS_MAX,
+    SMALL_WORK_BYTES,
+    TRANSACTION_BYTES_MAX,
+    TRANSACTION_OPERATIONS_MAX,
+    TTL_MS_MAX,
+)
 
 _ENTRY_BYTES: Final = 512  # the memory of a key in a view, besides its value
-_BATCHES: Final = 9  # the size of a page is an estimate, and up to so many times its bytes
 _ITEM_BYTES: Final = 48  # and that of an item of a page
-_COPIED_BYTES_MAX: Final = 2 * BATCH_BYTES_MAX  # of strings into the writes; no commit would take more
+_COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX  # of strings into the writes; no commit would take more
 
 
 class Missing(Exception):
@@ -184,8 +190,8 @@ class View:
         """Raises RedisError, as `_count` does, when it is certain that the commit would be too large."""
         self._written_keys += not entry.is_written
         entry.is_written = True
-        if self._written_keys > BATCH_OPERATIONS_MAX:
-            what = f"the transaction changes too many keys; the maximum is {BATCH_OPERATIONS_MAX}"
+        if self._written_keys > TRANSACTION_OPERATIONS_MAX:
+            what = f"the transaction changes too many keys; the maximum is {TRANSACTION_OPERATIONS_MAX}"
             self._refusal = f"ERR zkv: {what}"
             raise RedisError(self._refusal)
 
@@ -228,14 +234,14 @@ class View:
         writes: list[Placed] = []
         old_pages: list[tuple[PagesOfKey, bytes]] = []
         copied = 0
-        for (database, key), entry in self._entries.items():
+        for (database, key), entry in each(self._entries.items()):
             value, stored = entry.value, entry.stored
             if not entry.is_written and not (isinstance(value, Collection) and value.is_changed):
                 continue
             if self._users:
                 self._require_write(database, key)
             if type(value) is bytes and (copied := copied + len(value)) > _COPIED_BYTES_MAX:
-                raise above_limit("the change", BATCH_BYTES_MAX)
+                raise above_limit("the change", TRANSACTION_BYTES_MAX)
             self.expired.pop(entry.address, None)
             writes += [(database, operation) for operation in self._write(key, entry)]
             if stored is not None and (value is not stored or stored.is_empty):
@@ -312,10 +318,8 @@ class View:
             return [Delete(entry.address.key)]
         if isinstance(value, bytes):
             return [self._put(entry, r.encode_string(value, entry.expires_ms))]
-        changed = sum([page.size for one in value.lists for page in one.pages if page.is_changed])
-        if changed > _BATCHES * BATCH_BYTES_MAX:  # before the pages are encoded: they can repeat one large value
-            raise above_limit("the change", BATCH_BYTES_MAX)
-        self._count(changed)
+        # before the pages are encoded: they can repeat one large value
+        self._count(sum([page.size for one in value.lists for page in one.pages if page.is_changed]))
         generation = entry.generation
         if value is not entry.stored or not generation:
             generation = blake2b(entry.address.key, key=self._generation, digest_size=8).digest()
@@ -324,7 +328,7 @@ class View:
         operations: list[AtomicOperation] = []
         for part, one in enumerate(value.lists):
             is_inline = r.is_inline(one)
-            for page in [page for page in one.pages if is_inline or page.is_changed or not page.is_stored]:
+            for page in each([page for page in one.pages if is_inline or page.is_changed or not page.is_stored]):
                 page_key = r.page_key(key, generation, part, page.number)
                 if is_inline and page.is_stored:
                     one.items(page)

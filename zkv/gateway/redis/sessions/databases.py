@@ -70,7 +70,8 @@ class Databases:
             if not absent or not await self._relay.all_know_markers() or not self._rights.may_use(database):
                 break
             marker = r.encode_marker(now_ms + int(limits.WATCH_S * 1_000))
-            written = await executor.rows.commit(absent, [(one.database, Put(one.key, marker)) for one in absent])
+            markers = [(one.database, Put(one.key, marker)) for one in absent]
+            written = await executor.rows.commit(absent, markers, in_parts=True)
             marked = {one: version for one, version in zip(absent, written or (), strict=False) if version}
             executor.recent.written({one: StoredRow(marker, version) for one, version in marked.items()})
             versions |= marked

@@ -56,6 +56,7 @@ nav:
       - operate/upgrade.md
       - operate/recover.md
       - operate/performance.md
+      - operate/capacity.md
   - Reference:
       - reference/python.md
       - reference/cli.md

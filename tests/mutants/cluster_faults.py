@@ -12,6 +12,7 @@ _REPLACE_OPERATOR = "zkv/core/coordinator/operators/replace.py"
 _TEST_DROPS = "tests/core/coordinator/test_drops.py"
 _FIRST_VERSIONS = "zkv/core/coordinator/admin/first_versions.py"
 _DROP = "zkv/core/coordinator/operators/drop.py"
+_INDEXED_MAP = "zkv/core/coordinator/state/indexed_map.py"
 _MULTIRAFT = "zkv/core/multiraft/multiraft.py"
 _STATE_MACHINE = "zkv/core/shard/state_machine.py"
 
@@ -36,6 +37,15 @@ FAULTS = (
                 "if False:",
             ),
         ),
+    ),
+    Mutant(
+        "removed member stays in the coordinator's index",
+        "57",
+        "the removed replica is never told to delete itself",
+        (Edit(_INDEXED_MAP, "            self.members.pop(member.replica, None)\n", "            del member\n"),),
+        seeds=0,
+        tests=("tests/sim/test_capacity.py",),
+        why="the simulation of capacity finds it with one move",
     ),
     Mutant(
         "replica moved to a node with an older protocol",
@@ -379,8 +389,8 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/coordinator/schedulers/merges.py",
-                "if now_ms - since_ms >= state.thresholds.cold_ms:",
-                "if now_ms >= since_ms:",
+                "if now_ms - since_ms >= cold_ms]",
+                "if now_ms >= since_ms]",
             ),
         ),
         seeds=0,

@@ -1,4 +1,4 @@
-"""`zkv sim-placement`: simulate a day of balancing and print the moves."""
+"""`zkv sim-placement`: measure the turns of the coordinator in a large cluster, and simulate a day of balancing."""
 
 import time
 from pathlib import Path
@@ -10,9 +10,13 @@ from msgspec import structs
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_rows
 from zkv.sim.balance import BalanceScenario, BalanceSimulation, HourStats, Outcome, hours, outcome
+from zkv.sim.capacity.events import TURN_MS_TARGET, CapacitySimulation, EventCost
+from zkv.sim.environment.world import InvariantViolation
 
 _DAY = BalanceScenario()
 _GIB = 1024**3
+_DAY_SHARDS_MAX = 20_000  # with more shards, the default day would take a quarter of an hour and more
+_HOURS = f"Default: {_DAY.still:g}, or 0 above {_DAY_SHARDS_MAX:,} shards."
 
 
 def sim_placement(
@@ -23,30 +27,35 @@ def sim_placement(
         float, typer.Option(metavar="S", min=0, max=2, callback=o.finite, help="Zipf exponent of the load.")
     ] = _DAY.skew,
     still: Annotated[
-        float,
-        typer.Option(metavar="HOURS", min=0, callback=o.finite, help="Duration of the constant load at the start."),
-    ] = _DAY.still,
+        float | None,
+        typer.Option(metavar="HOURS", min=0, callback=o.finite, help=f"Constant load at the start. {_HOURS}"),
+    ] = None,
     moving: Annotated[
-        float, typer.Option(metavar="HOURS", min=0, callback=o.finite, help="Duration of the changing load after it.")
-    ] = _DAY.moving,
+        float | None, typer.Option(metavar="HOURS", min=0, callback=o.finite, help=f"Changing load after it. {_HOURS}")
+    ] = None,
     rest: Annotated[
-        float,
-        typer.Option(metavar="HOURS", min=0, callback=o.finite, help="Duration of the constant load at the end."),
-    ] = _DAY.rest,
+        float | None,
+        typer.Option(metavar="HOURS", min=0, callback=o.finite, help=f"Constant load at the end. {_HOURS}"),
+    ] = None,
     plot: Annotated[
         Path | None, typer.Option(metavar="FILE", callback=o.picture, help="Plot the result (PNG, SVG, PDF).")
     ] = None,
     as_json: o.JsonOption = False,
 ) -> None:
-    """Simulate the balancer for range tables.
+    """Simulate the coordinator in a large cluster, and hours of balancing.
 
-    The simulation runs the balancer of the coordinator, without messages and faults. The exit code is 0 only if no
-    shard moved twice within its cooling time.
+    First the real coordinator serves modelled nodes, and the command reports its longest turn for each kind of event.
+    Then the balancer for range tables runs alone, without messages and faults. The exit code is 0 only if each event
+    had its result, and no shard moved twice within its cooling time.
 
+    Example: zkv sim-placement --nodes 1000 --shards 50000
     Example: zkv sim-placement --nodes 20 --shards 500 --still 1 --moving 1 --rest 1
     Example: zkv sim-placement --seed 7 --json --plot day.png
     """
+    usual = _DAY.still if shards <= _DAY_SHARDS_MAX else 0.0
+    still, moving, rest = (usual if given is None else given for given in (still, moving, rest))
     day = structs.replace(_DAY, seed=seed, nodes=nodes, shards=shards, skew=skew, still=still, moving=moving, rest=rest)
+    costs = _event_costs(day, as_json=as_json)
     started = time.process_time()
     world = BalanceSimulation(day)
     statistics: list[HourStats] = []
@@ -61,11 +70,34 @@ def sim_placement(
         print_json(
             structs.asdict(result)
             | {"day": structs.asdict(day), "hours": [structs.asdict(hour) for hour in statistics]}
+            | {"events": [structs.asdict(cost) for cost in costs]}
         )
     else:
-        _show(result)
+        _show_costs(costs)
+        if len(statistics) > 1:
+            _show(result)
     if result.moved_hot:
         raise typer.Exit(o.FAILED)
+
+
+def _event_costs(day: BalanceScenario, *, as_json: bool) -> list[EventCost]:
+    costs: list[EventCost] = []
+    try:
+        for cost in CapacitySimulation(day.nodes, day.shards, day.seed, time.process_time).costs():
+            costs.append(cost)
+            if not as_json:
+                note(f"{cost.event}: longest turn {cost.longest_turn_ms} ms")
+    except InvariantViolation as violation:
+        note(f"the simulation of the coordinator failed: {violation}")
+        raise typer.Exit(o.FAILED) from violation
+    return costs
+
+
+def _show_costs(costs: list[EventCost]) -> None:
+    show_rows([structs.asdict(cost) for cost in costs], as_json=False)
+    longest = max(cost.longest_turn_ms for cost in costs)
+    verdict = "met" if longest <= TURN_MS_TARGET else "missed"
+    print(f"longest turn of the coordinator: {longest} ms of CPU; the target of {TURN_MS_TARGET} ms is {verdict}")
 
 
 def _step_ms(started: float, simulated_hours: int) -> float:

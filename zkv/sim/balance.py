@@ -123,7 +123,8 @@ class BalanceSimulation:
         self._moves: list[tuple[int, ReplicaMove]] = []  # with the time when each move ends
         self.shards = self._place_shards()
         weights = [(rank + 1) ** -day.skew for rank in range(day.shards)]
-        self._loads = [weight / sum(weights) * day.requests for weight in weights]
+        total = sum(weights)
+        self._loads = [weight / total * day.requests for weight in weights]
         self._rng.shuffle(self._loads)
         self.ask(self._loads)
 

@@ -29,7 +29,8 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 ToNode: TypeAlias = ClientFrame | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion
-NodeFrame = m.Register | ReplicaReport | m.ShardStatsReport | m.UnreachablePeers | PolicyAnswer | UseReport
+StatsReport = m.ShardStatsReport | m.StatsWithFastWrites
+NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | UseReport
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
 SessionFrame = m.Hello | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame

@@ -4,6 +4,7 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import HASH, FakeCluster
 from zkv.core.coordinator.schedulers.leaders import excess_leaders
+from zkv.core.placement.slices import at_once
 from zkv.core.protocol import messages as m
 
 
@@ -44,7 +45,7 @@ def test_shard_without_majority_does_not_block_balancing() -> None:
     cluster.kill("n1")
     cluster.run(200_000)
     assert replica_count(cluster, "n1") == 1, "a shard without any live replica cannot be repaired"
-    assert excess_leaders(cluster.state.map) is not None, "leaders are balanced all the same"
+    assert at_once(excess_leaders(cluster.state.map)) is not None, "leaders are balanced all the same"
     cluster.join("n6")
     cluster.run(60_000)
     assert replica_count(cluster, "n6")

@@ -10,6 +10,7 @@ from zkv.core.coordinator.schedulers.leaders import (
     excess_leaders,
 )
 from zkv.core.placement.range_balancer import ReplicaMove
+from zkv.core.placement.slices import at_once
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -40,7 +41,7 @@ def map_of(
 
 def test_busiest_node_gives_leader_to_idlest_voter() -> None:
     shard_map = map_of(*(led_shard(number, "a", "b", "c") for number in (1, 2, 3)), led_shard(4, "b", "a", "c"))
-    assert excess_leaders(shard_map) == {"a": 3 - 4 / 3, "b": 1 - 4 / 3, "c": -4 / 3}
+    assert at_once(excess_leaders(shard_map)) == {"a": 3 - 4 / 3, "b": 1 - 4 / 3, "c": -4 / 3}
     assert LeaderScheduler().next_order(shard_map, 0) == (NodeId("a"), TransferLeader(ShardId(1), ReplicaId(12)))
 
 
@@ -68,7 +69,7 @@ def test_target_must_lead_two_fewer() -> None:
         led_shard(number, "b", "c") for number in range(6, 10)
     ]
     shard_map = map_of(*shards, led_shard(10, "c", "b"))
-    assert excess_leaders(shard_map) == {"a": 5 - 10 / 3, "b": 4 - 10 / 3, "c": 1 - 10 / 3}
+    assert at_once(excess_leaders(shard_map)) == {"a": 5 - 10 / 3, "b": 4 - 10 / 3, "c": 1 - 10 / 3}
     assert LeaderScheduler().next_order(shard_map, 0) is None
 
 
@@ -80,7 +81,7 @@ def test_group_with_node_down_keeps_leader() -> None:
 def test_nothing_moves_while_shard_has_no_leader() -> None:
     shards = [led_shard(number, "a", "b", "c") for number in (1, 2, 3)]
     lost = made_shard(4, b"\x04", b"\x05", members=shards[0].membership)
-    assert excess_leaders(map_of(*shards, lost)) is None
+    assert at_once(excess_leaders(map_of(*shards, lost))) is None
     assert LeaderScheduler().next_order(map_of(*shards, lost), 0) is None
 
 

@@ -12,8 +12,12 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
+from zkv import limits
+from zkv.core.coordinator.nodes.liveness import REGISTRATION_MS
+from zkv.core.coordinator.operators.drop import DELETIONS_MAX
 from zkv.core.coordinator.placement_driver import PlacementDriver
 from zkv.core.coordinator.state.state import CoordinatorState, Counters, MapCommand, decode_command
+from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -78,13 +82,13 @@ class LargeCluster:
         reports = tuple(m.ShardReport(voter.replica, info, False, 1, -1, -1) for info, voter in own)
         self.coordinator.receive(name.encode(), m.Register(name, 1, 5, f"{name}:1", "", 1.0, 4, reports))
 
-    def turn(self) -> None:
+    def turn(self) -> list[tuple[bytes, Message]]:
         self.now_ms += 50
         self.coordinator.tick(self.now_ms)
         for payload in self.coordinator.propose():
             command = decode_command(payload)
             self.coordinator.applied(command, self.state.apply(command))
-        self.coordinator.outbox()
+        return self.coordinator.outbox()
 
     def change_leader(self, place: int) -> None:
         """Let another voter lead the shard, and send the report of its node."""
@@ -102,7 +106,7 @@ def test_stats_report_cost_is_independent_of_shard_count() -> None:
     assert executed_lines(lambda: crowd.coordinator.receive(b"n0", again)) < SHARDS // 5
 
 
-def test_leader_change_cost_per_other_shard_is_small() -> None:
+def test_leader_change_cost_is_independent_of_shard_count() -> None:
     crowd = LargeCluster()
     crowd.change_leader(0)
     crowd.turn()
@@ -110,4 +114,27 @@ def test_leader_change_cost_per_other_shard_is_small() -> None:
     crowd.change_leader(1)
     spent = executed_lines(crowd.turn)
     assert crowd.state.map.shards[ShardId(2)].term == 2
-    assert spent < 80 * SHARDS, spent / SHARDS
+    assert spent < 2 * SHARDS, spent
+
+
+def test_deletions_of_a_large_table_are_ordered_in_portions() -> None:
+    crowd = LargeCluster()
+    crowd.coordinator.receive(b"client", m.DropTable(1, "t"))
+    portions: list[int] = []
+    for _ in range(10):
+        orders = [(source, one) for source, one in crowd.turn() if isinstance(one, m.DropShard)]
+        portions += [len(orders)] if orders else []
+        for source, order in orders:
+            crowd.coordinator.receive(source, m.ReplicaDeleted(NodeId(source.decode()), order.shard, order.replica))
+    assert portions == [DELETIONS_MAX] * (3 * SHARDS // DELETIONS_MAX)
+    assert not crowd.state.map.tables
+
+
+def test_new_leader_of_many_shards_waits_longer_for_the_nodes() -> None:
+    crowd = LargeCluster()
+    crowd.coordinator.stop_leading()
+    crowd.coordinator.start_leading()
+    began_ms = crowd.now_ms
+    while crowd.state.map.accepting_nodes:
+        crowd.turn()
+    assert crowd.now_ms - began_ms == limits.NODE_DOWN_MS + REGISTRATION_MS + 50

@@ -9,7 +9,7 @@ import pytest
 from tests.core.coordinator.fake_cluster import CLIENT, FakeCluster
 from zkv import limits
 from zkv.core.coordinator.nodes.node_view import NodeView
-from zkv.core.coordinator.schedulers import replica_index, replica_targets, replicas
+from zkv.core.coordinator.schedulers import replica_targets, replicas
 from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
 from zkv.core.coordinator.state.replace_plan import Cause
 from zkv.core.message import Message
@@ -632,7 +632,7 @@ def test_leader_changes_cause_no_new_computation(monkeypatch: pytest.MonkeyPatch
 def test_large_cluster_computes_moves_at_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replicas, "PLAN_PAUSE_SHARDS", 4)
     monkeypatch.setattr(replicas, "PLAN_PAUSE_MS", 3_000)  # twelve shards: every 9 s
-    monkeypatch.setattr(replica_index, "SLICE_SHARDS", 2)
+    monkeypatch.setattr("zkv.limits.SHARDS_PER_TURN", 2)
     cluster = serving_cluster(*FOUR)
     change(cluster, "drain", "n2")
     cluster.run_until(lambda: is_settled(cluster) and replica_counts(cluster)["n2"] == 0, ms=90_000)

@@ -109,6 +109,27 @@ def test_shard_stats_contain_size_and_request_rate() -> None:
     assert asked.counts == {}
 
 
+def test_shard_is_too_fast_if_its_writes_during_a_copy_fill_half_of_the_kept_log() -> None:
+    trio = Trio()
+    name = trio.leader()
+    node = trio.machines[name].node
+    trio.answer(
+        name,
+        WriteGroup(
+            1, SHARD, 1, 5_000, bytes(5) + b"a" + CLIENT + CLIENT, 1, 1, MAJORITY, False, (Put(b"k", bytes(500)),)
+        ),
+    )
+    assert node.request_sampler.written[SHARD] > 500
+    sampler = RequestSampler(node.row_counter.add_estimate)
+    collector = ShardStatsCollector(node.host, node.row_counter, sampler)
+    for _ in range(6):
+        sampler.proposed(SHARD, 2**20)
+        trio.pass_ms(1_000, step_ms=100)
+        collector()
+    assert collector.too_fast([ShardStats(SHARD, 1, b"", 2 * 2**30)]) == ()  # 32 s at 1 MiB/s
+    assert collector.too_fast([ShardStats(SHARD, 1, b"", 4 * 2**30)]) == (SHARD,)
+
+
 class Filled:
     """A shard that is counted while it is empty. Constant writes then prevent another count."""
 

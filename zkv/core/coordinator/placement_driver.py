@@ -12,6 +12,7 @@ import msgspec
 
 from zkv.core.coordinator.admin.access import CoordinatorAccess
 from zkv.core.coordinator.admin.requests import AdminRequests
+from zkv.core.coordinator.admin.slow_replies import SlowReplies
 from zkv.core.coordinator.admin.tables import DefaultTable, remove_dropped_tables, update_tables
 from zkv.core.coordinator.event_log import EventLog
 from zkv.core.coordinator.incoming import AccessMessage, AdminMessage, AdmittedMessage, IncomingMessage, NodeMessage
@@ -36,8 +37,9 @@ from zkv.core.coordinator.schedulers.splits import SplitScheduler
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, encode_command
-from zkv.core.coordinator.status import Figure, coordinator_stats
+from zkv.core.coordinator.status import Figure, coordinator_stats, shard_stats
 from zkv.core.message import Message
+from zkv.core.placement.slices import Steps
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer
@@ -103,6 +105,7 @@ class PlacementDriver:
         self.received: dict[str, int] = {}  # number of received messages by type
         self.search = ClusterSearch(name, given, rng)
         self._gauges = gauges
+        self._statuses, self._plans = SlowReplies(), SlowReplies()
         self._leading = False
         self._proposed: MapCommand | None = None
         self._has_changes = True  # an event may require a map command, a reply or a command to a node
@@ -139,7 +142,7 @@ class PlacementDriver:
         self._proposed = None
         self._has_changes = True
         self.search.start(self.liveness.now_ms)
-        self.liveness.start()
+        self.liveness.start(len(self.state.map.shards))
         self.reachability.clear()
         self.replica_scheduler.clear()
         self.leader_scheduler.nodes_changed(self.liveness.now_ms)
@@ -163,6 +166,7 @@ class PlacementDriver:
         self.dispatcher.clear()
         self.node_registry.clear()
         self.maps.clear()
+        self._plans.clear()
 
     def receive(self, source: bytes, message: IncomingMessage) -> None:
         """Handle one message. `source` is the routing id for replies."""
@@ -188,7 +192,7 @@ class PlacementDriver:
     def tick(self, now_ms: int) -> None:
         """Advance the clock: detect silent nodes, retry commands, and broadcast the map version when it is due."""
         self.liveness.tick(now_ms)
-        self._outbox += self.maps.begin_turn()
+        self._outbox += self.maps.begin_turn() + self._statuses.advance() + self._plans.advance()
         if self.state.map.version and now_ms >= self._beacon_at_ms:
             self.broadcast_version()
         if not self._leading:
@@ -283,7 +287,7 @@ class PlacementDriver:
             case m.Hello():
                 self._outbox.append((source, self._welcome(message)))
             case m.StatsRequest():
-                self._outbox.append((source, self._status(message)))
+                self._outbox += self._statuses.submit(source, message.id, partial(self._status, message))
             case m.MapRequest() if not self._answers_clients:
                 self._outbox += [(source, reply) for reply in self.access.redirect(message, self.leader)]
             case _ if not self._answers_clients:
@@ -292,9 +296,7 @@ class PlacementDriver:
             case m.MapRequest():
                 self._outbox += self.maps.send(source, partial(m.MapAnswer, message.id))
             case m.ShardStatsReport():
-                self.replica_scheduler.range_balance.record_stats(message.sizes)
-                if self._leading and self.split_scheduler.record_stats(message.sizes, self.state, self.liveness.now_ms):
-                    self._has_changes = True
+                self._handle_stats(message)
             case QuotaRequest():
                 self._outbox.append((source, QuotaAnswer(message.id, self.table_sizes.quotas())))
             case UseReport():
@@ -308,6 +310,14 @@ class PlacementDriver:
                 self._outbox.extend(self.search.late_replies(source, message, self.state.map))
             case _:
                 self._handle_admin_request(source, message)
+
+    def _handle_stats(self, report: m.ShardStatsReport) -> None:
+        self.replica_scheduler.range_balance.record_stats(report.sizes)
+        if self._leading:
+            too_fast = report.too_fast if isinstance(report, m.StatsWithFastWrites) else ()
+            self._has_changes |= self.split_scheduler.record_stats(
+                report.sizes, self.state, self.liveness.now_ms, too_fast
+            )
 
     def _handle_node_message(self, source: bytes, message: m.Register | m.NodeHeartbeat | m.ReplicaDeleted) -> None:
         match message:
@@ -337,7 +347,7 @@ class PlacementDriver:
             case m.RecoverShard():
                 self._outbox += recovery_messages(source, message, self.state.map, self.liveness.connections)
             case m.PlanRequest():
-                reply = self.requests.nodes.plan(message, self._node_view(Changeset(self.state)))
+                self._outbox += self._plans.submit(source, message.id, partial(self._plan, message))
             case _:
                 reply = self.requests.submit(source, message, now_ms)
         if reply is not None:
@@ -348,7 +358,13 @@ class PlacementDriver:
         protocol = versions.PROTOCOL_VERSION
         return m.Welcome(hello.id, protocol, shard_map.cluster, self.name, "coordinator", shard_map.version)
 
-    def _status(self, request: m.StatsRequest) -> m.StatusAnswer:
+    def _plan(self, request: m.PlanRequest) -> Steps[Message]:
+        return self.requests.nodes.plan(request, lambda: self._node_view(Changeset(self.state)))
+
+    def _status(self, request: m.StatsRequest) -> Steps[Message]:
+        shards = yield from shard_stats(self.state.map, self.reports)
+        loads = yield from self.replica_scheduler.range_balance.statistics()
+        yield len(shards)
         statistics = {
             **coordinator_stats(
                 self.state,
@@ -358,12 +374,14 @@ class PlacementDriver:
                 leading=self._leading,
                 received=self.received,
             ),
-            **self.replica_scheduler.range_balance.statistics(),
+            "shards": shards,
+            **loads,
             **self.split_scheduler.statistics(self.state),
             **(self.search.findings(self.liveness.now_ms) if not self.state.map.version else {}),
             **self.table_sizes.statistics(),
             **self._gauges(),
         }
+        yield len(shards)
         return m.StatusAnswer(request.id, msgspec.msgpack.encode(statistics))
 
     def _next_command(self) -> MapCommand | None:

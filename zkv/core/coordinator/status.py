@@ -12,6 +12,7 @@ from zkv.core.coordinator.operators.recovery import needs_recovery, recovery_adv
 from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import OperatorRow, merge_row, operator_row, shard_state_row, split_row
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.placement.slices import Steps, in_slices
 from zkv.core.protocol.released_names import with_released_names
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import NodeInfo, NodeState
@@ -90,13 +91,20 @@ def coordinator_stats(
         "tables": len(shard_map.tables),
         "tables_made": state.counters.table - 1,
         "nodes": [_node(info, shard_map, liveness, reporters) for _, info in sorted(shard_map.nodes.items())],
-        "shards": {str(shard): _shard(info, reports) for shard, info in sorted(shard_map.shards.items())},
         "below_replicas": below_replica_count(shard_map, _may_lack_voters(shard_map)),
         "operators": [row._asdict() for row in operator_rows(state, reports)],
         "tuning": tuning,
         "messages": with_released_names(received),
         "map_requests": received.get("MapRequest", 0),
     }
+
+
+def shard_stats(shard_map: IndexedMap, reports: ReplicaReports) -> Steps[dict[str, Figure]]:
+    """Return the statistics of each shard by its number."""
+    shards = shard_map.descriptors(shard_map.shards)
+    return dict(
+        (yield from in_slices(shards, lambda part: [(str(info.shard), _shard(info, reports)) for info in part]))
+    )
 
 
 def _node(

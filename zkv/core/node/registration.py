@@ -4,7 +4,7 @@ The node sends `Register` until the coordinator accepts it. Then it sends heartb
 replica that has changed since the last acknowledged report. Client requests never wait for the coordinator.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 import msgspec
@@ -13,6 +13,7 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.node.deleted_versions import DeletedVersions
+from zkv.core.node.stats.shard_stats import ShardStatsCollector
 from zkv.core.protocol import versions
 from zkv.core.protocol.messages import (
     HeartbeatAck,
@@ -20,8 +21,8 @@ from zkv.core.protocol.messages import (
     Register,
     ReplicaDeleted,
     ShardReport,
-    ShardStats,
     ShardStatsReport,
+    StatsWithFastWrites,
     VersionedDeletion,
     VersionedHeartbeat,
 )
@@ -52,7 +53,7 @@ class CoordinatorSession:
     def __init__(
         self,
         identity: NodeIdentity,
-        shard_stats: Callable[[], tuple[ShardStats, ...]],
+        shard_stats: ShardStatsCollector,
         deleted_versions: DeletedVersions,
     ) -> None:
         self.identity = identity
@@ -186,6 +187,9 @@ class CoordinatorSession:
             return []
         self._stats_at_ms = now_ms + _STATS_MS
         shard_stats = self._shard_stats()
+        too_fast = self._shard_stats.too_fast(shard_stats)
+        if too_fast and self.coordinator_protocol >= versions.FAST_WRITES_SINCE:
+            return [StatsWithFastWrites(self.identity.node, shard_stats, too_fast)]
         return [ShardStatsReport(self.identity.node, shard_stats)] if shard_stats else []
 
     def _deletion_reports(self) -> list[Message]:

@@ -330,6 +330,7 @@ class RequestService:
         if hosted is not None and machine is not None and self.clocks.before_writes(hosted, machine):
             payload = records.encode([write.group for write in writes])
             entry = self._host.activate(hosted).propose(EntryKind.BATCH, payload)
+            self._request_sampler.proposed(hosted.shard, len(payload))
         if entry is None:
             for write in writes:
                 self._pending.leadership_lost(write, EFFECT_NONE)

@@ -18,11 +18,13 @@ from typing import Final, NamedTuple
 
 from zkv.core.placement.fair_shares import fair_by_zone
 from zkv.core.placement.hash_ring import RingNode
+from zkv.core.placement.slices import Steps, at_once
 from zkv.ids import NodeId, ShardId
 
 SHARD_BYTES: Final = 1024 * 1024  # added to the size of each replica, so that small shards are balanced by number
 LEADER_REQUESTS: Final = 10.0  # added to the requests of each leader, for the same reason
 _REQUESTS_TOLERANCE: Final = 2 * LEADER_REQUESTS  # smaller differences in requests cause no transfer
+_NODES_A_SHARD: Final = 8  # ranking so many targets takes as long as examining one shard
 _TARGETS_MAX: Final = 8  # how many of the emptiest nodes are tried as the target of a move
 
 
@@ -193,15 +195,27 @@ class RangeBalancer:
         now_ms: int,
     ) -> BalanceDecision:
         """Return the moves to make now. `busy`: running moves by node. `replicas`: usual number of voters a shard."""
+        return at_once(self.decide_in_steps(nodes, shards, busy, replicas, now_ms))
+
+    def decide_in_steps(
+        self,
+        nodes: Sequence[BalancerNode],
+        shards: Sequence[BalancerShard],
+        busy: Mapping[NodeId, int],
+        replicas: int,
+        now_ms: int,
+    ) -> Steps[BalanceDecision]:
+        """Like `decide`, over several turns."""
         self.cooldown_until_ms = {shard: until for shard, until in self.cooldown_until_ms.items() if now_ms < until}
         self.transferred = {shard: until for shard, until in self.transferred.items() if now_ms < until}
         if not nodes or not shards:
             self.loads = {}
             return BalanceDecision([], [])
-        decision = _Decision(self, nodes, shards, busy, replicas)
-        decision.balance_bytes()
-        decision.balance_leaders()
-        decision.balance_requests()
+        decision = _Decision(self, nodes, busy)
+        yield from decision.weigh(nodes, shards, replicas)
+        yield from decision.balance_bytes()
+        yield from decision.balance_leaders()
+        yield from decision.balance_requests()
         by_bytes, by_requests = decision.by_bytes, decision.by_requests
         self.off_by_bytes, self.off_by_requests = by_bytes.off, by_requests.off
         self.off_by_requests_long = decision.by_requests_long.off
@@ -214,14 +228,7 @@ class RangeBalancer:
 class _Decision:
     """One decision. Its loads include the moves proposed so far."""
 
-    def __init__(
-        self,
-        balancer: RangeBalancer,
-        nodes: Sequence[BalancerNode],
-        shards: Sequence[BalancerShard],
-        busy: Mapping[NodeId, int],
-        replicas: int,
-    ) -> None:
+    def __init__(self, balancer: RangeBalancer, nodes: Sequence[BalancerNode], busy: Mapping[NodeId, int]) -> None:
         self.moves: list[ReplicaMove] = []
         self.handovers: list[ReplicaMove] = []
         self.transferred: set[ShardId] = set()  # shards with a new leader, by a transfer or a move
@@ -231,11 +238,15 @@ class _Decision:
         self._free_moves = {own.node: bounds.moves_per_node - busy.get(own.node, 0) for own in nodes}
         self._receiving = {own.node for own in nodes if own.accepts_replicas}
         self._changed: set[ShardId] = set()
-        size = dict.fromkeys(self._zones, 0.0)
-        requests, requests_long = dict(size), dict(size)
         self._replicas: dict[NodeId, list[BalancerShard]] = {node: [] for node in self._zones}
         self._leaders: dict[NodeId, list[BalancerShard]] = {node: [] for node in self._zones}
+
+    def weigh(self, nodes: Sequence[BalancerNode], shards: Sequence[BalancerShard], replicas: int) -> Steps[None]:
+        """Sum the loads of each node."""
+        balancer, bounds, size = self._balancer, self._bounds, dict.fromkeys(self._zones, 0.0)
+        requests, requests_long = dict(size), dict(size)
         for shard in shards:
+            yield 1
             for voter in () if shard.is_on_ring else shard.voters:
                 if voter in size:
                     size[voter] += _size(shard)
@@ -254,14 +265,15 @@ class _Decision:
         self.by_requests.update_off(balancer.off_by_requests)
         self.by_requests_long.update_off(balancer.off_by_requests_long)
 
-    def balance_bytes(self) -> None:
+    def balance_bytes(self) -> Steps[None]:
         """Move replicas from the fullest nodes to the emptiest."""
         for source in self._sources(self.by_bytes):
             shards = sorted(self._movable(self._replicas[source], self._balancer.cooldown_until_ms), key=_size)
             while self._free_moves[source] > 0 and self._move_one(self.by_bytes, source, shards, _size):
-                pass
+                yield len(self._zones) // _NODES_A_SHARD
+            yield len(shards) + len(self._zones) // _NODES_A_SHARD
 
-    def balance_requests(self) -> None:
+    def balance_requests(self) -> Steps[None]:
         """Move leading replicas to nodes with few requests, if no other voter of the shard could lead instead."""
         scale = self.by_requests_long
         for source in self._sources(scale):
@@ -269,7 +281,8 @@ class _Decision:
             shards = [own for own in movable if not own.is_on_ring and not self._can_transfer(own, source)]
             shards.sort(key=_requests_long)
             while self._free_moves[source] > 0 and self._move_one(scale, source, shards, _requests_long):
-                pass
+                yield len(self._zones) // _NODES_A_SHARD
+            yield len(self._leaders[source]) + len(self._zones) // _NODES_A_SHARD
 
     def _move_one(
         self, scale: LoadScale, source: NodeId, shards: list[BalancerShard], size: Callable[[BalancerShard], float]
@@ -329,7 +342,7 @@ class _Decision:
     def _sources(self, scale: LoadScale) -> list[NodeId]:
         return [node for node in scale.fullest() if self._free_moves[node] > 0] if scale.off else []
 
-    def balance_leaders(self) -> None:
+    def balance_leaders(self) -> Steps[None]:
         """Transfer leaderships from the nodes with most requests to voters with fewer, the best transfers first."""
         for source in self.by_requests.fullest() if self.by_requests.off else []:
             shards = list(self._movable(self._leaders[source], self._balancer.transferred))
@@ -339,6 +352,7 @@ class _Decision:
                 self._changed.add(shard.shard)
                 self._move_requests(shard, source, target)
                 shards.remove(shard)
+            yield len(shards)
 
     def _best_transfer(self, source: NodeId, shards: Sequence[BalancerShard]) -> tuple[BalancerShard, NodeId] | None:
         """Return the transfer after which the fuller of its two nodes is least full, or None if none is a gain."""

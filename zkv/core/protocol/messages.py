@@ -362,6 +362,12 @@ class ShardStatsReport(Message, tag=58, frozen=True, gc=False):
     sizes: tuple[ShardStats, ...]
 
 
+class StatsWithFastWrites(ShardStatsReport, tag=125, frozen=True, gc=False):
+    """`too_fast`: the shards that are written so fast that a copy of them could not catch up. Protocol version 4."""
+
+    too_fast: tuple[ShardId, ...]
+
+
 class UnreachablePeers(Message, tag=91, frozen=True, gc=False):
     """Node to coordinator, every 2 s while there are any: the peers that acknowledge nothing. Protocol version 3.
 

@@ -72,6 +72,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.ReplicaDeleted: Sender.SERVER,
     m.VersionedDeletion: Sender.SERVER,
     m.ShardStatsReport: Sender.SERVER,
+    m.StatsWithFastWrites: Sender.SERVER,
     m.UnreachablePeers: Sender.SERVER,
     UseReport: Sender.SERVER,
     PeerFrame: Sender.SERVER,

@@ -4,6 +4,7 @@ A request for a plan (`PlanRequest`) gets its reply at once: the change is appli
 discarded.
 """
 
+from collections.abc import Callable
 from hashlib import blake2b
 from math import isfinite
 from typing import Final
@@ -20,6 +21,7 @@ from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler, cancel_re
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.placement.slices import Steps
 from zkv.core.protocol.messages import (
     AdminError,
     AdminOk,
@@ -50,7 +52,7 @@ def fingerprint(state: CoordinatorState) -> int:
     shard_map = state.map
     shards = [
         (info.shard, info.start, info.range_version, info.membership, info.state)
-        for _, info in sorted(shard_map.shards.items())
+        for info in shard_map.descriptors(shard_map.shards)
     ]
     nodes = [info for _, info in sorted(shard_map.nodes.items())]
     plans = [plan for _, plan in sorted(state.operators.items())]
@@ -117,23 +119,32 @@ class NodeRequests(PendingRequests[Change]):
         elif move is not None:
             self._replica_scheduler.cancel(changeset, move)
 
-    def plan(self, request: PlanRequest, view: NodeView) -> PlanAnswer | AdminError:
-        """Return the moves that the change would cause. `view` belongs to an empty changeset, which is modified."""
+    def plan(self, request: PlanRequest, new_view: Callable[[], NodeView]) -> Steps[PlanAnswer | AdminError]:
+        """Return the moves that the change would cause. `new_view` returns the view of an empty changeset."""
         change = request.change
         reason = self._node_reject_reason(change)
         if reason is not None:
             return AdminError(request.id, "NotPossible", reason, EFFECT_NONE)
-        changeset = view.changeset
-        balance = change.action in ("undrain", "set") and changeset.tuning.balance
-        before = {move[:3] for move in self._moves(changeset, view, balance=balance)}  # shard, source and target
-        changeset.put_node(changed_in(changeset, change))
-        after = [move for move in self._moves(changeset, view, balance=balance) if move[:3] not in before]
-        moves = tuple(map(_planned, after))
-        return PlanAnswer(request.id, self._state.map.version, fingerprint(self._state), moves)
+        version, basis = self._state.map.version, fingerprint(self._state)
+        balance = change.action in ("undrain", "set") and self._state.map.tuning.balance
+        yield len(self._state.map.shards)
 
-    def _moves(self, changeset: Changeset, view: NodeView, *, balance: bool) -> list[Move]:
-        range_moves = self._replica_scheduler.range_balance.preview(changeset, view) if balance else []
-        return self._replica_scheduler.preview(view, balance=balance) + range_moves
+        def changed_view() -> NodeView:
+            view = new_view()
+            if view.changeset.node(change.node) is not None:  # it may leave during the turns of a large cluster
+                view.changeset.put_node(changed_in(view.changeset, change))
+            return view
+
+        before = {move[:3] for move in (yield from self._moves(new_view, balance=balance))}  # shard, source and target
+        after = yield from self._moves(changed_view, balance=balance)
+        return PlanAnswer(request.id, version, basis, tuple(_planned(move) for move in after if move[:3] not in before))
+
+    def _moves(self, new_view: Callable[[], NodeView], *, balance: bool) -> Steps[list[Move]]:
+        moves = yield from self._replica_scheduler.preview(new_view, balance=balance)
+        view = new_view()
+        return moves + (
+            (yield from self._replica_scheduler.range_balance.preview(view.changeset, view)) if balance else []
+        )
 
     def _result(self, pending: PendingRequest[Change], now_ms: int) -> AdminReply | None:
         number = pending.request.id

@@ -13,6 +13,7 @@ from zkv.core.shardmap.messages import NodeInfo, NodeState
 from zkv.ids import NodeId
 
 TICK_GAP_MS: Final = limits.NODE_DOWN_MS // 3  # after a longer gap between two ticks, the coordinator itself was paused
+REGISTRATION_MS: Final = 200  # for the repeated registrations of the replicas of 1,000 shards
 CONFLICT_MS: Final = 2 * limits.REGISTER_MS  # earlier heartbeats of the current node may have waited in a queue
 
 
@@ -52,16 +53,19 @@ class Liveness:
     conflicts: dict[NodeId, NodeIdConflict] = field(default_factory=dict)
     unreachable_since_ms: dict[NodeId, int] = field(default_factory=dict)  # kept by `Reachability`
 
-    def start(self) -> None:
-        """Start to lead: no node is connected, and none counts as silent yet."""
+    def start(self, shards: int = 0) -> None:
+        """Start to lead: no node is connected, and none counts as silent yet.
+
+        The registrations report all replicas of so many shards. Heartbeats wait after them, which is no silence.
+        """
         self.connections.clear()
         self.conflicts.clear()
-        self.listening_since_ms = self.now_ms
+        self.listening_since_ms = self.now_ms + shards // 1_000 * REGISTRATION_MS
 
     def tick(self, now_ms: int) -> None:
         """Advance the clock. After a pause of this process silence counts from now: messages may still be queued."""
         if now_ms - self.now_ms > TICK_GAP_MS:
-            self.listening_since_ms = now_ms
+            self.listening_since_ms = max(self.listening_since_ms, now_ms)
         self.now_ms = max(self.now_ms, now_ms)
 
     def is_up(self, node: NodeId) -> bool:

@@ -186,13 +186,13 @@ class ReplicaReports:
 
     def _follow(self, shard_map: IndexedMap) -> None:
         """Note the replicas and shards that have left the map since the last call."""
-        replaced = self._cursor.advance(shard_map)
-        if replaced is None:
+        changes = self._cursor.advance(shard_map)
+        if changes is None:
             self.leading = {shard: last for shard, last in self.leading.items() if shard in shard_map.shards}
             for node, reports in self.by_node.items():
                 self._suspects.update((replica, node) for replica in reports if replica not in shard_map.members)
             return
-        for info in replaced:
+        for info in [before for _, before in changes if before is not None]:
             self._suspects.update((member.replica, member.node) for member in members_of(info))
             if info.shard not in shard_map.shards:
                 self.leading.pop(info.shard, None)

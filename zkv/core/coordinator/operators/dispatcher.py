@@ -1,11 +1,12 @@
 """Commands to nodes that follow from the committed state, with retries."""
 
 from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import chain, islice
 from typing import Final
 
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
-from zkv.core.coordinator.operators.drop import TableDrops
+from zkv.core.coordinator.operators.drop import DELETIONS_MAX, TableDrops
 from zkv.core.coordinator.operators.limits import runnable_plans
 from zkv.core.coordinator.state.merge_plan import order_for_merge
 from zkv.core.coordinator.state.replace_plan import order_for
@@ -58,7 +59,6 @@ class OrderDispatcher:
     def due(self) -> Iterator[tuple[bytes, NodeCommand]]:
         """Yield the commands to send now, with the routing id of the node."""
         now_ms = self._liveness.now_ms
-        self.drops.forget_finished()
         before, self._sent_ms = self._sent_ms, {}
         for node, order in self._commands():
             key = _key(node, order)
@@ -80,8 +80,7 @@ class OrderDispatcher:
     def _commands(self) -> Iterator[tuple[NodeId, NodeCommand]]:
         for info in self._state.map.in_state(ShardState.CREATING):
             yield from self._creations(info)
-        for info in self.drops.shards():
-            yield from self._deletions(info)
+        yield from islice(chain.from_iterable(map(self._deletions, self.drops.unfinished().values())), DELETIONS_MAX)
         yield from self._replica_changes()
         yield from self._splits()
         yield from self._merges()

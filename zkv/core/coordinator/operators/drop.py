@@ -4,11 +4,13 @@ A node that the coordinator cannot reach may still serve clients with an old map
 remaining replicas are too few for a majority, and a lease of one of them has ended.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
+from itertools import islice
 from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.nodes.liveness import Liveness
+from zkv.core.coordinator.state.split_plan import shards_being_created
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import ReplicaDeleted, VersionedDeletion
 from zkv.core.raft.messages import Member
@@ -18,6 +20,7 @@ from zkv.core.shard.split import right_of
 from zkv.core.shardmap.messages import NodeAdminState, NodeState
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
+DELETIONS_MAX: Final = 1_000  # replicas that are ordered to delete themselves at a time
 LEASE_WAIT_MS: Final = limits.ELECTION_MS_MIN  # longer than a lease, with the drift of clocks (rule 8)
 
 
@@ -29,24 +32,36 @@ class TableDrops:
         self._state = state
         self._liveness = liveness
         self._minority_since_ms: dict[ShardId, int] = {}
+        self._basis: object = None  # the map that the next two were computed for
+        self._members: set[ReplicaId] = set()
+        self._unfinished: dict[ShardId, ShardDescriptor] = {}
 
     def clear(self) -> None:
         """Forget all reports."""
         self.deleted.clear()
         self._minority_since_ms.clear()
+        self._basis = None
 
     def record(self, report: ReplicaDeleted) -> None:
         """A node has deleted a replica."""
-        self.deleted[report.replica] = isinstance(report, VersionedDeletion) or self.deleted.get(report.replica, False)
+        info = self.unfinished().get(report.shard)
+        if report.replica in self._members:
+            self.deleted[report.replica] = isinstance(report, VersionedDeletion) or self.deleted.get(
+                report.replica, False
+            )
+        if info is not None and not self._has_replicas(info):
+            del self._unfinished[info.shard]
 
-    def forget_finished(self) -> None:
-        """Forget the replicas of shards that are not being dropped."""
-        if self.deleted or self._minority_since_ms:
-            shards = self.shards()
-            members = {member.replica for info in shards for member in members_of(info)}
-            self.deleted = {replica: known for replica, known in self.deleted.items() if replica in members}
-            since = self._minority_since_ms
+    def unfinished(self) -> Mapping[ShardId, ShardDescriptor]:
+        """The `shards` with a replica that is not reported as deleted. Shards that have left the map are forgotten."""
+        basis = (self._state.map, self._state.map.version)
+        if basis != self._basis:
+            shards, since = self.shards(), self._minority_since_ms
+            self._basis, self._members = basis, {member.replica for info in shards for member in members_of(info)}
+            self.deleted = {replica: known for replica, known in self.deleted.items() if replica in self._members}
             self._minority_since_ms = {info.shard: since[info.shard] for info in shards if info.shard in since}
+            self._unfinished = {info.shard: info for info in shards if self._has_replicas(info)}
+        return self._unfinished
 
     def shards(self) -> list[ShardDescriptor]:
         """The shards that are being dropped, with those that a split may have created without a report."""
@@ -63,7 +78,10 @@ class TableDrops:
 
         These are deleted as orphans when their nodes return.
         """
-        are_gone = [self._is_gone(info) for info in self.shards_of(table)]  # each call may begin a wait
+        shards = self._unfinished_of(table)
+        if sum(1 for _ in islice(filter(self._awaits_report, shards), DELETIONS_MAX)) == DELETIONS_MAX:
+            return False
+        are_gone = [self._is_gone(info) for info in self._unfinished_of(table)]  # each call may begin a wait
         return all(are_gone)
 
     def are_versions_known(self, table: TableId) -> bool:
@@ -75,8 +93,22 @@ class TableDrops:
 
     def awaited_nodes(self, table: TableId) -> list[NodeId]:
         """The nodes that are down and may still serve a shard of the table together."""
-        shards = [info for info in self.shards_of(table) if self._has_majority(info, self._is_unreachable)]
+        shard_map, unfinished = self._state.map, self.unfinished()
+        down = [node.node for node in shard_map.nodes.values() if self._liveness.state_of(node) != NodeState.UP]
+        on_down = {info.shard for node in down for info in shard_map.shards_on(node)}
+        on_down.update(shards_being_created(self._state.splits.values()))
+        shards = [unfinished[shard] for shard in on_down if shard in unfinished and unfinished[shard].table == table]
+        shards = [info for info in shards if self._has_majority(info, self._is_unreachable)]
         return sorted({member.node for info in shards for member in members_of(info) if self._is_unreachable(member)})
+
+    def _unfinished_of(self, table: TableId) -> Iterator[ShardDescriptor]:
+        return (info for info in self.unfinished().values() if info.table == table)
+
+    def _has_replicas(self, info: ShardDescriptor) -> bool:
+        return any(member.replica not in self.deleted for member in members_of(info))
+
+    def _awaits_report(self, info: ShardDescriptor) -> bool:
+        return any(self._may_exist(member) and not self._is_unreachable(member) for member in members_of(info))
 
     def _is_gone(self, info: ShardDescriptor) -> bool:
         remaining = [member for member in members_of(info) if self._may_exist(member)]

@@ -5,15 +5,16 @@ balanced by count, and so are all if balancing is off. A node that leads nothing
 """
 
 from collections import Counter, deque
-from collections.abc import Collection
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from zkv.core.placement.range_balancer import ReplicaMove
+from zkv.core.placement.slices import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
-from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
 from zkv.core.shardmap.messages import NodeInfo, Partitioner
 from zkv.core.shardmap.shard_map import ShardMap, live_voters
 from zkv.ids import NodeId, ShardId
@@ -22,6 +23,8 @@ STABLE_MS: Final = 10_000  # wait after a node joined, left or returned
 TRANSFER_EVERY_MS: Final = 1_000
 RETRY_MS: Final = 30_000  # a shard gets no second transfer within this time, whatever the outcome of the first
 PIN_MS: Final = 120_000  # the same after an administrator has chosen the leader
+
+_Transfer = tuple[ShardDescriptor, Member]  # a shard and its next leader
 
 
 @dataclass(slots=True)
@@ -36,12 +39,14 @@ class LeaderScheduler:
     _stable_from_ms: int = 0
     _next_ms: int = 0
     _paused_until_ms: dict[ShardId, int] = field(default_factory=dict)
-    # the inputs of the last computation, and the transfers that it has found
-    _found: tuple[object, list[tuple[ShardDescriptor, Member]]] = (None, [])
+    _basis: object = None  # the inputs of the last search
+    _search: SlicedWork[list[_Transfer]] = field(default_factory=SlicedWork)
+    _found: list[_Transfer] = field(default_factory=list)
 
     def nodes_changed(self, now_ms: int) -> None:
         """Wait CALM_MS before the next transfer, because a node joined, left or returned."""
         self._stable_from_ms = now_ms + STABLE_MS
+        self._basis = self._search.steps = None
 
     def pin(self, shard: ShardId, now_ms: int) -> None:
         """Balance without this shard for PIN_MS, because an administrator has chosen its leader."""
@@ -66,70 +71,82 @@ class LeaderScheduler:
         """
         if not self.is_due(now_ms):
             return None
+        basis = (shard_map, shard_map.version, by_requests)
+        if basis != self._basis and self._search.steps is None:
+            self._basis, self._search.steps = basis, _transfers(shard_map, by_requests)
+        if self._search.steps is not None:
+            found = self._search.advance()
+            if found is None:
+                return None  # the next turn continues
+            self._found = found
         self._next_ms = now_ms + TRANSFER_EVERY_MS
         self._paused_until_ms = {shard: end for shard, end in self._paused_until_ms.items() if now_ms < end}
-        basis = (shard_map, shard_map.version, by_requests)
-        if basis != self._found[0]:
-            self._found = (basis, _transfers_by_count(shard_map, by_requests))
-        for info, target in self._found[1]:
-            leader = info.leader_member()
+        for info, target in self._found:
+            leader = info.leader_member() if shard_map.shards.get(info.shard) == info else None
             if info.shard not in self._paused_until_ms and info.shard not in busy and leader is not None:
                 self._paused_until_ms[info.shard] = now_ms + RETRY_MS
                 return leader.node, TransferLeader(info.shard, target.replica)
         return _next_transfer(shard_map, busy, transfers or deque())
 
 
-def _first_leaders(shard_map: ShardMap) -> list[tuple[ShardDescriptor, Member]]:
+def _transfers(shard_map: ShardMap, by_requests: Collection[ShardId]) -> Steps[list[_Transfer]]:
+    return (yield from _first_leaders(shard_map)) + (yield from _transfers_by_count(shard_map, by_requests))
+
+
+def _first_leaders(shard_map: ShardMap) -> Steps[list[_Transfer]]:
     """Return transfers to nodes that lead nothing although their fair share is a shard or more, the best first."""
-    led = Counter(leader.node for info in shard_map.shards.values() if (leader := info.leader_member()) is not None)
+    led = Counter((yield from in_slices(list(shard_map.shards.values()), lambda shards: map(leader_of, shards))))
     nodes = [node for node in shard_map.nodes.values() if node.accepts_replicas]
     idle = [node for node in nodes if node.node not in led]
     shards = _balanced_by_count(shard_map, frozenset()) if idle else []
     weight = sum(node.weight for node in nodes)
     wanting = {node.node for node in idle if len(shards) * node.weight >= weight}
-    found = [
-        (-led[leader.node], info.shard, info, voter)
-        for info in (shards if wanting else ())
-        for voter in info.membership.voters
-        if voter.node in wanting and (leader := _movable_leader(shard_map, info)) and led[leader.node] > 1
-    ]
-    return [(info, voter) for _, _, info, voter in sorted(found, key=lambda one: one[:2])]
+
+    def search(part: Sequence[ShardDescriptor]) -> list[_Transfer]:
+        return [
+            (info, voter)
+            for info in part
+            for voter in info.membership.voters
+            if voter.node in wanting and (leader := _movable_leader(shard_map, info)) and led[leader.node] > 1
+        ]
+
+    found = yield from in_slices(shards if wanting else (), search)
+    return sorted(found, key=lambda transfer: (-led[leader_of(transfer[0])], transfer[0].shard))
 
 
-def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId]) -> list[tuple[ShardDescriptor, Member]]:
-    """Return the `_first_leaders`, then transfers from the nodes with most leaders to voters that lead two fewer."""
-    excess = excess_leaders(shard_map, by_requests)
-    if excess is None:
-        return []
-    most, found = max(excess.values(), default=0), _first_leaders(shard_map)
-    for info in _balanced_by_count(shard_map, by_requests) if most > 1 else ():
-        leader = info.leader_member()
-        if leader is not None and excess.get(leader.node) == most and _movable_leader(shard_map, info):
-            target = min(info.membership.voters, key=lambda voter: (excess.get(voter.node, most), voter.node))
-            found += [(info, target)] if most - excess.get(target.node, most) >= 2 else []
-    return found
+def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId]) -> Steps[list[_Transfer]]:
+    """Return the transfers from the nodes with most leaders to voters that lead at least two fewer."""
+    excess = (yield from excess_leaders(shard_map, by_requests)) or {}
+    most = max(excess.values(), default=0)
+
+    def search(part: Sequence[ShardDescriptor]) -> Iterator[_Transfer]:
+        for info in part:
+            if excess.get(leader_of(info)) == most and _movable_leader(shard_map, info):
+                target = min(info.membership.voters, key=lambda voter: (excess.get(voter.node, most), voter.node))
+                yield from [(info, target)] if most - excess.get(target.node, most) >= 2 else []
+
+    return (yield from in_slices(_balanced_by_count(shard_map, by_requests) if most > 1 else (), search))
 
 
-def excess_leaders(shard_map: ShardMap, by_requests: Collection[ShardId] = ()) -> dict[NodeId, float] | None:
+def excess_leaders(shard_map: ShardMap, by_requests: Collection[ShardId] = ()) -> Steps[dict[NodeId, float] | None]:
     """Return how many leaders each node has above its fair share. None: an active shard has no leader yet.
 
     Shards without a live majority cannot have a leader and are ignored.
     """
-    active = [
-        info
-        for info in _balanced_by_count(shard_map, by_requests)
-        if info.state == ShardState.ACTIVE and _can_be_led(shard_map, info)
-    ]
-    counts: dict[NodeId, float] = {
-        member.node: 0 for info in active for member in info.membership.voters if _may_lead(shard_map, member.node)
-    }
-    for info in active:
-        leader = info.leader_member()
-        if leader is None or leader.node not in counts:
-            return None
-        counts[leader.node] += 1
-    weight = sum(shard_map.nodes[node].weight for node in counts)
-    return {node: count - len(active) * shard_map.nodes[node].weight / weight for node, count in counts.items()}
+    weights = {node.node: node.weight for node in shard_map.nodes.values() if node.accepts_replicas}
+    holders: set[NodeId] = set()
+
+    def leaders_of(part: Sequence[ShardDescriptor]) -> list[NodeId]:
+        active = [info for info in part if info.state == ShardState.ACTIVE and _can_be_led(shard_map, info)]
+        holders.update([voter.node for info in active for voter in info.membership.voters])
+        return [leader_of(info) for info in active]
+
+    led = Counter((yield from in_slices(_balanced_by_count(shard_map, by_requests), leaders_of)))
+    if led.keys() - weights.keys():
+        return None
+    weights = {node: weight for node, weight in weights.items() if node in holders}
+    shards, total = led.total(), sum(weights.values())
+    return {node: led[node] - shards * weight / total for node, weight in weights.items()}
 
 
 def _balanced_by_count(shard_map: ShardMap, by_requests: Collection[ShardId]) -> list[ShardDescriptor]:

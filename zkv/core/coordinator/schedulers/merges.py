@@ -5,17 +5,19 @@ hour by default. Borders from the creation of a table are kept, and so are those
 One merge runs at a time. The statistics are not replicated, so a new leader waits for the whole time again.
 """
 
-from collections.abc import Callable, Mapping
-from itertools import pairwise
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import takewhile
 from typing import Final
 
 from zkv.core.coordinator.operators.merge import plan_merge
 from zkv.core.coordinator.schedulers.hash_borders import HashBorders, serving_nodes
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.placement.slices import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.ids import ShardId
 
 COLD_REQUESTS: Final = 10  # requests a second of both shards together; above it they are not idle
@@ -23,6 +25,7 @@ CHECK_MS: Final = 10_000
 PARTS: Final = 4  # both shards together may have 1 / PARTS of the split thresholds
 
 _Pair = tuple[ShardId, ShardId, int, int]  # both shards and their range versions
+_KeepsBorder = Callable[[ShardDescriptor, ShardDescriptor], object]
 
 
 def bytes_together_max(merge_bytes: int, split_bytes: int) -> int:
@@ -42,55 +45,65 @@ class MergeScheduler:
         self._since_ms: dict[_Pair, int] = {}
         self._ready: list[tuple[ShardId, ShardId]] = []
         self._check_at_ms = 0
+        self._search: SlicedWork[list[_Pair]] = SlicedWork()
 
     def clear(self) -> None:
         """Forget all pairs."""
         self._since_ms.clear()
+        self._search.steps = None
         self._ready = []
 
     def check(self, state: CoordinatorState, sizes: Mapping[ShardId, ShardStats], now_ms: int) -> bool:
         """Update the pairs every CHECK_MS. Return whether a merge should start."""
-        if now_ms < self._check_at_ms:
+        if self._search.steps is None and now_ms >= self._check_at_ms:
+            self._check_at_ms = now_ms + CHECK_MS
+            self._search.steps = _cold_pairs(state, sizes)
+        cold = self._search.advance()
+        if cold is None:
             return False
-        self._check_at_ms = now_ms + CHECK_MS
-        bytes_max = bytes_together_max(state.thresholds.merge_bytes, state.thresholds.split_bytes)
-        requests_max = requests_together_max(state.thresholds.split_requests)
-        before, self._since_ms, self._ready = self._since_ms, {}, []
-        for left, right in _neighbours(state) if bytes_max else ():
-            if not _is_cold(sizes, left, right, bytes_max, requests_max):
-                continue
-            pair = (left.shard, right.shard, left.range_version, right.range_version)
-            since_ms = self._since_ms[pair] = before.get(pair, now_ms)
-            if now_ms - since_ms >= state.thresholds.cold_ms:
-                self._ready.append((left.shard, right.shard))
+        self._since_ms = {pair: self._since_ms.get(pair, now_ms) for pair in cold}
+        cold_ms = state.thresholds.cold_ms
+        self._ready = [pair[:2] for pair, since_ms in self._since_ms.items() if now_ms - since_ms >= cold_ms]
         return bool(self._ready) and not state.merges
 
     def schedule(self, changeset: Changeset, map_version: int, is_excluded: Callable[[ShardId], bool]) -> None:
         """Plan one merge, unless another one is running."""
         ready, self._ready = self._ready, []
-        for left, right in ready:
+        for left, right in takewhile(lambda _: not changeset.merges(), ready):
             left_info, right_info = changeset.shard(left), changeset.shard(right)
-            if changeset.merges() or left_info is None or right_info is None or left_info.end != right_info.start:
+            if left_info is None or right_info is None or left_info.end != right_info.start:
                 continue
             if is_excluded(left) or is_excluded(right):
                 continue
             plan_merge(changeset, left_info, right_info, "both shards are small and idle", map_version)
 
 
-def _neighbours(state: CoordinatorState) -> list[tuple[ShardDescriptor, ShardDescriptor]]:
-    """Return the neighbours, except those at a border that their table keeps."""
+def _cold_pairs(state: CoordinatorState, sizes: Mapping[ShardId, ShardStats]) -> Steps[list[_Pair]]:
+    """Return the small and idle neighbours, except those at a border that their table keeps."""
+    bytes_max = bytes_together_max(state.thresholds.merge_bytes, state.thresholds.split_bytes)
+    requests_max = requests_together_max(state.thresholds.split_requests)
     nodes = serving_nodes(state.map.nodes.values())
-    found: list[tuple[ShardDescriptor, ShardDescriptor]] = []
-    for table in state.map.tables.values():
-        pairs = pairwise(state.map.shards_of(table.table))
-        if table.partitioner == Partitioner.HASH:
-            borders = HashBorders.of(state, table.table, nodes)
-            found += [pair for pair in pairs if not borders.reason_to_keep(*pair)]
-        else:
-            settings = state.settings.get(table.table)
-            wanted = settings.splits if settings is not None else ()
-            found += [(left, right) for left, right in pairs if right.start not in wanted]
+
+    def search(shards: Sequence[ShardDescriptor], keeps: _KeepsBorder, places: Sequence[int]) -> Iterator[_Pair]:
+        for left, right in ((shards[place - 1], shards[place]) for place in places):
+            if _is_cold(sizes, left, right, bytes_max, requests_max) and not keeps(left, right):
+                yield left.shard, right.shard, left.range_version, right.range_version
+
+    found: list[_Pair] = []
+    for table in list(state.map.tables.values()) if bytes_max else ():
+        shards = state.map.shards_of(table.table)
+        found += yield from in_slices(
+            range(1, len(shards)), partial(search, shards, _kept_borders(state, table, nodes))
+        )
     return found
+
+
+def _kept_borders(state: CoordinatorState, table: TableInfo, nodes: int) -> _KeepsBorder:
+    if table.partitioner == Partitioner.HASH:
+        return HashBorders.of(state, table.table, nodes).reason_to_keep
+    settings = state.settings.get(table.table)
+    wanted = frozenset(settings.splits if settings is not None else ())
+    return lambda _, right: right.start in wanted
 
 
 def _is_cold(

@@ -7,7 +7,7 @@ for FIRST_MS until it has received them.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -18,6 +18,7 @@ from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
 from zkv.core.placement.load_average import LoadAverages
 from zkv.core.placement.range_balancer import (
+    BalanceDecision,
     BalancerNode,
     BalancerSettings,
     BalancerShard,
@@ -25,10 +26,12 @@ from zkv.core.placement.range_balancer import (
     ReplicaMove,
     ShareLoad,
 )
+from zkv.core.placement.slices import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.shard_map import has_same_layout
 from zkv.ids import NodeId, ShardId
 
 EVERY_MS: Final = 10_000
@@ -50,12 +53,14 @@ class RangeBalanceScheduler:
         self.busy_hash_shards: frozenset[ShardId] = frozenset()
         self.balancer = RangeBalancer()
         self._loads = LoadAverages()
+        self._deciding: SlicedWork[tuple[BalanceDecision, dict[ShardId, ShardDescriptor]]] = SlicedWork()
         self._next_ms = self._now_ms = 0
 
     def begin(self, now_ms: int) -> None:
         """Start to lead: forget all statistics and wait for new ones."""
         self.balancer = RangeBalancer(self.bounds)
         self._loads.clear()
+        self._deciding.steps = None
         self.busy_hash_shards = frozenset()
         self.leader_transfers.clear()
         self._next_ms = now_ms + self.first_ms
@@ -77,7 +82,7 @@ class RangeBalanceScheduler:
 
     def is_due(self, now_ms: int) -> bool:
         """Whether a decision is due. Without any statistics there is none."""
-        return now_ms >= self._next_ms and bool(self._loads.averages)
+        return self._deciding.steps is not None or (now_ms >= self._next_ms and bool(self._loads.averages))
 
     def schedule(
         self,
@@ -95,67 +100,82 @@ class RangeBalanceScheduler:
         self._now_ms = now_ms
         if not self.is_due(now_ms):
             return
-        self._next_ms = now_ms + self.every_ms
-        self._loads.average(now_ms)
+        if now_ms >= self._next_ms and self._deciding.steps is None:
+            self._next_ms = now_ms + self.every_ms
+            self._deciding.steps = self._decide(changeset, view, is_excluded, now_ms)
         if not may_plan:
+            self._loads.average(now_ms)
+            self._deciding.steps = None
             self.leader_transfers.clear()
-            return
-        self._loads.retain({info.shard for info in changeset.shards()})
-        balancer_shards = self._balancer_shards(changeset, view, is_excluded)
-        self.busy_hash_shards = frozenset(own.shard for own in balancer_shards if own.is_on_ring)
-        self.balancer.settings = replace(self.bounds, moves_per_node=changeset.tuning.moves_per_node)
-        nodes, (_, busy) = _balancer_nodes(changeset, view), _plans(changeset)
-        decision = self.balancer.decide(nodes, balancer_shards, busy, _replicas(changeset), now_ms)
-        self.leader_transfers = deque(decision.leader_transfers)
-        for move in decision.moves:
-            _add_plan(changeset, move)
+        elif (result := self._deciding.advance()) is not None:
+            decision, seen = result
+            self.leader_transfers = deque(decision.leader_transfers)
+            for move in decision.moves:
+                if _is_unchanged(changeset, seen[move.shard]) and not is_excluded(move.shard):
+                    _add_plan(changeset, move)
 
-    def preview(self, changeset: Changeset, view: NodeView) -> list[Move]:
+    def _decide(
+        self, changeset: Changeset, view: NodeView, is_excluded: Callable[[ShardId], bool], now_ms: int
+    ) -> Steps[tuple[BalanceDecision, dict[ShardId, ShardDescriptor]]]:
+        """Return the decision, and the shards that it is based on. Only the first step reads the changeset."""
+        self.balancer.settings = replace(self.bounds, moves_per_node=changeset.tuning.moves_per_node)
+        nodes, (_, busy), replicas = _balancer_nodes(changeset, view), _plans(changeset), _replicas(changeset)
+        seen, converting = changeset.shards_by_id(), self._balancer_shards(changeset, view, is_excluded)
+        self._loads.retain(seen)
+        yield len(seen)
+        self._loads.average(now_ms)
+        yield len(seen)
+        shards = yield from converting
+        self.busy_hash_shards = frozenset([own.shard for own in shards if own.is_on_ring])
+        return (yield from self.balancer.decide_in_steps(nodes, shards, busy, replicas, now_ms)), seen
+
+    def preview(self, changeset: Changeset, view: NodeView) -> Steps[list[Move]]:
         """Return the moves that the next decisions would make, by size only. Leader positions are ignored."""
         balancer = RangeBalancer(replace(self.bounds, moves_per_node=limits.SHARDS_PER_TABLE_MAX))
-        seen = self._balancer_shards(changeset, view, lambda shard: False)
-        balancer_shards = {balancer_shard.shard: balancer_shard._replace(leader=NodeId("")) for balancer_shard in seen}
         nodes, replicas = _balancer_nodes(changeset, view), _replicas(changeset)
+        descriptors = changeset.shards_by_id()
+        seen = yield from self._balancer_shards(changeset, view, lambda shard: False)
+        shards = dict((yield from in_slices(seen, _without_leaders)))
         found: list[Move] = []
         for _ in range(_PREVIEWED):
-            decision = balancer.decide(nodes, list(balancer_shards.values()), {}, replicas, 0).moves
-            for move in decision:
-                balancer_shards[move.shard] = balancer_shards[move.shard].moved(move.source, move.target)
-                source = _voter(changeset, move)
+            decision = yield from balancer.decide_in_steps(nodes, list(shards.values()), {}, replicas, 0)
+            for move in decision.moves:
+                shards[move.shard] = shards[move.shard].moved(move.source, move.target)
+                source = _voter(descriptors[move.shard], move)
                 found.append(Move(move.shard, source, move.target, Cause.BALANCE, move.reason))
-            if not decision:
+            if not decision.moves:
                 break
         return found
 
     def _balancer_shards(
         self, changeset: Changeset, view: NodeView, is_excluded: Callable[[ShardId], bool]
-    ) -> list[BalancerShard]:
+    ) -> Steps[list[BalancerShard]]:
         """Return the shards of range tables and the busy ones of hash tables, with all plans applied."""
         range_tables = {table.table for table in changeset.tables() if table.partitioner == Partitioner.RANGE}
-        shards = [
-            info
-            for info in changeset.shards()
-            if info.state != ShardState.DROPPING
-            and (info.table in range_tables or self._loads.of(info.shard).requests_short >= BUSY_REQUESTS)
-        ]
         plans, _ = _plans(changeset)
         splitting = {plan.shard for plan in changeset.splits()} | {plan.split.shard for plan in changeset.splits()}
         incarnations = {node.node: node.incarnation for node in changeset.nodes() if node.accepts_replicas}
-        balancer_shards: list[BalancerShard] = []
-        for info in shards:
-            shard_plans = plans.get(info.shard, [])
-            is_free = not shard_plans and info.shard not in splitting and not is_excluded(info.shard)
-            is_free = is_free and _is_healthy(info, incarnations, view)
-            is_on_ring = info.table not in range_tables
-            balancer_shards.append(self._balancer_shard(info, shard_plans, is_free=is_free, is_on_ring=is_on_ring))
-        return balancer_shards
 
-    def statistics(self) -> dict[str, dict[str, dict[str, float | bool | None]]]:
+        def convert(shards: Sequence[ShardDescriptor]) -> Iterator[BalancerShard]:
+            for info in shards:
+                is_on_ring = info.table not in range_tables
+                is_idle = is_on_ring and self._loads.of(info.shard).requests_short < BUSY_REQUESTS
+                if info.state == ShardState.DROPPING or is_idle:
+                    continue
+                shard_plans = plans.get(info.shard, [])
+                is_free = not shard_plans and info.shard not in splitting and not is_excluded(info.shard)
+                is_free = is_free and _is_healthy(info, incarnations, view)
+                yield self._balancer_shard(info, shard_plans, is_free=is_free, is_on_ring=is_on_ring)
+
+        return in_slices(changeset.shards(), convert)
+
+    def statistics(self) -> Steps[dict[str, dict[str, dict[str, float | bool | None]]]]:
         """Return the load of each node at the last decision, and the request rates of each shard."""
-        return {
-            "evenness": {node: _node_load_row(*loads) for node, loads in self.balancer.loads.items()},
-            "asked": {str(shard): self._shard_load_row(shard) for shard in self._loads.averages},
-        }
+        evenness = {str(node): _node_load_row(*loads) for node, loads in self.balancer.loads.items()}
+        asked = yield from in_slices(
+            list(self._loads.averages), lambda shards: [(str(shard), self._shard_load_row(shard)) for shard in shards]
+        )
+        return {"evenness": evenness, "asked": dict(asked)}
 
     def _shard_load_row(self, shard: ShardId) -> dict[str, float | bool | None]:
         load, now_ms = self._loads.of(shard), self._now_ms
@@ -201,7 +221,9 @@ def _replicas(changeset: Changeset) -> int:
     range_tables = {
         table.table: table.replicas for table in changeset.tables() if table.partitioner == Partitioner.RANGE
     }
-    counts = Counter(range_tables[info.table] for info in changeset.shards() if info.table in range_tables)
+    counts: Counter[int] = Counter()
+    for table, replicas in range_tables.items():
+        counts[replicas] += changeset.committed.shard_count(table)
     return counts.most_common(1)[0][0] if counts else 1
 
 
@@ -233,17 +255,27 @@ def _is_healthy(info: ShardDescriptor, incarnations: dict[NodeId, int], view: No
     )
 
 
-def _add_plan(changeset: Changeset, move: ReplicaMove) -> None:
-    node = changeset.node(move.target)
-    assert node is not None, "a move names a node of the changeset"
-    number, new_replica = changeset.new_operator(), changeset.new_member(node)
-    changeset.put_operator(
-        ReplacePlan(number, move.shard, (_voter(changeset, move),), new_replica, move.reason, Cause.BALANCE)
+def _is_unchanged(changeset: Changeset, seen: ShardDescriptor) -> bool:
+    """Whether the shard is still as a decision has seen it, and no other change of it has begun."""
+    info = changeset.shard(seen.shard)
+    is_splitting = any(plan.shard == seen.shard for plan in changeset.splits())
+    return (
+        info is not None and has_same_layout(info, seen) and not is_splitting and not changeset.operators_of(seen.shard)
     )
 
 
-def _voter(changeset: Changeset, move: ReplicaMove) -> Member:
+def _without_leaders(shards: Sequence[BalancerShard]) -> list[tuple[ShardId, BalancerShard]]:
+    return [(own.shard, own._replace(leader=NodeId(""))) for own in shards if not own.is_on_ring]
+
+
+def _add_plan(changeset: Changeset, move: ReplicaMove) -> None:
+    info, node = changeset.shard(move.shard), changeset.node(move.target)
+    if info is not None and node is not None:
+        number, new_replica = changeset.new_operator(), changeset.new_member(node)
+        old = (_voter(info, move),)
+        changeset.put_operator(ReplacePlan(number, move.shard, old, new_replica, move.reason, Cause.BALANCE))
+
+
+def _voter(info: ShardDescriptor, move: ReplicaMove) -> Member:
     """Return the replica to move."""
-    info = changeset.shard(move.shard)
-    assert info is not None, "a move names a shard of the changeset"
     return next(voter for voter in info.membership.voters if voter.node == move.source)

@@ -1,8 +1,10 @@
 """The shards of each table as placement sees them, kept from one computation of moves to the next."""
 
-from collections.abc import Iterable
-from typing import Final
+from itertools import islice
 
+from zkv import limits
+from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.indexed_map import MapCursor
 from zkv.core.placement.assignment import PlacedShard, TableLoads
 from zkv.core.placement.hash_ring import token_of
 from zkv.core.placement.table_placement import shard_token
@@ -10,8 +12,6 @@ from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.slots import slots_of
 from zkv.ids import ShardId, TableId
-
-SLICE_SHARDS: Final = 5_000  # about 25 ms; a new leader of a large cluster builds its index in several turns
 
 
 class ReplicaIndex:
@@ -21,16 +21,24 @@ class ReplicaIndex:
         self.shards: dict[ShardId, ShardDescriptor] = {}
         self.tables: dict[TableId, TableLoads] = {}
         self.version = 0
+        self._cursor = MapCursor()
+        self._outdated: dict[ShardId, None] = {}  # a new leader of a large cluster builds its index in several turns
+        self._pending: list[ShardId] = []  # taken from a changeset that may never be committed
 
-    def update(self, shards: Iterable[ShardDescriptor]) -> bool:
-        """Take the changes from all present shards, at most SLICE_SHARDS. Return whether the index is complete."""
-        known = self.shards
-        present = {info.shard: info for info in shards if info.state != ShardState.DROPPING}
-        changed = [shard for shard, info in present.items() if known.get(shard) is not info]
-        changed += known.keys() - present.keys()
-        for shard in changed[:SLICE_SHARDS]:
-            self.put(shard, present.get(shard))
-        return len(changed) <= SLICE_SHARDS
+    def update(self, changeset: Changeset) -> bool:
+        """Take the changes of the shards, at most SHARDS_PER_TURN. Return whether the index is complete."""
+        changes, pending = self._cursor.advance(changeset.committed), changeset.changed_shards()
+        if changes is None:
+            self._outdated.update(dict.fromkeys([*self.shards, *changeset.committed.shards]))
+        self._outdated.update(dict.fromkeys([*self._pending, *[shard for shard, _ in changes or ()]]))
+        self._pending = pending
+        taken = list(islice(self._outdated, limits.SHARDS_PER_TURN))
+        for shard in taken:
+            del self._outdated[shard]
+        for shard in (*taken, *pending):
+            info = changeset.shard(shard)
+            self.put(shard, info if info is not None and info.state != ShardState.DROPPING else None)
+        return not self._outdated
 
     def put(self, shard: ShardId, info: ShardDescriptor | None) -> None:
         """Add, replace or, with None, remove one shard."""

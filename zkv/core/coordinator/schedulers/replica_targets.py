@@ -105,7 +105,10 @@ class _Planner:
         changeset, ring, lost = self._view.changeset, self._ring, self._view.lost_replicas
         disks = {node.node: node.incarnation for node in changeset.nodes() if node.node in ring.nodes}
         wanted = {table.table: min(table.replicas, len(disks)) for table in changeset.tables()}
-        shards, zones = self._index.shards.values(), ring.zones
+        committed, zones = changeset.committed, ring.zones
+        leaving = [info.shard for name in committed.nodes if name not in disks for info in committed.shards_on(name)]
+        candidates = committed.irregular | self._view.shards_with_lost_members() | set(leaving)
+        shards = [info for info in changeset.shards_among(candidates) if info.shard in self._index.shards]
         found = [
             info.shard
             for info in shards

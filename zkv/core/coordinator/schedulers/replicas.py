@@ -4,6 +4,7 @@ Each decision is computed from the changeset. Only two things are kept, and a ne
 the nodes have been stable, and which shards an administrator has excluded.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from msgspec import structs
@@ -19,6 +20,7 @@ from zkv.core.coordinator.schedulers.replica_targets import Move, is_not_started
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan, has_begun, roll_back
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.placement.slices import Steps
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import NodeAdminState, NodeInfo, NodeState, Partitioner
@@ -110,11 +112,11 @@ class ReplicaScheduler:
         The result is cached until one of its inputs changes. Leaders change often and are no input.
         """
         nodes = tuple(changeset.nodes())
-        is_complete = self._index.update(changeset.shards())
+        is_complete = self._index.update(changeset)
         lost, held_back = frozenset(view.lost_replicas), (*self._pinned_until_ms, None, *self._excluded_until_ms)
         conditions = (self._is_stable, changeset.tuning.balance, self.dead, lost, held_back)
         basis = (nodes, conditions, self._index.version, changeset.tables(), changeset.operators())
-        if basis == self._planned_moves[0]:
+        if is_complete and basis == self._planned_moves[0]:
             return self._planned_moves[1]
         now_ms = self._liveness.now_ms
         if now_ms < self._next_ms or not is_complete:
@@ -124,11 +126,13 @@ class ReplicaScheduler:
         self._planned_moves = (basis, self._plan_moves(changeset, view))
         return self._planned_moves[1]
 
-    def preview(self, view: NodeView, *, balance: bool) -> list[Move]:
+    def preview(self, new_view: Callable[[], NodeView], *, balance: bool) -> Steps[list[Move]]:
         """Return the moves for a changeset that will not be committed."""
-        while not self._index.update(view.changeset.shards()):
-            pass
-        return wanted_moves(self._index, view, balance=balance)
+        while not self._index.update((view := new_view()).changeset):
+            yield limits.SHARDS_PER_TURN
+        moves = wanted_moves(self._index, view, balance=balance)
+        yield len(self._index.shards)
+        return moves
 
     def _plan_moves(self, changeset: Changeset, view: NodeView) -> list[Move] | None:
         """Compute the moves: first from leaving nodes and to short shards, and only then for balance.
@@ -244,7 +248,7 @@ def _is_short(changeset: Changeset) -> bool:
     nodes = sum(node.accepts_replicas for node in changeset.nodes())
     return any(
         info.state == ShardState.ACTIVE and len(info.membership.voters) < min(changeset.replicas_of(info), nodes)
-        for info in changeset.shards()
+        for info in changeset.shards_among(changeset.committed.irregular)
     )
 
 
@@ -258,9 +262,8 @@ def _has_majority(changeset: Changeset, shard: ShardId, view: NodeView) -> bool:
 
 def _is_referenced(changeset: Changeset, node: NodeId) -> bool:
     """Whether a member of any shard or plan is on the node."""
-    members = (member for info in changeset.shards() for member in (*info.membership.voters, *info.membership.learners))
     plans = (member for plan in changeset.operators() for member in (*plan.old_replicas, plan.new_replica))
-    return any(member.node == node for member in members) or any(member.node == node for member in plans)
+    return bool(changeset.shards_on(node)) or any(member.node == node for member in plans)
 
 
 def cancel_reject_reason(plan: ReplacePlan) -> str | None:

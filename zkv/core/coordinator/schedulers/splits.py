@@ -1,6 +1,7 @@
 """Splits shards that are too large or get too many requests.
 
-The split size doubles as the cluster gets more shards (`split_size`), so that the map stays small.
+The split size doubles as the cluster gets more shards (`split_size`), so that the map stays small. A shard above the
+undoubled size is still split if it is written so fast that a copy of it could not catch up.
 
 A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE of the average rate of a node. It must be
 hot in every report of its leader for `hot_ms`, so a short burst causes no split. An evenly loaded table is split until
@@ -15,7 +16,7 @@ Reports for an outdated range version are ignored. A shard is therefore never sp
 needs reports of its own.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final
 
 from zkv import limits
@@ -48,6 +49,7 @@ class SplitScheduler:
         self._asked_sum = 0
         self._large: set[ShardId] = set()  # the shards of `latest` above `_split_size`
         self._split_size = 0
+        self._too_fast: set[ShardId] = set()
         self._cursor = MapCursor()
 
     def clear(self) -> None:
@@ -56,9 +58,12 @@ class SplitScheduler:
         self._hot.clear()
         self._asked.clear()
         self._large.clear()
+        self._too_fast.clear()
         self._asked_sum = 0
 
-    def record_stats(self, sizes: Iterable[ShardStats], state: CoordinatorState, now_ms: int) -> bool:
+    def record_stats(
+        self, sizes: Iterable[ShardStats], state: CoordinatorState, now_ms: int, too_fast: Collection[ShardId] = ()
+    ) -> bool:
         """Record statistics of shard leaders. Return whether a split may be necessary."""
         self._follow(state)
         received = {
@@ -68,6 +73,13 @@ class SplitScheduler:
         large = [shard for shard, size in received.items() if self._is_large(size)]
         self._large.difference_update(received)
         self._large.update(large)
+        fast = [
+            shard
+            for shard in too_fast
+            if shard in received and 0 < state.thresholds.split_bytes < received[shard].bytes
+        ]
+        self._too_fast.difference_update(received)
+        self._too_fast.update(fast)
         for shard, size in received.items():
             if size.requests >= 0:
                 self._asked_sum += size.requests - self._asked.get(shard, 0)
@@ -79,7 +91,7 @@ class SplitScheduler:
                 first_ms = first_ms if version == size.range_version else now_ms
                 self._hot[shard] = (size.range_version, first_ms, now_ms)
                 is_hot = is_hot or self._is_hot(size, state.thresholds.hot_ms)
-        return bool(large) or is_hot
+        return bool(large or fast) or is_hot
 
     def schedule(self, changeset: Changeset, is_excluded: Callable[[ShardId], bool]) -> None:
         """Plan splits by size, largest first, then by load, up to CONCURRENT_SPLITS_MAX."""
@@ -107,6 +119,8 @@ class SplitScheduler:
         self._set_split_size(split_size(bounds.split_bytes, committed))
         for size in sorted(map(self.latest.__getitem__, self._large), key=lambda size: (-size.bytes, size.shard)):
             yield size, size.size_split_key, f"its size is {size.bytes} bytes, above {self._split_size}"
+        for shard in sorted(self._too_fast) if bounds.split_bytes else ():
+            yield self.latest[shard], self.latest[shard].size_split_key, "it is written faster than it can be copied"
         if not bounds.split_requests or not changeset.tuning.balance:
             return
         hot = [self.latest[shard] for shard in self._hot if self._is_hot(self.latest[shard], bounds.hot_ms)]
@@ -141,12 +155,13 @@ class SplitScheduler:
 
     def _follow(self, state: CoordinatorState) -> None:
         """Forget the shards that have left the map."""
-        replaced = self._cursor.advance(state.map)
-        for shard in list(self.latest) if replaced is None else [info.shard for info in replaced]:
+        changes = self._cursor.advance(state.map)
+        for shard in list(self.latest) if changes is None else [shard for shard, _ in changes]:
             if shard not in state.map.shards:
                 self.latest.pop(shard, None)
                 self._hot.pop(shard, None)
                 self._large.discard(shard)
+                self._too_fast.discard(shard)
                 self._asked_sum -= self._asked.pop(shard, 0)
         self._set_split_size(split_size(state.thresholds.split_bytes, state.map))
 

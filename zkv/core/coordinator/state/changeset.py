@@ -74,13 +74,23 @@ class Changeset:
 
     def shards(self) -> list[ShardDescriptor]:
         """Return all shards with pending changes."""
+        return list(self.shards_by_id().values())
+
+    def shards_by_id(self) -> dict[ShardId, ShardDescriptor]:
+        """Return the `shards` in a new dictionary."""
         current = self._state.map.shards | self._shards
-        return [info for shard, info in current.items() if shard not in self._dropped_shards]
+        for shard in self._dropped_shards:
+            current.pop(shard, None)
+        return current
 
     @property
     def committed(self) -> IndexedMap:
         """The map without the pending changes."""
         return self._state.map
+
+    def changed_shards(self) -> list[ShardId]:
+        """Return the ids of the shards that this changeset adds, changes or drops."""
+        return [*self._shards, *self._dropped_shards]
 
     def shards_among(self, candidates: Iterable[ShardId]) -> list[ShardDescriptor]:
         """Return these shards and all that this changeset changes, with pending changes, in the order of their ids.
@@ -98,7 +108,7 @@ class Changeset:
         """Return the number of voters on each node, with pending changes."""
         committed = self._state.map
         counts = committed.voter_counts.copy()
-        replaced = committed.descriptors({*self._shards, *self._dropped_shards})
+        replaced = committed.descriptors(set(self.changed_shards()))
         counts.subtract(voter.node for info in replaced for voter in info.membership.voters)
         counts.update(voter.node for info in self.shards_among(()) for voter in info.membership.voters)
         return counts

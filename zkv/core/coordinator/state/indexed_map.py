@@ -13,6 +13,8 @@ from zkv.ids import NodeId, ReplicaId, ShardId
 
 _JOURNAL_DELTAS: Final = 64
 
+Change = tuple[ShardId, ShardDescriptor | None]  # a changed shard and its former descriptor; None: it is new
+
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -42,7 +44,7 @@ class IndexedMap(ShardMap):
         self.leader_counts: Counter[NodeId] = Counter()
         self.accepting_nodes = sum(node.accepts_replicas for node in self.nodes.values())
         self._on_disk: dict[NodeId, dict[int, set[ShardId]]] = {}  # by the node and incarnation of a member
-        self._journal: deque[list[ShardDescriptor]] = deque(maxlen=_JOURNAL_DELTAS)
+        self._journal: deque[list[Change]] = deque(maxlen=_JOURNAL_DELTAS)
         for info in self.shards.values():
             self._add_to_indexes(info)
 
@@ -67,12 +69,12 @@ class IndexedMap(ShardMap):
         """Return those of the shards that the map has, in the order of their ids."""
         return [self.shards[shard] for shard in sorted(shards) if shard in self.shards]
 
-    def replaced_since(self, version: int) -> list[ShardDescriptor] | None:
-        """Return the former descriptors of the shards that were changed or dropped since. None: too long ago."""
+    def changes_since(self, version: int) -> list[Change] | None:
+        """Return the shards that were added, changed or dropped after that version. None: it is too old."""
         count = self.version - version
         if not 0 <= count <= len(self._journal):
             return None
-        return [info for age in range(count, 0, -1) for info in self._journal[-age]]
+        return [change for age in range(count, 0, -1) for change in self._journal[-age]]
 
     def indexes(self) -> dict[str, object]:
         """Return all indexes by name, to compare them with those of a rebuilt map."""
@@ -95,8 +97,9 @@ class IndexedMap(ShardMap):
         changed = {info.shard for info in delta.shards}.union(delta.dropped_shards)
         changed.update(info.shard for table in delta.dropped_tables for info in self.shards_of(table))
         replaced = self.descriptors(changed)
+        changes = [(shard, self.shards.get(shard)) for shard in sorted(changed)]
         super().apply(delta)
-        self._journal.append(replaced)
+        self._journal.append(changes)
         for info in replaced:
             self._remove_from_indexes(info)
         for info in self.descriptors(changed):
@@ -157,8 +160,8 @@ class MapCursor:
         self._map: IndexedMap | None = None
         self._version = 0
 
-    def advance(self, shard_map: IndexedMap) -> list[ShardDescriptor] | None:
-        """Return `replaced_since` the last call. None: any shard may have changed."""
-        replaced = shard_map.replaced_since(self._version) if shard_map is self._map else None
+    def advance(self, shard_map: IndexedMap) -> list[Change] | None:
+        """Return the changes since the last call. None: any shard may have changed."""
+        changes = shard_map.changes_since(self._version) if shard_map is self._map else None
         self._map, self._version = shard_map, shard_map.version
-        return replaced
+        return changes

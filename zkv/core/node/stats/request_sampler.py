@@ -40,6 +40,7 @@ class RequestSampler:
     def __init__(self, grown: Grown) -> None:
         self._grown = grown
         self.counts: dict[ShardId, int] = {}
+        self.written: dict[ShardId, int] = {}  # bytes of proposed writes; `RequestRates` clears it, too
         self.samples = KeySampler()
         self.every = SAMPLE_INTERVAL
         self._chance = 1
@@ -58,6 +59,10 @@ class RequestSampler:
             self._note(group, count, machine)
         else:
             self._left = 1  # it waits or pauses, so the next group is sampled
+
+    def proposed(self, shard: ShardId, size: int) -> None:
+        """Count a log entry of writes with so many bytes."""
+        self.written[shard] = self.written.get(shard, 0) + size
 
     def _note(self, group: _SampledGroup, count: int, machine: ShardStateMachine) -> None:
         written = group.operations if isinstance(group, WriteGroup | AtomicGroup) else ()

@@ -1,7 +1,8 @@
 """Statistics of the replicas of a node, for `status` commands, tests and the coordinator."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
+from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.stats.request_rate import RequestRates
 from zkv.core.node.stats.request_sampler import RequestSampler
@@ -11,9 +12,10 @@ from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.messages import ClusterSettings, Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import nearest_split_key
+from zkv.ids import ShardId
 
 _NOTHING = SizeHistogram()
 
@@ -38,6 +40,7 @@ class ShardStatsCollector:
         self._asked = asked
         self._shard_map = shard_map  # has the delimiters
         self.rates = RequestRates()
+        self._write_rates = RequestRates()  # in bytes
 
     def __call__(self) -> tuple[ShardStats, ...]:
         """The present statistics. A size from before the last change of the range is not included."""
@@ -48,6 +51,7 @@ class ShardStatsCollector:
         ]
         led = {info.shard: info.range_version for info in shards}
         self.rates.look(self._asked.counts, led, self._host.now_ms)
+        self._write_rates.look(self._asked.written, led, self._host.now_ms)
         self._asked.samples.look(led)
         found: list[ShardStats] = []
         for info in shards:
@@ -63,6 +67,13 @@ class ShardStatsCollector:
             elif requests >= 0:
                 found.append(ShardStats(shard, range_version, b"", -1, *asked))
         return tuple(found)
+
+    def too_fast(self, stats: Iterable[ShardStats]) -> tuple[ShardId, ...]:
+        """The shards whose writes during one copy would fill half of the log that is kept for a learner."""
+        shard_map = self._shard_map()
+        copy_rate = (shard_map.tuning.bytes_per_s if shard_map is not None else 0) or ClusterSettings().bytes_per_s
+        written = [(one.shard, max(self._write_rates.of(one.shard), 0) * one.bytes / copy_rate) for one in stats]
+        return tuple([shard for shard, size in written if size > limits.CATCH_UP_LOG_BYTES_MAX / 2])
 
     def _delimiter(self, info: ShardDescriptor) -> bytes:
         shard_map = self._shard_map()

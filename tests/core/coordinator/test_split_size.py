@@ -1,0 +1,56 @@
+"""The split size grows with the cluster, except for shards whose writes would outrun a copy."""
+
+import pytest
+
+from tests.core.coordinator.builders import node, shard, snapshot, table
+from tests.core.coordinator.fake_cluster import FakeCluster
+from tests.core.coordinator.test_split_operator import ranges, with_range_table
+from zkv import limits
+from zkv.core.coordinator.schedulers.splits import split_size
+from zkv.core.protocol import messages as m
+from zkv.core.shardmap.shard_map import ShardMap
+from zkv.ids import NodeId
+
+MIB = 1024 * 1024
+
+
+@pytest.mark.parametrize(
+    ("nodes", "shards", "first", "expected"),
+    [
+        (3, 767, 64, 64),
+        (3, 768, 64, 128),
+        (100, 8_192, 64, 256),
+        (100, 33_000, 64, 8_192),
+        (3, 768, 0, 0),
+        (3, 768, 10_000, 10_000),
+    ],
+)
+def test_split_size_doubles_with_the_shards(nodes: int, shards: int, first: int, expected: int) -> None:
+    parts = snapshot(
+        tables=(table(1),),
+        nodes=tuple(node(f"n{number}") for number in range(nodes)),
+        shards=tuple(shard(number) for number in range(shards)),
+    )
+    assert split_size(first * MIB, ShardMap(parts)) == expected * MIB
+
+
+def splits_after_report(cluster: FakeCluster, size: int, *, is_too_fast: bool) -> bool:
+    (info,) = cluster.shards_of("ordered")
+    stats = (m.ShardStats(info.shard, info.range_version, b"m", size),)
+    cluster.ask(m.StatsWithFastWrites(NodeId("n1"), stats, (info.shard,) if is_too_fast else ()))
+    cluster.run(500)
+    return len(ranges(cluster)) > 1
+
+
+def test_shard_below_the_doubled_size_is_split_only_for_fast_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "SPLIT_DOUBLING_SHARDS_MAX", 4)
+    cluster = with_range_table()
+    assert not splits_after_report(cluster, 100 * MIB, is_too_fast=False)
+    assert not splits_after_report(cluster, 60 * MIB, is_too_fast=True)
+    assert splits_after_report(cluster, 100 * MIB, is_too_fast=True)
+
+
+def test_table_grows_beyond_the_shard_limit_of_a_new_table(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = with_range_table()
+    monkeypatch.setattr(limits, "SHARDS_PER_TABLE_MAX", 1)
+    assert splits_after_report(cluster, 100 * MIB, is_too_fast=False)

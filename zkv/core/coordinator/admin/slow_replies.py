@@ -1,0 +1,46 @@
+"""Replies that need all shards, such as the status. In a large cluster, each takes several turns."""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from zkv.core.message import Message
+from zkv.core.placement.slices import SlicedWork, Steps
+from zkv.core.protocol.messages import AdminError
+from zkv.core.shard.commands import EFFECT_NONE
+
+WAITING_MAX: Final = 64
+
+Replies = list[tuple[bytes, Message]]
+
+
+class SlowReplies:
+    """The requests that wait. One reply is computed at a time."""
+
+    def __init__(self) -> None:
+        self._waiting: deque[tuple[bytes, Callable[[], Steps[Message]]]] = deque()
+        self._work: SlicedWork[Message] = SlicedWork()
+
+    def clear(self) -> None:
+        """Drop all requests. Clients repeat them."""
+        self._waiting.clear()
+        self._work.steps = None
+
+    def submit(self, source: bytes, number: int, compute: Callable[[], Steps[Message]]) -> Replies:
+        """Begin a reply, or let it wait for the earlier ones. Return it if it is complete."""
+        if len(self._waiting) >= WAITING_MAX:
+            return [(source, AdminError(number, "Overloaded", "too many status or plan requests wait", EFFECT_NONE))]
+        self._waiting.append((source, compute))
+        return self.advance() if len(self._waiting) == 1 else []
+
+    def advance(self) -> Replies:
+        """Do the work of one turn. Return the reply if it is complete."""
+        if not self._waiting:
+            return []
+        source, compute = self._waiting[0]
+        self._work.steps = self._work.steps or compute()
+        reply = self._work.advance()
+        if reply is None:
+            return []
+        self._waiting.popleft()
+        return [(source, reply)]

@@ -1,0 +1,1 @@
+"""The real coordinator in a large cluster of modelled nodes: how long do its turns take?"""

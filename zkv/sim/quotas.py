@@ -144,7 +144,8 @@ class CacheLoad:
 
     def _check_refusal(self, present: bytes) -> Script:
         self.goal = "a full table refuses no write"
-        while (yield admin.set_quota([TABLE], 1, WhenFull.REFUSE)) is not None:
+        when_full = WhenFull.REFUSE if self._when_full is WhenFull.EVICT else WhenFull.EVICT_TTL  # it finds no row
+        while (yield admin.set_quota([TABLE], 1, when_full)) is not None:
             yield None
         while True:
             key, value = self._new_row(b"n")

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 import zkv
+from tests.cluster.waits import wait_until
 from tests.conformance.blocking import blocking_client
 from zkv import limits
 from zkv.testing.cluster import Cluster
@@ -102,3 +103,25 @@ def test_file_works_with_the_standard_library_and_checks_its_options(cluster: Cl
                 client.open(key, mode, **options)
         with pytest.raises(zkv.TooLarge, match=str(limits.LARGE_VALUE_BYTES_MAX)):
             client.put(key, bytes(limits.LARGE_VALUE_BYTES_MAX + 1))
+
+
+def test_jobs_leases_and_pipelines_take_large_values(cluster: Cluster, key: bytes) -> None:
+    with zkv.connect(cluster.address) as client:
+        queue = client.queue("large", codec="bytes")
+        queue.put(OTHER)
+        with queue.claim() as job:
+            assert job.value == OTHER
+        with client.lease() as lease, client.pipeline() as pipeline:
+            lease.put(key, OTHER)
+            large, missing = pipeline.get(key), pipeline.get(b"missing")
+            assert (large.result() == OTHER, missing.result()) == (True, None)
+
+
+def test_table_with_a_quota_evicts_only_as_many_large_values_as_needed(cluster: Cluster) -> None:
+    with zkv.connect(cluster.address) as client:
+        client.create_table("cache", shards=1)
+        client.mput({b"%d" % number: OTHER for number in range(5)}, table="cache")
+        client.set_quota("cache", 7 * MIB // 2, "evict")
+        wait_until(lambda: 0 < client.quotas()["cache"].used_bytes < 7 * MIB // 2, "the table is within its quota")
+        wait_until(lambda: len(list(client.scan(table="cache"))) <= 3, "the rows are evicted")
+        assert len(list(client.scan(table="cache"))) == 3

@@ -26,6 +26,7 @@ from zkv.core.shard.atomic_batch import AppendLarge, AtomicOperation, CheckRange
 from zkv.core.shard.commands import MAJORITY, ConditionError, Failed, Put, Reason, ScanGroup
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.messages import DropUploads, LargeValue, encode
+from zkv.core.shard.large_values.records import key_of_upload
 from zkv.core.shard.large_values.rows import is_piece, piece_key
 from zkv.core.shard.split import Split
 from zkv.core.shard.transactions.records import CommitShard
@@ -237,6 +238,10 @@ def test_header_needs_exactly_its_pieces_and_no_other_row(operations: list[Atomi
     assert not shard.machine.uploads.by_row
 
 
+def test_shard_with_pieces_is_not_copied_to_an_old_node() -> None:
+    assert (Shard().machine.has_expiry_in_rows(), uploaded().machine.has_expiry_in_rows()) == (False, True)
+
+
 def test_piece_never_changes_and_is_no_row_of_a_range() -> None:
     shard = uploaded()
     apply(shard, PutPiece(b"k", 7, 0, b"xy"))
@@ -263,7 +268,9 @@ def test_split_keeps_a_key_with_its_pieces(at: bytes, sides: tuple[int, int] | N
     shard = uploaded()
     shard.apply(EntryKind.SPLIT, Split(at, 4, 3, SPLIT.shard, SPLIT.members))
     result = shard.machine.take_split_result()
-    assert (result and (len(shard.machine.uploads.records), len(result.metadata))) == sides
+    assert (
+        result and (len(shard.machine.uploads.records), sum(map(bool, map(key_of_upload, result.metadata))))
+    ) == sides
 
 
 def test_key_directly_before_a_border_cannot_have_pieces() -> None:

@@ -41,7 +41,7 @@ class StateMachine(Protocol):
         ...
 
     def has_expiry_in_rows(self) -> bool:
-        """Whether its rows may have expiry times, which a node of protocol 3 would misread."""
+        """Whether its rows may have expiry times or large values, which a node of protocol 3 would misread."""
         ...
 
     def kept_changes(self) -> Iterator[tuple[bytes, bytes]]:

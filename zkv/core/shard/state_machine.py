@@ -305,6 +305,12 @@ class ShardStateMachine:
         self.history.load()
         self.uploads.load()
 
+    def _apply_upload(self, step: PutPiece | EndUpload, changes: WriteBatch) -> Result:
+        """From now on, no node of protocol 3 gets these rows, as with expiry times in them (rule 16)."""
+        self.expirations.store_in_rows()
+        self.counter += 1
+        return apply_upload(self.rows, changes, self.descriptor, step, self.partition(step.key), self.counter)
+
     def _drop_uploads(self, payload: bytes, changes: WriteBatch) -> None:
         """A frozen shard ignores the entry, as in `_resolve`. The counter shows that the rows have changed."""
         if self.merging.state.frozen is None:
@@ -414,10 +420,7 @@ class ShardStateMachine:
             if not self.is_guarded and not batch.is_part and has_only_puts(operations):
                 found = self._apply_all(cast(tuple[Put, ...], operations), changes)
             elif isinstance(step := operations[0], PutPiece | EndUpload):
-                self.counter += 1
-                found = [
-                    apply_upload(self.rows, changes, self.descriptor, step, self.partition(step.key), self.counter)
-                ]
+                found = [self._apply_upload(step, changes)]
             else:
                 found, written = self.atomic.apply(group.client, batch, changes, part_count)
                 for change in written:

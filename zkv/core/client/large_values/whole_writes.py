@@ -5,7 +5,15 @@ from typing import Any, cast
 from zkv import limits
 from zkv.core.client.large_values.uploads import Upload, append_operation, put_operation
 from zkv.core.client.operations import keys_of
-from zkv.core.client.request import WRITE, CommitRequest, KeyRequest, Protocol4Batches, Protocol4Request, Request
+from zkv.core.client.request import (
+    WRITE,
+    AtomicRequest,
+    CommitRequest,
+    KeyRequest,
+    Protocol4Batches,
+    Protocol4Request,
+    Request,
+)
 from zkv.core.client.retry_policy import batch_error
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import operation_bytes
@@ -66,7 +74,11 @@ def _with_items(request: Write, items: list[tuple[str, AtomicOperation]]) -> Req
         return CommitRequest(tuple(items), request.convert, size)
     kind = Protocol4Batches if _is_batch(request) else Protocol4Request
     operations = tuple([operation for _, operation in items])
-    return kind(WRITE, request.table, request.level, operations, request.convert, size, single=request.single)
+    changed: AtomicRequest[object] = kind(
+        WRITE, request.table, request.level, operations, request.convert, size, single=request.single
+    )
+    changed.kept = request.kept if isinstance(request, AtomicRequest) else ""
+    return changed
 
 
 def _is_batch(request: KeyRequest[object]) -> bool:

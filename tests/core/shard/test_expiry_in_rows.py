@@ -9,6 +9,7 @@ from tests.core.shard.test_transactions import HOME, MINE, batch, resolve, resta
 from zkv import limits
 from zkv.core.node.read_service import read_page
 from zkv.core.node.read_views.pinned_shard import PinnedShard
+from zkv.core.node.waiting.change_waiters import first_to_expire
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.atomic_batch import (
     AtomicOperation,
@@ -23,6 +24,7 @@ from zkv.core.shard.expiry.records import AdvanceClock, Expire
 from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.merge.entries import BeginMerge
 from zkv.core.shard.transactions.records import ResolveTransactions
+from zkv.core.shard.waiting.messages import WaitForChange
 
 Rows = dict[bytes, tuple[bytes, int | None]]
 
@@ -158,6 +160,7 @@ def test_locked_row_does_not_vanish(shard: Shard, operation: AtomicOperation) ->
     expire(shard, 2_000, b"d")
     pin = pin_of(shard)
     assert scanned(shard) == {b"d": b"1"}
+    assert first_to_expire(shard.machine, WaitForChange(1, LEFT.shard, 4, 100, (CheckVersion(b"d", 1),)), {}).held_key
     resolve(shard, ResolveTransactions(outcomes=((MINE, False),)))
     assert (scanned(shard), pinned(pin)) == ({}, {b"d": (b"1", 1)})
 

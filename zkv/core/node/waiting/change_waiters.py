@@ -121,6 +121,8 @@ class ChangeWaiters:
         """The first of its rows that expires must be deleted on time, because the deletion ends the wait."""
         if waiter.machine.expirations.in_rows:
             first = first_to_expire(waiter.machine, waiter.group, changes)
+            if first.held_key is not None:
+                self._clocks.awaited(waiter.hosted, waiter.machine, first.held_key, first.clock_ms, waiter.deadline_ms)
             if first.next_ms != NEVER_MS:
                 self._clocks.awaited(waiter.hosted, waiter.machine, first.next_key, first.next_ms, waiter.deadline_ms)
 

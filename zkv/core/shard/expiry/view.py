@@ -24,14 +24,16 @@ class ExpiryView:
     """Shows the rows of one read as of `clock_ms`. `old`: see OldRecords.
 
     `next_ms` and `next_key`: the first of the shown rows that expires after `clock_ms`.
+    `held_key`: a shown row that has expired, and that only a lock keeps.
     """
 
-    __slots__ = ("_is_locked", "_old", "clock_ms", "next_key", "next_ms")
+    __slots__ = ("_is_locked", "_old", "clock_ms", "held_key", "next_key", "next_ms")
 
     def __init__(self, clock_ms: int, old: Mapping[bytes, int], is_locked: Callable[[bytes], bool]) -> None:
         self.clock_ms = clock_ms
         self.next_ms = NEVER_MS
         self.next_key = b""
+        self.held_key: bytes | None = None
         self._old = old
         self._is_locked = is_locked
 
@@ -45,7 +47,10 @@ class ExpiryView:
         if expires_at is None:
             return True
         if expires_at <= self.clock_ms:
-            return not is_gone(key, stored, self.clock_ms, self._is_locked)
+            if is_gone(key, stored, self.clock_ms, self._is_locked):
+                return False
+            self.held_key = key
+            return True
         if expires_at < self.next_ms:
             self.next_ms, self.next_key = expires_at, key
         return True

@@ -6,6 +6,7 @@ from zkv.core.client.request import READ, CommitRequest, ReplyInfo
 from zkv.core.shard.key_layout import pack_row
 from zkv.errors import Conflict, NoSuchTable, Unavailable
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.data import rows
 from zkv.gateway.redis.data.rows import encode_marker, encode_string
 from zkv.gateway.redis.plain_strings import PlainStrings
 
@@ -124,3 +125,21 @@ def test_a_get_returns_no_expired_key_and_no_marker(pipeline, row, reply):
 def test_a_set_is_executed_again_only_if_it_had_no_effect(pipeline, error, code):
     count, replies = run(pipeline, Client(error))
     assert (replies and [reply[:8] for reply in replies]) == (code and [code] * count)
+
+
+def test_pipeline_of_sets_with_a_ttl_is_one_commit(monkeypatch):
+    monkeypatch.setattr(rows, "now_ms", lambda: 1_000)
+    client = Client()
+    sets = "SET a 1 EX 5|SET b 2 px 7|SET c 3 PXAT 1500|SET d 4 EX 9|SET d 5|SET e 6|SET e 7 PX 1|GET a"
+    run(sets, client)
+    (request,) = client.requests
+    written = [(one.value, getattr(one, "ttl_ms", 0)) for _, one in request.items]
+    expected = [(b"1", 6_000, 5_000), (b"2", 1_007, 7), (b"3", 1_500, 500), (b"5", 0, 0), (b"7", 1_001, 1)]
+    assert written == [(encode_string(value, at_ms), ttl_ms) for value, at_ms, ttl_ms in expected]
+
+
+@pytest.mark.parametrize("option", ["EX 0", "EX 01", "EX -1", "EX 1.5", "PX 99999999999999", "PXAT 5", "NX GET"])
+def test_set_with_an_unusual_ttl_needs_an_execution(option):
+    client = Client()
+    run("|".join([f"SET a 1 {option}"] * 10), client)
+    assert client.requests == []

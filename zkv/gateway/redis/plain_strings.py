@@ -30,6 +30,8 @@ from zkv.limits import BATCH_BYTES_MAX, SMALL_WORK_BYTES
 
 _GET: Final = frozenset((b"GET", b"get"))  # in other letters, it is executed like all commands
 _SET: Final = frozenset((b"SET", b"set"))
+_UNITS_MS: Final = {b"EX": 1_000, b"ex": 1_000, b"PX": 1, b"px": 1, b"PXAT": 0, b"pxat": 0}  # 0: a time of day
+_TIME_DIGITS_MAX: Final = 13
 _BATCH_BYTES_MAX: Final = BATCH_BYTES_MAX // 2
 _VALUE_AT: Final = ROW_HEADER_BYTES + r.HEADER_BYTES  # in a row as it is in a reply
 _WITHOUT_TTL: Final = encode_string(b"")  # the header of a string that does not expire
@@ -150,10 +152,11 @@ class PlainStrings:
         """Start GETs, or SETs. None: the first command needs an execution. `version`: of the protocol.
 
         Of several SETs of a key only the last is sent, and a GET of that key between them has its value. An execution
-        is faster for GETs and SETs that alternate.
+        is faster for GETs and SETs that alternate, and for few SETs with a TTL.
         """
         reads: list[bytes] = []
         writes: dict[bytes, bytes] = {}
+        expiries: dict[bytes, int] = {}  # of the writes, in ms since the epoch; 0: a later SET has removed it
         stored: list[bytes] = []
         size, room, alternates = 0, limits.PLAIN_COMMANDS_MAX, False
         for words in pipeline:
@@ -169,7 +172,7 @@ class PlainStrings:
                 else:
                     alternates = True
                     break
-            elif not _is_set(words):
+            elif (expires_ms := _expiry_of_set(words)) is None:
                 break
             elif reads:
                 alternates = True
@@ -177,15 +180,17 @@ class PlainStrings:
             else:
                 key = head_key(words[1])
                 writes[key] = words[2]
+                if expires_ms or key in expiries:
+                    expiries[key] = expires_ms
                 size += len(words[2])
                 stored.append(_OK)
             size += len(key) + OPERATION_BYTES
             room -= 1
         count, null = len(reads) + len(stored), _NULLS[version]
-        if not count or (alternates and count < limits.PLAIN_COMMANDS_MIN):
+        if not count or ((alternates or expiries) and count < limits.PLAIN_COMMANDS_MIN):
             return None
         if writes:
-            return PlainBatch(self._write(table_name(database), writes, size), count, null, stored)
+            return PlainBatch(self._write(table_name(database), writes, expiries, size), count, null, stored)
         if count > 1:
             return PlainBatch(asyncio.ensure_future(self._read(database, reads, null)), count, null)
         read: KeyRequest[object] = KeyRequest(
@@ -193,9 +198,11 @@ class PlainStrings:
         )
         return PlainBatch(self._client.ask(read, timeout_s=limits.REQUEST_S), count, null)
 
-    def _write(self, table: str, writes: Mapping[bytes, bytes], size: int) -> asyncio.Future[Any]:
-        rows = {key: encode_string(value) for key, value in writes.items()}
-        if len(rows) > 1:
+    def _write(
+        self, table: str, writes: Mapping[bytes, bytes], expiries: Mapping[bytes, int], size: int
+    ) -> asyncio.Future[Any]:
+        rows = {key: encode_string(value, expiries.get(key, 0)) for key, value in writes.items()}
+        if len(rows) > 1 or expiries:
             if table not in self._groups:
                 self._groups[table] = WriteGroups(self._client, table)
             return self._groups[table].write(rows, size + r.HEADER_BYTES * len(rows))
@@ -242,9 +249,21 @@ def is_get(words: Words | RedisError) -> bool:
     return type(words) is list and len(words) == 2 and words[0] in _GET
 
 
-def _is_set(words: Words) -> bool:
-    is_plain = len(words) == 3 and words[0] in _SET
-    return is_plain and len(words[1]) <= KEY_BYTES_MAX and len(words[2]) <= limits.VALUE_BYTES_MAX
+def _expiry_of_set(words: Words) -> int | None:
+    """The expiry time of a plain SET, in ms since the epoch; 0: it has none. None: the command needs an execution."""
+    count = len(words)
+    if count not in (3, 5) or words[0] not in _SET:
+        return None
+    if len(words[1]) > KEY_BYTES_MAX or len(words[2]) > limits.VALUE_BYTES_MAX:
+        return None
+    if count == 3:
+        return 0
+    unit_ms, digits = _UNITS_MS.get(words[3]), words[4]
+    if unit_ms is None or len(digits) > _TIME_DIGITS_MAX or not digits.isdigit() or digits.startswith(b"0"):
+        return None
+    now_ms = r.now_ms()
+    expires_ms = now_ms + int(digits) * unit_ms if unit_ms else int(digits)
+    return expires_ms if expires_ms > now_ms else None
 
 
 def outcome_of(reply: bytes) -> str:

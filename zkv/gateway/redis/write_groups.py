@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client.transactions.transaction import commit_request
-from zkv.core.shard.commands import Put
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.data import rows as r
 from zkv.limits import BATCH_BYTES_MAX
 
 _WAIT_S_MAX: Final = 0.02  # the commit in progress can be for a shard that is not available
@@ -52,7 +52,8 @@ class WriteGroups:
         return self._next.result
 
     def _commit(self, rows: Mapping[bytes, bytes]) -> asyncio.Future[None]:
-        request = commit_request((), [(self._table, Put(key, row)) for key, row in rows.items()])
+        now_ms = r.now_ms()
+        request = commit_request((), [(self._table, r.put_head(key, row, now_ms)) for key, row in rows.items()])
         commit = self._client.ask(request, timeout_s=limits.REQUEST_S)
         self._commits += 1
         commit.add_done_callback(self._ended)

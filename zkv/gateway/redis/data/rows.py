@@ -14,11 +14,14 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.commands import Put
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import KINDS, Collection, Fetch, Value
 from zkv.gateway.redis.data.paged_list import Page, PagedList
 from zkv.gateway.redis.replies import RedisError
 from zkv.limits import KEY_BYTES_MAX as ROW_KEY_BYTES_MAX
+from zkv.limits import TTL_MS_MAX
 from zkv.net import machine
 
 SLOTS: Final = 16_384
@@ -122,6 +125,14 @@ def is_marker(row: bytes) -> bool:
 def encode_string(value: bytes, expires_ms: int = 0) -> bytes:
     """Return the head row of a string. `expires_ms`: since the epoch; 0: never."""
     return b"s" + expires_ms.to_bytes(8, "big") + value
+
+
+def put_head(row_key: bytes, row: bytes, at_ms: int) -> Put | PutWithTtl:
+    """Return the write of a head row at this time. The cluster deletes the row after its key has expired."""
+    expires_ms = _expires_ms(row)
+    if not expires_ms:
+        return Put(row_key, row)
+    return PutWithTtl(row_key, row, min(max(expires_ms - at_ms, 1), TTL_MS_MAX))
 
 
 def is_string(row: bytes) -> bool:

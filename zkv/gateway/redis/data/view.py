@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Any, Final, Protocol, cast
 
-from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.meter import each
 from zkv.errors import Overloaded
@@ -24,7 +24,6 @@ from zkv.limits import (
     SMALL_WORK_BYTES,
     TRANSACTION_BYTES_MAX,
     TRANSACTION_OPERATIONS_MAX,
-    TTL_MS_MAX,
 )
 
 _ENTRY_BYTES: Final = 512  # the memory of a key in a view, besides its value
@@ -341,10 +340,7 @@ class View:
     def _put(self, entry: Entry, row: bytes) -> AtomicOperation:
         if len(row) > limits.VALUE_BYTES_MAX + r.HEADER_BYTES:
             raise above_limit("the value", limits.VALUE_BYTES_MAX)
-        if entry.expires_ms:
-            ttl_ms = min(max(entry.expires_ms - self.now_ms, 1), TTL_MS_MAX)
-            return PutWithTtl(entry.address.key, row, ttl_ms)
-        return Put(entry.address.key, row)
+        return r.put_head(entry.address.key, row, self.now_ms)
 
 
 def too_much_data() -> RedisError:

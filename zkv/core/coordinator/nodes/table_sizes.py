@@ -63,7 +63,7 @@ class TableSizes:
             for info in delta.shards
             if info.shard in self._shards and self._shards[info.shard].use.range_version != info.range_version
         ]
-        for table in {info.table for info in changed}:
+        for table in [info.table for info in changed]:
             self._recounts.setdefault(table, (self._sizes[table], set()))
         for shard in (*delta.dropped_shards, *[info.shard for info in changed]):
             self._count(shard, None)

@@ -12,6 +12,7 @@ import time
 from multiprocessing.connection import Connection
 
 import zkv
+from zkv.core.client.admin import change_settings
 from zkv.testing import Cluster
 
 _TABLE = "bulk"
@@ -60,7 +61,7 @@ def terms(client: zkv.Client) -> dict[int, int]:
     for statistics in client.status().values():
         shards = statistics.get("shards") if statistics is not None else None
         for shard, replica in shards.items() if isinstance(shards, dict) else ():
-            found[int(shard)] = max(found.get(int(shard), 0), replica["term"])
+            found[int(shard)] = max(found.get(int(shard), 0), replica.get("term", 0))
     return found
 
 
@@ -116,6 +117,7 @@ def main() -> int:
     with Cluster(nodes=3) as cluster, cluster.client(timeout_s=_TIMEOUT_S) as client:
         client.create_table(_TABLE, shards=options.shards)
         client.put(_OTHER_KEY, b"", table=_TABLE)
+        client.ask(change_settings(balance=False)).result()  # a transfer of leadership would count as an election
         cluster.wait_until_whole()
         committed_s, targets = undisturbed(cluster, client, options)
         targets |= with_kill(cluster, client, options, _KILL_AT * committed_s)

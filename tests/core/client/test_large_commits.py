@@ -116,6 +116,18 @@ def test_event_amid_the_parts_loses_none(site: Site, event: str, phase: str, mon
     assert site.rows() == ROWS
 
 
+def test_split_waits_for_a_large_transaction_and_precedes_the_next(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "SPLIT_PREPARED_BYTES", 1_000)
+    results = site.begin()
+    site.until_amid("preparing")
+    replicas = len(site.tables())
+    EVENTS["split"](site)
+    site.until(lambda: results)
+    assert (results, len(site.tables())) == ([None], replicas)
+    assert site.commit([Put(b"c%d" % number, b"") for number in range(4)]) is None
+    assert len(site.tables()) > replicas
+
+
 def test_client_that_ends_amid_the_parts_leaves_nothing(site: Site) -> None:
     site.begin()
     site.until_amid("preparing")

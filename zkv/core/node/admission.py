@@ -33,7 +33,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import Group, WritingGroup
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import NodeId
+from zkv.ids import NodeId, ShardId
 
 ProtocolOf = Callable[[NodeId], int]
 
@@ -94,7 +94,10 @@ def old_records_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
 
 
 def locks_reject_reason(
-    group: AtomicGroup, machine: ShardStateMachine, hosted: Iterable[LocalReplica[ShardStateMachine]]
+    group: AtomicGroup,
+    machine: ShardStateMachine,
+    hosted: Iterable[LocalReplica[ShardStateMachine]],
+    awaits_split: Callable[[ShardId], bool],
 ) -> str:
     """Why the shard or its node has no room for the locks of the group, or "" (rule 17)."""
     if not group.prepares:
@@ -102,6 +105,8 @@ def locks_reject_reason(
     if len(machine.transactions.prepared) >= limits.PREPARED_PER_SHARD_MAX:
         return "too many transactions have locks in the shard"
     if type(group) is PartGroup:
+        if awaits_split(group.shard) and not machine.transactions.parts_of(group.batches[0].transaction(group.client)):
+            return "the shard is about to be split"
         size = sum([one.machine.transactions.size for one in hosted if one.machine is not None])
         if size >= limits.PREPARED_BYTES_PER_NODE_MAX:
             return f"the node has {size} bytes of prepared writes; the maximum is {limits.PREPARED_BYTES_PER_NODE_MAX}"

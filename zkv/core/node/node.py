@@ -118,7 +118,7 @@ class Node:
             sampler=self.request_sampler,
             leaders=self._leader_cache,
             voters_of=self.follower.voters_of,
-            splitting_shards=self._split_proposer.waiting,
+            splits=self._split_proposer,
             protocol_of=self.links.protocol_of,
         )
         self.quotas = NodeQuotas(self.host, rows, self.follower, self.service, self.links.protocol_of)

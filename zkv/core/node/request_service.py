@@ -4,7 +4,7 @@ Reads are served as they arrive, from the engine as of the last turn, which cont
 writes of a turn become one log entry per shard at its end. `PendingWrites` answers them when they are applied.
 """
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
@@ -27,6 +27,7 @@ from zkv.core.node.quotas.limited_table import LimitedTable
 from zkv.core.node.read_service import ReadService
 from zkv.core.node.read_views.read_views import ReadViews
 from zkv.core.node.shard_clocks import ShardClocks
+from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.stats.request_sampler import RequestSampler
 from zkv.core.node.upload_cleaner import UploadCleaner
 from zkv.core.protocol.versions import TRANSACTIONS_SINCE
@@ -69,7 +70,7 @@ _CLOCK_SKEW_RETRY_MS = 50  # for a client id from the near future; an increased 
 class RequestService:
     """The requests of all shards of one node. The node calls `begin`, `submit` for each group, and `propose`.
 
-    `leaders` names the node to ask about a shard that this node does not lead. Writes to `splitting_shards` wait.
+    `leaders` names the node to ask about a shard that this node does not lead. Writes wait for pending `splits`.
     """
 
     def __init__(
@@ -81,7 +82,7 @@ class RequestService:
         sampler: RequestSampler,
         leaders: LeaderCache,
         voters_of: Callable[[ShardDescriptor], int],
-        splitting_shards: Container[ShardId],
+        splits: SplitProposer,
         protocol_of: Callable[[NodeId], int],
     ) -> None:
         self.me = me
@@ -99,7 +100,8 @@ class RequestService:
         self._request_sampler = sampler
         self._leaders = leaders
         self._voters_of = voters_of
-        self._splitting_shards = splitting_shards
+        self._splitting_shards = splits.waiting
+        self._awaits_split = splits.is_postponed
         self._protocol_of = protocol_of
         self._conditions = NodeConditions()
         self._shards_with_writes: dict[ShardId, ShardRequestQueue] = {}
@@ -156,7 +158,7 @@ class RequestService:
             self.refuse(group, route, Reason.UNAVAILABLE, unsupported, retry_ms=_UNSUPPORTED_RETRY_MS)
         elif isinstance(group, ReadChanges):
             self.reads.accept(hosted, group, route)
-        elif reason := locks_reject_reason(group, machine, self._host.hosted.values()):
+        elif reason := locks_reject_reason(group, machine, self._host.hosted.values(), self._awaits_split):
             self.refuse(group, route, Reason.OVERLOADED, reason, retry_ms=50)
         elif reason := ttl_reject_reason(group) or old_records_reason(group, machine):
             self.refuse(group, route, Reason.BAD_REQUEST if group.is_part else Reason.OVERLOADED, reason)

@@ -8,6 +8,7 @@ new shard. Client writes to the shard wait meanwhile, usually for a few millisec
 from collections.abc import Callable
 from typing import Final
 
+from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.protocol.messages import SplitShard
 from zkv.core.protocol.versions import SPLITS_SINCE
@@ -19,6 +20,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 SPLIT_WAIT_MS: Final = 250  # then the split is dropped and writes continue; the coordinator sends the command again
+_POSTPONED_MS: Final = 1_500  # the coordinator repeats a command within this time
 
 
 class SplitProposer:
@@ -27,6 +29,7 @@ class SplitProposer:
     def __init__(self, host: MultiRaft[ShardStateMachine], protocol_of: Callable[[NodeId], int]) -> None:
         self.waiting: dict[ShardId, tuple[SplitShard, int]] = {}  # the command and its deadline
         self._woken: set[ShardId] = set()  # of these: were hibernating, so their voters have not replied lately
+        self._postponed: dict[ShardId, int] = {}  # until when a split is expected that large transactions have delayed
         self._host = host
         self._protocol_of = protocol_of
         self.new: list[SplitShard] = []  # commands of this turn
@@ -34,6 +37,10 @@ class SplitProposer:
     def ordered(self, command: SplitShard) -> None:
         """Handle a command to split. Client writes of the same turn are proposed before the split."""
         self.new.append(command)
+
+    def is_postponed(self, shard: ShardId) -> bool:
+        """Whether a split waits for large transactions. No further one may begin, or it could wait for ever."""
+        return self._postponed.get(shard, 0) > self._host.now_ms
 
     def propose(self) -> list[str]:
         """Propose the splits that need not wait, at the end of a turn, before `MultiRaft.turn`. Returns log lines."""
@@ -67,6 +74,7 @@ class SplitProposer:
         replica = self._host.activate(hosted)
         if replica.all_voters_caught_up:
             replica.propose(EntryKind.SPLIT, encode(command.split))
+            self._postponed.pop(command.shard, None)
             return what
         return f"{what}: not all replicas caught up in time" if is_overdue else ""
 
@@ -80,6 +88,9 @@ class SplitProposer:
         if hosted.machine.uploads.is_divided_by(command.split.at):
             return "the split key lies between a large value and its pieces"
         reason = split_reject_reason(info, command.split) or self._unsupported(info, hosted.replica.id)
+        if not reason and hosted.machine.transactions.size > limits.SPLIT_PREPARED_BYTES:
+            self._postponed[command.shard] = self._host.now_ms + _POSTPONED_MS
+            return "it waits for large transactions"  # their records would be divided in one long turn
         return reason or self._host.activate(hosted).split_reject_reason() or ""
 
     def _unsupported(self, info: ShardDescriptor, own: ReplicaId) -> str:

@@ -228,8 +228,9 @@ class AtomicGroup(Message, tag=4, frozen=True, gc=False):
 
 
 class PartGroup(AtomicGroup, tag=20, frozen=True, gc=False):
-    """A part of a large transaction, or the release of its locks. `part_count`: the parts of the whole transaction.
+    """A part of a large transaction, or the release of its locks. `part_count` shows how long it may take.
 
+    That is the number of all its parts, and one more for each TIMED_PART_BYTES.
     A shard can get several parts, and keeps a record for each. All results of a prepared part are 0. The numbers stay
     within PARTS_WINDOW_SEQUENCES.
     """

@@ -66,7 +66,7 @@ class _Attempt:
         self.commit = commit
         self.numbers = numbers
         self.results: list[object] = [0] * len(commit.request.items)
-        self.part_count = sum(map(len, shards))
+        self.part_count = sum(map(len, shards)) + commit.request.size // limits.TIMED_PART_BYTES
         self.participants = participants_of(shards)
         self.commit_shard = CommitShard(shards[0][0].table.table, shards[0][0].start, numbers.first, version)
         self.next_number = numbers.first

@@ -326,7 +326,7 @@ def commit_request(
 
 def parts_s(count: int, size: int) -> float:
     """The time that a transaction with so many operations and bytes may take, beside that of a small one."""
-    return parts_ms(count // limits.PART_OPERATIONS_MAX + size // limits.PART_BYTES_MAX) / 1_000
+    return parts_ms(count // limits.PART_OPERATIONS_MAX + size // limits.TIMED_PART_BYTES) / 1_000
 
 
 def require_transaction_size(count: int, size: int) -> None:

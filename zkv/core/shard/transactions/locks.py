@@ -86,7 +86,7 @@ class TransactionTable:
         return self._parts.get(transaction, ())
 
     def part_count(self, transaction: TransactionId) -> int:
-        """The parts of a large transaction in all shards. 0: it is not large, or has no locks here."""
+        """See PartGroup. 0: the transaction is not large, or has no locks here."""
         parts = self._parts.get(transaction)
         return parts[0].part_count if parts else 0
 

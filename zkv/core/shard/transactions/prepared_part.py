@@ -11,7 +11,7 @@ _LOCK_BYTES: Final = 200  # the memory of one lock, beside its key and value
 class PreparedPart:
     """`record_key`: its key in the shard metadata. `read_keys`: the single keys that it has only read.
 
-    `part_count`: the parts of the whole transaction; 0: it has one batch for each shard. `size`: the bytes of memory.
+    `part_count`: see PartGroup; 0: the transaction has one batch for each shard. `size`: the bytes of memory.
     """
 
     __slots__ = (

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zkv.backup.format import ArchivedRow, ArchivedTable, ArchiveWriter, Header, read_archive
+from zkv.backup.format import ArchivedRow, ArchivedTable, ArchiveWriter, Header, LargePart, read_archive
 from zkv.cli.file_progress import writing
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import InvalidRequest
@@ -75,7 +75,7 @@ def test_other_file_is_named() -> None:
     with pytest.raises(InvalidRequest, match="not a backup"):
         read(b"key\tvalue\n" * 100)
     with pytest.raises(InvalidRequest, match="another format version"):
-        read(archive().replace(b"backup 1", b"backup 2"))
+        read(archive().replace(b"backup 1", b"backup 3"))
 
 
 def test_error_for_a_missing_folder_names_the_file_as_given(tmp_path: Path) -> None:
@@ -83,3 +83,19 @@ def test_error_for_a_missing_folder_names_the_file_as_given(tmp_path: Path) -> N
     with pytest.raises(FileNotFoundError) as raised, writing(path):
         pass
     assert raised.value.filename == path
+
+
+@pytest.mark.parametrize("starts", [(0, 2, 4), (0, 4), (0, 2), (2, 4), (0, 2, 2, 4)])
+def test_large_value_needs_version_2_and_all_its_parts(starts: tuple[int, ...]) -> None:
+    file, parts = io.BytesIO(), [LargePart(0, ArchivedRow(b"a", b"xy", 7, 0), start, 6) for start in starts]
+    writer = ArchiveWriter(file, HEADER, can_rewind=True)
+    for part in parts:
+        writer.write_part(part)
+    writer.close()
+    assert (archive()[:12], file.getvalue()[:12]) == (b"zkv backup 1", b"zkv backup 2")
+    _, contents = read_archive(io.BytesIO(file.getvalue()))
+    if starts == (0, 2, 4):
+        assert list(contents) == parts
+    else:
+        with pytest.raises(InvalidRequest, match="do not fit"):
+            list(contents)

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkv import limits
-from zkv.files.formats import Format, Line, json_field, read_lines, write_row, write_tsv
+from zkv.files import row
+from zkv.files.formats import Format, Line, json_field, read_lines, write_long_row, write_row, write_tsv
 
 AWKWARD = st.binary(max_size=40) | st.text(alphabet='a\t\n\r"\\,\x10nt\0é', max_size=20).map(str.encode)
 _ONE_KEY = "an object needs either `key` or `key_base64`"
@@ -58,7 +59,7 @@ def test_last_line_without_newline_is_read() -> None:
         (Format.tsv, b"a\x10x\tvalue\n", _BAD_ESCAPE),
         (Format.tsv, b"key\tends with \x10\n", _BAD_ESCAPE),
         (Format.tsv, b"k" * (limits.KEY_BYTES_MAX + 1) + b"\tv\n", "the key has 4,097 bytes; the maximum is 4,096"),
-        (Format.tsv, b"k\t" + b"v" * 1_048_577, "the value has 1,048,577 bytes; the maximum is 1,048,576"),
+        (Format.csv, b"k," + b"v" * 1_048_577, "the value has 1,048,577 bytes; the maximum is 1,048,576"),
         (Format.csv, b"one\n", "1 columns; expected 2"),
         (Format.csv, b"one,two,three\n", "3 columns; expected 2"),
         (Format.csv, b'a,"b"c\n', "',' expected after '\"'"),
@@ -111,3 +112,20 @@ def test_csv_row_has_number_of_its_first_line() -> None:
 def test_json_field_uses_base64_for_invalid_utf8() -> None:
     assert json_field("value", "naïve".encode()) == {"value": "naïve"}
     assert json_field("value", b"\xff\x00") == {"value_base64": "/wA="}
+
+
+@pytest.mark.parametrize("form", [Format.tsv, Format.jsonl])
+@pytest.mark.parametrize("chunk_bytes", [1, 2, 3, 7])
+def test_long_line_is_read_in_parts(form: Format, chunk_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(row, "_LINE_MAX", 50)
+    monkeypatch.setattr(limits, "PIECE_BYTES", chunk_bytes)
+    for end in (b"", b"\x10", b"\x10\x10", b"\n", b"\r"):
+        parts = [b'\x10\x10\x10\n\t\xff"' * 9, b"n", end]
+        long = b"".join(write_long_row(form, b"a\tb", parts))
+        lines = read_lines(io.BytesIO(long + long + write_row(form)(b"key", b"value")), form)
+        first = next(lines)
+        assert (first.key, b"".join(first.parts or ())) == (b"a\tb", b"".join(parts))
+        assert [line.key for line in lines] == [b"a\tb", b"key"]  # unread parts are skipped
+    cut = next(read_lines(io.BytesIO(long.replace(b"\x10n", b"\x10?").removesuffix(b'"}\n') + b"\x10"), form))
+    with pytest.raises(ValueError, match=r"escape|does not end"):
+        list(cut.parts or ())

@@ -19,6 +19,19 @@ FAULTS = (
         include=("redis model", "quiet"),
     ),
     Mutant(
+        "changed Redis string keeps its old pieces",
+        "40",
+        "APPEND to a large string is acknowledged and lost",
+        (
+            Edit(
+                _REDIS + "data/large_strings.py",
+                "only = self.parts[0] if len(self.parts) == 1 else None",
+                "only = self.parts[0]",
+            ),
+        ),
+        include=("redis appends", "quiet"),
+    ),
+    Mutant(
         "Redis exception from a cached row",
         "40",
         "a queue stops working on one gateway",

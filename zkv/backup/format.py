@@ -3,6 +3,8 @@
 A file begins with MAGIC. Then come pieces: the length and the checksum (4 bytes each, big-endian), then one message in
 msgpack, compressed by zlib. The checksum is a CRC-32 that continues from the piece before. So a missing, doubled or
 moved piece is found, too. The first message is the Header, the last one the End. All others have rows.
+
+Version 2 can also have quotas, and large values, each as a sequence of `LargePart`. Other backups stay version 1.
 """
 
 import zlib
@@ -86,14 +88,37 @@ class End(Message, tag=3, frozen=True, gc=False):
     rows: Count
 
 
+class LargePart(Message, tag=4, frozen=True, gc=False):
+    """`row.value` has the bytes from `start` on of a value of `size` bytes. Its parts follow each other directly."""
+
+    table: Annotated[int, Meta(ge=0)]
+    row: ArchivedRow
+    start: Count
+    size: Annotated[int, Meta(ge=1, le=limits.LARGE_VALUE_BYTES_MAX)]
+
+    @property
+    def is_last(self) -> bool:
+        """Whether it completes the value."""
+        return self.start + len(self.row.value) == self.size
+
+
+Content = Rows | LargePart
 _encode = msgspec.msgpack.Encoder().encode
-_decoder: msgspec.msgpack.Decoder[Header | Rows | End] = msgspec.msgpack.Decoder(Header | HeaderWithQuotas | Rows | End)
+_decoder: msgspec.msgpack.Decoder[Header | Content | End] = msgspec.msgpack.Decoder(
+    Header | HeaderWithQuotas | Content | End
+)
 
 
 class ArchiveWriter:
-    """Writes one backup. `close` completes it."""
+    """Writes one backup. `close` completes it.
 
-    def __init__(self, file: BinaryIO, header: Header) -> None:
+    `can_rewind`: the version at the start can be raised afterwards. In a pipe it stays 1, and a release that knows no
+    large values calls the backup damaged.
+    """
+
+    def __init__(self, file: BinaryIO, header: Header, *, can_rewind: bool = False) -> None:
+        self._can_rewind = can_rewind
+        self._has_parts = False
         self.rows = 0
         self._file = file
         self._checksum = 0
@@ -105,12 +130,21 @@ class ArchiveWriter:
         self._write(Rows(table, rows))
         self.rows += len(rows)
 
+    def write_part(self, part: LargePart) -> None:
+        """Add the next part of a large value."""
+        self._write(part)
+        self.rows += part.is_last
+        self._has_parts = True
+
     def close(self) -> None:
         """Write the last piece."""
         self._write(End(self.rows))
+        if self._has_parts and self._can_rewind:
+            self._file.seek(0)
+            self._file.write(MAGIC_2)
         self._file.flush()
 
-    def _write(self, message: Header | Rows | End) -> None:
+    def _write(self, message: Header | Content | End) -> None:
         data = _encode(message)
         sample = data[:_SAMPLE_BYTES]
         is_compressible = len(data) < _SAMPLE_BYTES or len(zlib.compress(sample, _LEVEL)) < _WORTH * _SAMPLE_BYTES
@@ -120,7 +154,7 @@ class ArchiveWriter:
         self._file.write(piece)
 
 
-def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Rows]]:
+def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
     """The header, and all rows. The iterator ends only after a valid End. Both raise InvalidRequest."""
     magic = file.read(len(MAGIC))
     if magic not in (MAGIC, MAGIC_2):
@@ -139,18 +173,34 @@ def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Rows]]:
     return header, _rows(header, messages)
 
 
-def _rows(header: Header, messages: Iterator[Header | Rows | End]) -> Iterator[Rows]:
-    count = 0
+def rows_in(content: Content) -> int:
+    """The number of rows that a piece completes."""
+    return len(content.rows) if isinstance(content, Rows) else int(content.is_last)
+
+
+def _rows(header: Header, messages: Iterator[Header | Content | End]) -> Iterator[Content]:
+    count, open_part = 0, None
     for message in messages:
-        if isinstance(message, End) and message.rows == count:
+        if isinstance(message, End) and message.rows == count and open_part is None:
             return
-        if not isinstance(message, Rows) or message.table >= len(header.tables):
+        if not isinstance(message, Content) or message.table >= len(header.tables) or not _follows(open_part, message):
             raise InvalidRequest("the backup is damaged: its pieces do not fit together", advice=_ADVICE)
-        count += len(message.rows)
+        count += rows_in(message)
+        open_part = message if isinstance(message, LargePart) and not message.is_last else None
         yield message
 
 
-def _messages(file: BinaryIO) -> Iterator[Header | Rows | End]:
+def _follows(before: LargePart | None, content: Content) -> bool:
+    """Whether the content continues the incomplete value, or there is none and it begins something new."""
+    if isinstance(content, Rows):
+        return before is None
+    if before is None:
+        return content.start == 0
+    expected = (before.table, before.row.key, before.start + len(before.row.value), before.size)
+    return (content.table, content.row.key, content.start, content.size) == expected
+
+
+def _messages(file: BinaryIO) -> Iterator[Header | Content | End]:
     """All messages of a file. Raises InvalidRequest where it is cut or damaged."""
     checksum, number = 0, 0
     while True:
@@ -166,7 +216,7 @@ def _messages(file: BinaryIO) -> Iterator[Header | Rows | End]:
         yield _decoded(piece, number)
 
 
-def _decoded(piece: bytes, number: int) -> Header | Rows | End:
+def _decoded(piece: bytes, number: int) -> Header | Content | End:
     try:
         return _decoder.decode(zlib.decompressobj().decompress(piece, _PIECE_BYTES_MAX))
     except (zlib.error, ValueError) as error:

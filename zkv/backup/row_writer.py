@@ -3,9 +3,10 @@
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from zkv.backup.format import ArchivedRow
+from zkv.backup.format import ArchivedRow, LargePart
 from zkv.client.callback_client import CallbackClient
 from zkv.core.client import operations as ops
+from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.request import Request
 from zkv.errors import ZkvError
 
@@ -20,7 +21,7 @@ class RowWriter:
         self.failure: ZkvError | None = None
         self._driver = driver
         self._is_interrupted = is_interrupted
-        self._open_pieces = 0
+        self._upload: Upload | None = None
 
     @property
     def stops(self) -> bool:
@@ -37,6 +38,16 @@ class RowWriter:
                 plain[row.key] = row.value
         if plain:
             self._submit(ops.mput(plain, table=table), _OUTSTANDING)
+
+    def write_part(self, table: str, part: LargePart) -> None:
+        """Upload a part of a large value. The last one writes the row. Raises ZkvError."""
+        row = part.row
+        if self._upload is None or not part.start:
+            self._upload = Upload(row.key, table=table)
+        self._driver.run(self._upload.write(row.value))
+        if part.is_last:
+            value = self._driver.run(self._upload.finish())
+            self._submit(ops.put(row.key, value, table=table, ttl_s=row.ttl_ms / 1_000 or None), _OUTSTANDING)
 
     def finish(self) -> None:
         """Wait for all acknowledgements. Raises the first error."""

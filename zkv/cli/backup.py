@@ -12,16 +12,18 @@ from msgspec import structs
 import zkv
 from zkv.backup.format import (
     ArchivedAccess,
-    ArchivedRow,
     ArchivedTable,
     ArchiveWriter,
+    Content,
     Header,
     HeaderWithQuotas,
-    Rows,
+    LargePart,
     read_archive,
+    rows_in,
 )
 from zkv.backup.quotas import archived_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
+from zkv.backup.saving import contents
 from zkv.backup.tables import archived_table, create_table, raise_versions, restored_version_floor
 from zkv.backup.users import archived_access, restore_access
 from zkv.cli import options as o
@@ -30,8 +32,6 @@ from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import note, print_json
 from zkv.client import documents
 from zkv.client.callback_client import CallbackClient
-from zkv.client.snapshots import Snapshot
-from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
 from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
 from zkv.errors import NoSuchTable, TableExists, ZkvError
 
@@ -69,7 +69,7 @@ def backup(
             tables = tuple([archived_table(info, pins) for info, pins in view.contents.tables.values()])
             header = Header(created_s, view.contents.newest, tables, access or ArchivedAccess())
             header = _with_quotas(client, header)
-            rows = _write_archive(path, header, view)
+            rows = _write_archive(path, header, contents(client, view, tables))
     _report(f"saved to {path}" if path != "-" else "saved", path, header, rows, as_json=as_json and path != "-")
 
 
@@ -80,12 +80,12 @@ def _with_quotas(client: zkv.Client, header: Header) -> Header:
     return HeaderWithQuotas(**structs.asdict(header), quotas=quotas) if quotas else header
 
 
-def _write_archive(path: str, header: Header, view: Snapshot) -> int:
+def _write_archive(path: str, header: Header, pieces: Iterator[Content]) -> int:
     """Returns the number of rows."""
     with writing(path, mode=_OWNER_ONLY) as file, progress("rows saved", None, None) as report:
-        writer = ArchiveWriter(file, header)
-        for place, piece in _pieces(view, header.tables):
-            writer.write(place, piece)
+        writer = ArchiveWriter(file, header, can_rewind=path != "-" and file.seekable())
+        for piece in pieces:
+            writer.write_part(piece) if isinstance(piece, LargePart) else writer.write(piece.table, piece.rows)
             report(writer.rows)
         writer.close()
     return writer.rows
@@ -112,7 +112,7 @@ def restore(
     with Path(path).open("rb") as file:
         with progress("rows checked", file, size) as report:
             header, pieces = read_archive(file)
-            total = sum(len(piece.rows) for piece in _reported(pieces, report))
+            total = sum(map(rows_in, _reported(pieces, report)))
         header = header if users else structs.replace(header, access=ArchivedAccess())
         quotas = header.quotas if isinstance(header, HeaderWithQuotas) else ()
         with o.connected(address, timeout) as client:
@@ -140,14 +140,17 @@ def restore(
     _report("restored", path, header, total, as_json=as_json)
 
 
-def _write_rows(writer: RowWriter, header: Header, pieces: Iterator[Rows]) -> list[SavedRow]:
+def _write_rows(writer: RowWriter, header: Header, pieces: Iterator[Content]) -> list[SavedRow]:
     """Returns the rows of the catalogue of documents, which it does not write."""
     last: list[SavedRow] = []
     for piece in pieces:
         table = header.tables[piece.table]
-        kept = {row.key: row for row in piece.rows if table.delimiter and is_restored_last(table.name, row.key)}
-        last += [SavedRow(row.key, row.value, row.ttl_ms) for row in kept.values()]
-        writer.write(table.name, [row for row in piece.rows if row.key not in kept])
+        if isinstance(piece, LargePart):
+            writer.write_part(table.name, piece)
+        else:
+            kept = {row.key: row for row in piece.rows if table.delimiter and is_restored_last(table.name, row.key)}
+            last += [SavedRow(row.key, row.value, row.ttl_ms) for row in kept.values()]
+            writer.write(table.name, [row for row in piece.rows if row.key not in kept])
         if writer.stops:
             break
     writer.finish()
@@ -235,25 +238,11 @@ def _is_usable(client: zkv.Client, table: ArchivedTable) -> bool:
     return (info.partitioner, info.delimiter) == (table.partitioner, table.delimiter)
 
 
-def _pieces(view: Snapshot, tables: Sequence[ArchivedTable]) -> Iterator[tuple[int, tuple[ArchivedRow, ...]]]:
-    """All rows in groups, each with the place of its table."""
-    return ((place, _archived(page)) for place, table in enumerate(tables) for page in view.pages(table.name) if page)
-
-
-def _archived(page: tuple[SnapshotEntry, ...]) -> tuple[ArchivedRow, ...]:
-    return tuple(
-        [
-            ArchivedRow(key, value, version, 0 if ttl_s is None else max(1, round(ttl_s * 1_000)))
-            for key, value, version, ttl_s in page
-        ]
-    )
-
-
-def _reported(pieces: Iterator[Rows], report: ReportProgress) -> Iterator[Rows]:
+def _reported(pieces: Iterator[Content], report: ReportProgress) -> Iterator[Content]:
     count = 0
     for piece in pieces:
         yield piece
-        count += len(piece.rows)
+        count += rows_in(piece)
         report(count)
 
 

@@ -1,19 +1,22 @@
 """Commands that read and write keys: put, append, get, delete, incr, mput, mget, scan."""
 
 import json
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
+from io import BytesIO
 from pathlib import Path
-from typing import Annotated
+from shutil import copyfileobj
+from typing import Annotated, BinaryIO
 
 import typer
 
+import zkv
 from zkv import limits
 from zkv.cli import options as o
 from zkv.cli.render import data_input, data_output, note, print_bytes, print_json, row_json
 from zkv.core.client import operations
 from zkv.core.client.scan import VersionedRow
 from zkv.core.shard.key_layout import VERSION_BYTES
-from zkv.errors import InvalidRequest, TooLarge
+from zkv.errors import InvalidRequest
 from zkv.files.formats import Format, json_field, write_row, write_tsv
 
 KeyArgument = Annotated[str, typer.Argument(metavar="KEY", help="Key.")]
@@ -43,11 +46,14 @@ def put(
     """
     if (value is None) == (file is None):
         raise InvalidRequest("put takes either VALUE or --file")
-    ttl_s = o.duration_s(ttl)
-    data = o.argument_bytes(value) if value is not None else _file_bytes(file)
-    name = o.argument_bytes(key)
-    with o.connected(address, timeout) as client:
-        version = client.put(name, data, table=table, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s)
+    name, ttl_s = o.argument_bytes(key), o.duration_s(ttl)
+    opened = _opened(file) if file is not None else BytesIO(o.argument_bytes(value or ""))
+    with opened as source, o.connected(address, timeout) as client:
+        with client.open(
+            name, "wb", table=table, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s
+        ) as target:
+            copyfileobj(source, target, limits.PIECE_BYTES)
+        version = target.version
     print_json({"version": version}) if as_json else print(version)
 
 
@@ -95,6 +101,9 @@ def get(
         raise InvalidRequest("--file and --json exclude each other")
     name = o.argument_bytes(key)
     with o.connected(address, timeout) as client:
+        if file is not None:
+            _get_file(client, name, file, table, r)
+            return
         entry = client.get_entry(name, table=table, r=r)
     if entry is None:
         raise _no_such_key([name])
@@ -103,8 +112,6 @@ def get(
         source = {"version": entry.version, "shard": receipt.shard, "node": receipt.node}
         ttl = {"ttl_s": entry.ttl_s} if entry.ttl_s is not None else {}
         print_json(row_json(name, entry.value) | source | ttl | ({"stale_ms": receipt.stale_ms} if r == "any" else {}))
-    elif file is not None:
-        _write_bytes(file, entry.value)
     else:
         print_bytes(entry.value)
 
@@ -290,17 +297,21 @@ def _no_such_key(missing: list[bytes]) -> typer.Exit:
     return typer.Exit(o.NO_SUCH_KEY)
 
 
-def _write_bytes(file: Path, value: bytes) -> None:
-    with nullcontext(data_output()) if str(file) == "-" else file.open("wb") as target:
-        target.write(value)
+def _get_file(client: zkv.Client, key: bytes, file: Path, table: str, r: str) -> None:
+    """Copy the value piece by piece."""
+    try:
+        source = client.open(key, "rb", table=table, r=r)
+    except KeyError:
+        raise _no_such_key([key]) from None
+    with source, nullcontext(data_output()) if str(file) == "-" else file.open("wb") as target:
+        copyfileobj(source, target, limits.PIECE_BYTES)
         target.flush()
 
 
-def _file_bytes(file: Path | None) -> bytes:
-    """Return the content of the file. Raises TooLarge after one byte too many, so a file larger than memory is safe."""
-    assert file is not None, "put has VALUE or --file"
-    with nullcontext(data_input()) if str(file) == "-" else file.open("rb") as source:
-        data = source.read(limits.VALUE_BYTES_MAX + 1)
-    if len(data) > limits.VALUE_BYTES_MAX:
-        raise TooLarge(f"the value in {file} has more than {limits.VALUE_BYTES_MAX} bytes, the limit for a value")
-    return data
+def _opened(file: Path) -> AbstractContextManager[BinaryIO]:
+    """Open the file with a value. Raises TooLarge at once if it has a size."""
+    if str(file) == "-":
+        return nullcontext(data_input())
+    if file.is_file():
+        operations.check_value_size(file.stat().st_size)
+    return file.open("rb")

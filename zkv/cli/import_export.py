@@ -1,21 +1,27 @@
 """`zkv import` and `zkv export`: copy many rows between a file and a table."""
 
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Annotated, BinaryIO
 
 import typer
 
+import zkv
+from zkv import limits
 from zkv.cli import options as o
 from zkv.cli.file_progress import counted, progress, writing
 from zkv.cli.import_documents import import_documents
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import data_input, data_output, note, print_json
 from zkv.client.callback_client import CallbackClient
+from zkv.core.client.scan import Scan
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import InvalidRequest
 from zkv.files.documents import read_documents
-from zkv.files.formats import Format, Reading, format_of, read_lines, write_row, write_tsv
+from zkv.files.formats import Format, Reading, format_of, read_lines, write_long_row, write_row, write_tsv
 from zkv.files.loader import Loader
 from zkv.files.polled_input import polled
 
@@ -155,12 +161,36 @@ def export_rows(
 
     Example: zkv export --table names | sort > names.tsv
     """
-    write, key_prefix = write_row(form), None if prefix is None else o.argument_bytes(prefix)
+    key_prefix = None if prefix is None else o.argument_bytes(prefix)
     with o.connected(address, timeout) as client:
-        rows = client.scan(prefix=key_prefix, table=table)
+        rows = _rows(client, Scan(table, prefix=key_prefix, headers=True))
         with writing(path) as target, progress("rows exported", None, None) as report:
-            target.writelines(write(key, value) for key, value in counted(rows, report))
+            target.writelines(_lines(client, table, form, counted(rows, report)))
             target.flush()
+
+
+def _rows(client: zkv.Client, scan: Scan) -> Iterator[tuple[bytes, StoredValue]]:
+    """The next page is on its way while the caller writes one."""
+    pending = client.ask(request) if (request := scan.next_request()) is not None else None
+    while pending is not None:
+        page = pending.result()
+        scan.add_page(page)
+        pending = client.ask(request) if (request := scan.next_request()) is not None else None
+        yield from ((key, value) for key, _, value in page.rows)
+
+
+def _lines(client: zkv.Client, table: str, form: Format, rows: Iterable[tuple[bytes, StoredValue]]) -> Iterator[bytes]:
+    write = write_row(form)
+    for key, value in rows:
+        if not isinstance(value, LargeValue):
+            yield write(key, value)
+            continue
+        try:  # the page can be old by now
+            source = client.open(key, "rb", table=table)
+        except KeyError:
+            continue
+        with source:
+            yield from write_long_row(form, key, iter(partial(source.read, limits.PIECE_BYTES), b""))
 
 
 def _reading(path: str) -> AbstractContextManager[BinaryIO]:

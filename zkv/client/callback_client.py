@@ -1,16 +1,21 @@
 """The client with the least overhead: it runs in the caller's thread and returns results by callback."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from functools import partial
 from types import TracebackType
+from typing import TypeVar, cast
 
 from zkv.client.arguments import Given, KeyFile, deadline_after
 from zkv.client.socket_loop import open_sockets
 from zkv.core.client.admin import shard_map
 from zkv.core.client.request import Request
+from zkv.core.client.steps import Steps, Together
 from zkv.errors import ZkvError
 from zkv.net.clock import now_ms
 from zkv.net.poller import File, Source
 
+T = TypeVar("T")
 Done = Callable[[object], None]  # gets the result or the ZkvError
 
 
@@ -62,6 +67,27 @@ class CallbackClient:
             self.turn()
         if isinstance(results[0], ZkvError):
             raise results[0]
+
+    def run(self, steps: Steps[T]) -> T:
+        """Run turns until an operation of single requests and `Together` has ended. Raises its ZkvError."""
+        with closing(steps):
+            try:
+                step = next(steps)
+                while True:
+                    results = self._results(step.requests if isinstance(step, Together) else [step])
+                    answer = results if isinstance(step, Together) else results[0]
+                    step = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
+            except StopIteration as end:
+                return cast(T, end.value)
+
+    def _results(self, requests: Sequence[Request[object]]) -> list[object]:
+        results: dict[int, object] = {}
+        for place, request in enumerate(requests):
+            self.submit(request, partial(results.__setitem__, place))
+        self.turn(most_ms=0)
+        while len(results) < len(requests):
+            self.turn()
+        return [results[place] for place in range(len(requests))]
 
     def drain(self) -> None:
         """Run turns until every request has ended."""

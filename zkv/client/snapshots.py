@@ -61,6 +61,11 @@ class Snapshot(ViewReading[Prefetch[EntryPage]]):
         run(self._ask, self._close())
 
 
+def pages_with_headers(view: Snapshot, table: str) -> Iterator[tuple[SnapshotEntry, ...]]:
+    """As `Snapshot.pages`, with a LargeValue in place of each large value. Its pieces last as long as the snapshot."""
+    return view._pages(view._begin(table, in_order=False, headers=True))
+
+
 @twin_of(Snapshot)
 class AsyncSnapshot(ViewReading[Awaitable[EntryPage]]):
     """A Snapshot for asyncio: `async with client.snapshot("orders") as view`. Its iterators are asynchronous."""

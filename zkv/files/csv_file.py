@@ -7,7 +7,7 @@ has exactly these bytes, if an import could take it for text in another encoding
 import csv
 import io
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, NamedTuple
 
 from zkv import limits
@@ -50,6 +50,13 @@ def write_csv(key: bytes, value: bytes) -> bytes:
     quoting: Literal[0, 1] = csv.QUOTE_ALL if needs_quotes else csv.QUOTE_MINIMAL
     csv.writer(out, lineterminator="\r\n", quoting=quoting).writerow((name, text))
     return _bytes(out.getvalue())
+
+
+def write_long_csv(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
+    """As `write_csv`, for a value in parts."""
+    yield b'"%b","' % key.replace(b'"', b'""')
+    yield from (part.replace(b'"', b'""') for part in parts)
+    yield b'"\r\n'
 
 
 def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:

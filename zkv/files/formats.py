@@ -2,16 +2,17 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum
+from functools import partial
 from io import BufferedReader
 from pathlib import PurePath
 from typing import BinaryIO
 
 from zkv import limits
-from zkv.files.csv_file import read_csv, write_csv
+from zkv.files.csv_file import read_csv, write_csv, write_long_csv
 from zkv.files.encoding import utf8_source
-from zkv.files.json_file import json_field, read_json, write_jsonl
+from zkv.files.json_file import json_field, read_json, write_jsonl, write_long_jsonl
 from zkv.files.row import Line, Reading
-from zkv.files.tsv import read_tsv, write_exact_tsv, write_tsv
+from zkv.files.tsv import read_tsv, write_exact_tsv, write_long_tsv, write_tsv
 
 __all__ = [
     "FORMATS_HELP",
@@ -21,6 +22,7 @@ __all__ = [
     "Reading",
     "json_field",
     "read_lines",
+    "write_long_row",
     "write_row",
     "write_tsv",
 ]
@@ -32,6 +34,7 @@ _TSV_HELP = (
 FORMATS_HELP = f"""tsv: {_TSV_HELP}
 
 csv: two columns, no header (RFC 4180). Import also reads other delimiters and, with --key, a header with any columns.
+It takes values up to 1 MiB.
 
 jsonl: {{"key": ..., "value": ...}} on each line, or key_base64 and value_base64 for invalid UTF-8. Import also reads an
 array and, with --key, objects with any fields."""
@@ -61,7 +64,10 @@ def read_lines(source: BinaryIO, form: Format, reading: Reading = _BY_CONTENT) -
 
     Raises InvalidRequest if the file as a whole is ambiguous. The advice has the option that settles it.
     """
-    yield from map(_within_limits, _READERS[form](utf8_source(source, reading.encoding), reading))
+    value_bytes_max = limits.VALUE_BYTES_MAX if form is Format.csv else limits.LARGE_VALUE_BYTES_MAX
+    yield from map(
+        partial(_within_limits, value_bytes_max), _READERS[form](utf8_source(source, reading.encoding), reading)
+    )
 
 
 def write_row(form: Format) -> Callable[[bytes, bytes], bytes]:
@@ -69,7 +75,12 @@ def write_row(form: Format) -> Callable[[bytes, bytes], bytes]:
     return _WRITERS[form]
 
 
-def _within_limits(line: Line) -> Line:
+def write_long_row(form: Format, key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the line of a row whose value comes in parts."""
+    return _LONG_WRITERS[form](key, parts)
+
+
+def _within_limits(value_bytes_max: int, line: Line) -> Line:
     key, value = line.key, line.value
     if line.fault:
         return line
@@ -77,8 +88,8 @@ def _within_limits(line: Line) -> Line:
         return line._replace(fault="the key is empty")
     if len(key) > limits.KEY_BYTES_MAX:
         return line._replace(fault=f"the key has {len(key):,} bytes; the maximum is {limits.KEY_BYTES_MAX:,}")
-    if len(value) > limits.VALUE_BYTES_MAX:
-        return line._replace(fault=f"the value has {len(value):,} bytes; the maximum is {limits.VALUE_BYTES_MAX:,}")
+    if len(value) > value_bytes_max:
+        return line._replace(fault=f"the value has {len(value):,} bytes; the maximum is {value_bytes_max:,}")
     return line
 
 
@@ -93,3 +104,4 @@ _WRITERS: dict[Format, Callable[[bytes, bytes], bytes]] = {
     Format.csv: write_csv,
     Format.jsonl: write_jsonl,
 }
+_LONG_WRITERS = {Format.tsv: write_long_tsv, Format.csv: write_long_csv, Format.jsonl: write_long_jsonl}

@@ -9,19 +9,21 @@ import binascii
 import io
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import Any
 
 import msgspec
 
 from zkv import limits
 from zkv.errors import InvalidRequest
-from zkv.files.row import ALL_FIELDS, Line, Reading, check_encoding, lines_of
+from zkv.files.row import ALL_FIELDS, Line, Reading, check_encoding, long_line, long_lines_of
 
 _OBJECT_CHARACTERS_MAX = 8 * limits.VALUE_BYTES_MAX
 _CHUNK_CHARACTERS = 64 * 1024
 _BEFORE_FIRST = re.compile(r"\s*\[\s*")
 _BEFORE_NEXT = re.compile(r"\s*(?:,\s*(?!\])|(?=\]))")
+_BEFORE_LONG_VALUE, _AFTER_LONG_VALUE = b', "value_base64": "', b'"}'
 _FIX = "correct the file"
 
 
@@ -50,15 +52,33 @@ def write_jsonl(key: bytes, value: bytes) -> bytes:
     return json.dumps(json_field("key", key) | json_field("value", value), ensure_ascii=False).encode() + b"\n"
 
 
+def write_long_jsonl(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
+    """As `write_jsonl`, for a value in parts. It is always in base64."""
+    yield json.dumps(json_field("key", key), ensure_ascii=False).encode()[:-1] + _BEFORE_LONG_VALUE
+    waiting = b""
+    for part in parts:
+        data = waiting + part
+        end = len(data) - len(data) % 3
+        waiting = data[end:]
+        yield base64.b64encode(data[:end])
+    yield base64.b64encode(waiting) + _AFTER_LONG_VALUE + b"\n"
+
+
 def read_json(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
     """Yield the rows of an array, or of one object on each line. Raises InvalidRequest if --key is needed."""
-    objects = _elements(source) if source.peek().lstrip().startswith(b"[") else enumerate(lines_of(source), 1)
+    is_array = source.peek().lstrip().startswith(b"[")
+    objects = (
+        ((at, (text, None)) for at, text in _elements(source)) if is_array else enumerate(long_lines_of(source), 1)
+    )
     is_first = True
-    for number, text in objects:
+    for number, (text, rest) in objects:
         if not text.strip():
             continue
         try:
-            yield _own_row(number, text) if reading.key is None else _row_of_fields(number, text, reading.key)
+            if rest is not None and reading.key is None:
+                yield _long_row(number, text, rest)
+            else:
+                yield _own_row(number, text) if reading.key is None else _row_of_fields(number, text, reading.key)
         except (ValueError, RecursionError) as error:
             check_encoding(Line(number, text, b""))
             if is_first and reading.key is None:
@@ -72,6 +92,28 @@ def _own_row(number: int, text: bytes) -> Line:
     row = _decode_object(text)
     key = _text_or_base64("key", row.key, row.key_base64)
     return Line(number, key, _text_or_base64("value", row.value, row.value_base64))
+
+
+def _long_row(number: int, text: bytes, rest: Iterator[bytes]) -> Line:
+    """Decode an object as `write_long_jsonl` writes it. Raises ValueError."""
+    before, found, value = text.partition(_BEFORE_LONG_VALUE)
+    if not found:
+        raise ValueError("the line is too long; a large value must be the last field, as `value_base64`")
+    key = _own_row(number, before + found + _AFTER_LONG_VALUE).key
+    return long_line(number, key, _decoded_parts(chain([value], rest)))
+
+
+def _decoded_parts(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Raises ValueError. The last bytes wait, since they can be the end of the object."""
+    waiting = b""
+    for chunk in chunks:
+        text = waiting + chunk
+        end = max(len(text) // 4 - 2, 0) * 4
+        waiting = text[end:]
+        yield base64.b64decode(text[:end], validate=True)
+    if not waiting.rstrip().endswith(_AFTER_LONG_VALUE):
+        raise ValueError("the object does not end after `value_base64`")
+    yield base64.b64decode(waiting.rstrip().removesuffix(_AFTER_LONG_VALUE), validate=True)
 
 
 def _text_or_base64(name: str, text: str | None, encoded: str | None) -> bytes:

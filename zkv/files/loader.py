@@ -5,6 +5,8 @@ from collections.abc import Callable, Iterable
 from zkv import limits
 from zkv.client.callback_client import CallbackClient
 from zkv.core.client import operations
+from zkv.core.client.large_values.uploads import Upload
+from zkv.core.client.steps import result_of
 from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.errors import InvalidRequest, Timeout, Unavailable, ZkvError
 from zkv.files.polled_input import InputStopped
@@ -81,12 +83,35 @@ class Loader:
         if line.fault:
             self._reject(line.number, line.fault)
             return
+        if line.parts is not None or len(line.value) > limits.VALUE_BYTES_MAX:
+            self._add_large(line)
+            return
         batch = self._batch
         if batch.bytes + _size(line) > _BATCH_BYTES or len(batch.rows) >= _BATCH_LINES:
             self.send()
         elif batch.lines and not batch.lines % _BATCH_LINES:
             self._send_if_free()
         self._batch.add(line)
+
+    def _add_large(self, line: Line) -> None:
+        """Write a large value by itself, after all earlier rows."""
+        self.finish()
+        upload = Upload(line.key, table=self._table)
+        try:
+            for part in line.parts or [line.value]:
+                self._driver.run(upload.write(part))
+                if self.stops():
+                    raise InputStopped
+            value = self._driver.run(upload.finish())
+            self._driver.run(result_of(operations.put(line.key, value, table=self._table)))
+        except (Timeout, Unavailable) as error:
+            self.failure = error
+            self._reject(line.number, str(error))
+        except (ZkvError, ValueError) as error:
+            self._driver.run(upload.discard())
+            self._reject(line.number, str(error))
+        else:
+            self.stored += 1
 
     def _send_if_free(self) -> None:
         """Send the batch, unless an earlier write of one of its keys is in flight: the last line must win."""

@@ -7,7 +7,7 @@ from typing import IO, AnyStr, Final, NamedTuple
 from zkv import limits
 from zkv.errors import InvalidRequest
 
-_LINE_MAX = 8 * limits.VALUE_BYTES_MAX  # bytes or characters; a row is shorter in every format
+_LINE_MAX = 8 * limits.VALUE_BYTES_MAX  # bytes or characters of a line in memory
 _CONTROL = re.compile(rb"[\x00-\x08\x0e-\x19\x7f]")  # text files have none
 _BYTE_ORDER_MARKS = (b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff")
 ALL_FIELDS: Final = ""
@@ -15,12 +15,17 @@ EXACT: Final = b"\x10b"  # before a key: the row has exactly these bytes
 
 
 class Line(NamedTuple):
-    """One row of a file. `fault` is the reason why the line is not a valid row, or an empty string."""
+    """One row of a file. `fault` is the reason why the line is not a valid row, or an empty string.
+
+    `parts`: the value of a very long line, which `value` then only describes. Read them before the next line. They can
+    raise ValueError.
+    """
 
     number: int
     key: bytes
     value: bytes
     fault: str = ""
+    parts: Iterator[bytes] | None = None
 
 
 class Reading(NamedTuple):
@@ -39,7 +44,7 @@ class Reading(NamedTuple):
 def lines_of(source: IO[AnyStr], observe: Callable[[AnyStr], None] = lambda chunk: None) -> Iterator[AnyStr]:
     """Yield the lines. `observe` gets everything that is read.
 
-    A line above _LINE_MAX is cut there, because a single line can be larger than memory. No valid row is that long.
+    A line above _LINE_MAX is cut there, because a single line can be larger than memory.
     """
     while line := source.readline(_LINE_MAX):
         observe(line)
@@ -48,6 +53,27 @@ def lines_of(source: IO[AnyStr], observe: Callable[[AnyStr], None] = lambda chun
             chunk = source.readline(_LINE_MAX)
             observe(chunk)
         yield line
+
+
+def long_lines_of(source: IO[bytes]) -> Iterator[tuple[bytes, Iterator[bytes] | None]]:
+    """As `lines_of`, but a line that is cut comes with its rest in chunks."""
+
+    def rest() -> Iterator[bytes]:
+        while chunk := source.readline(limits.PIECE_BYTES):
+            yield chunk
+            if chunk.endswith(b"\n"):
+                return
+
+    while line := source.readline(_LINE_MAX):
+        further = rest() if len(line) == _LINE_MAX and not line.endswith(b"\n") else None
+        yield line, further
+        for _ in further or ():
+            pass
+
+
+def long_line(number: int, key: bytes, parts: Iterator[bytes]) -> Line:
+    """A row whose value is read in parts."""
+    return Line(number, key, b"(a large value)", parts=parts)
 
 
 def check_title(head: bytes, delimiters: bytes, advice: str) -> None:

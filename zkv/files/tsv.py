@@ -6,8 +6,9 @@ character is DLE (0x10), a rare control character: `DLE n` is a newline, `DLE t`
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from io import BufferedReader
+from itertools import chain
 
 from zkv import limits
 from zkv.errors import InvalidRequest
@@ -21,12 +22,14 @@ from zkv.files.row import (
     check_title,
     has_control_characters,
     has_other_encoding,
-    lines_of,
+    long_line,
+    long_lines_of,
 )
 
 _DLE, _NEWLINE, _TAB = b"\x10", b"\n", b"\t"
 _ESCAPED = re.compile(rb"\x10(.?)", re.DOTALL)
 _UNESCAPED = {b"n": _NEWLINE, b"t": _TAB, _DLE: _DLE}
+_INVALID_ESCAPE = "invalid escape: DLE (0x10) needs `n`, `t` or DLE after it"
 _QUOTED = re.compile(rb'"(?:[^"]++|"")*+"')
 
 
@@ -43,6 +46,13 @@ def write_exact_tsv(key: bytes, value: bytes) -> bytes:
     return EXACT + line if is_like_utf16 or is_like_windows or _has_quotes(key, value, is_windows=False) else line
 
 
+def write_long_tsv(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
+    """As `write_exact_tsv`, for a value in parts."""
+    yield EXACT + write_tsv(key, b"").removesuffix(_NEWLINE)
+    yield from map(_escape, parts)
+    yield _NEWLINE
+
+
 def read_tsv(source: BufferedReader, reading: Reading) -> Iterator[Line]:
     """Yield the rows. Raises InvalidRequest if the file as a whole is ambiguous."""
     head, is_exact = source.peek(), reading.encoding == BINARY
@@ -53,7 +63,10 @@ def read_tsv(source: BufferedReader, reading: Reading) -> Iterator[Line]:
         check_title(head, _TAB, "delete it, or use --encoding binary to import it")
     if is_windows:
         _check_header(head)
-    for number, text in enumerate(lines_of(source), 1):
+    for number, (text, rest) in enumerate(long_lines_of(source), 1):
+        if rest is not None:
+            yield _long_row(number, text, rest, is_windows=is_windows)
+            continue
         line = _row(number, text.removesuffix(_NEWLINE), is_windows=is_windows, is_exact=is_exact)
         if line is not None:
             yield check_encoding(line) if is_checked and not text.startswith(EXACT) else line
@@ -77,7 +90,30 @@ def _row(number: int, text: bytes, *, is_windows: bool, is_exact: bool) -> Line 
     try:
         return Line(number, _unescape(key), _unescape(value))
     except KeyError:
-        return Line(number, b"", b"", "invalid escape: DLE (0x10) needs `n`, `t` or DLE after it")
+        return Line(number, b"", b"", _INVALID_ESCAPE)
+
+
+def _long_row(number: int, text: bytes, rest: Iterator[bytes], *, is_windows: bool) -> Line:
+    key, tab, value = text.partition(_TAB)
+    line = _row(number, key + tab + b"-", is_windows=False, is_exact=True)
+    assert line is not None
+    end = b"\r" if is_windows and not key.startswith(EXACT) else b""
+    return line if line.fault else long_line(number, line.key, _unescaped_parts(chain([value], rest), end))
+
+
+def _unescaped_parts(chunks: Iterable[bytes], before_newline: bytes) -> Iterator[bytes]:
+    """Raises ValueError. The last two bytes wait, since they can be the line end. No escape is cut in two."""
+    waiting = b""
+    try:
+        for chunk in chunks:
+            text = waiting + chunk
+            ready = text[:-2]
+            end = len(ready) - (len(ready) - len(ready.rstrip(_DLE))) % 2
+            waiting = text[end:]
+            yield _unescape(text[:end])
+        yield _unescape(waiting.removesuffix(_NEWLINE).removesuffix(before_newline))
+    except KeyError:
+        raise ValueError(_INVALID_ESCAPE) from None
 
 
 def _check_header(head: bytes) -> None:

@@ -16,6 +16,7 @@ from zkv.loads.load import Scale, Step, expect, persist, unpadded
 from zkv.loads.redis_load import RedisLoad, success_of
 
 _CLIENTS: Final = 3
+_LONG_BYTES: Final = 150  # several pieces, where the simulator makes them tiny
 _READ_SCRIPT: Final = """local all = {}
 for i, key in ipairs(KEYS) do
   if key:sub(1, 4) == 'list' then all[i] = redis.call('LRANGE', key, 0, -1) else all[i] = redis.call('GET', key) end
@@ -60,7 +61,7 @@ class Appends(RedisLoad):
     def _command(self, key: str, one: ListTransaction) -> Words:
         if key not in one.appends:
             return _read_command(key)
-        return ("RPUSH", key, self.padded(one.name)) if key.startswith("list") else ("APPEND", key, f"{one.name} ")
+        return ("RPUSH", key, self.padded(one.name)) if key.startswith("list") else ("APPEND", key, f"{one.name:40} ")
 
     async def check(self) -> None:
         """See Load.check."""
@@ -93,11 +94,13 @@ class Registers(RedisLoad):
     async def _step(self) -> None:
         generation = len(self._recorder.calls) // (2 * self.scale.key_uses)
         register, counter, value = f"register:{generation}", f"counter:{generation}", self.unique()
+        long = value.rjust(_LONG_BYTES)
         choices: list[tuple[Verb, Args, Words]] = [
-            (Verb.PUT, Args(value=value), ("SET", register, value)),
-            (Verb.PUT, Args(value=value), ("SET", register, value, "EX", 1_000_000)),
+            (Verb.PUT, Args(value=value), ("SET", register, long)),
+            (Verb.PUT, Args(value=value), ("SET", register, long, "EX", 1_000_000)),
             (Verb.GET, Args(), ("GET", register)),
             (Verb.GET, Args(), ("GET", register)),
+            (Verb.GET, Args(), ("GETEX", register, "EX", 1_000_000)),
             (Verb.DELETE, Args(), ("DEL", register)),
             (Verb.INCREMENT, Args(by=1), ("INCR", counter)),
             (Verb.INCREMENT, Args(by=3), ("INCRBY", counter, 3)),
@@ -113,7 +116,7 @@ class Registers(RedisLoad):
             self._recorder.complete(token, self.driver.now_ns(), outcome=None, effect=error.effect)
             raise
         outcome = {
-            Verb.GET: Outcome(value=reply, found=reply is not None),
+            Verb.GET: Outcome(value=reply and reply.lstrip(), found=reply is not None),
             Verb.DELETE: Outcome(found=bool(reply)),
             Verb.INCREMENT: Outcome(value=str(reply)),
         }.get(verb, Outcome())

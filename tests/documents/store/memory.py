@@ -7,7 +7,8 @@ from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from zkv.core.client.changefeeds.changefeed import ChangeBatch, Changefeed, ChangePage, ChangesRequest
-from zkv.core.client.request import READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
+from zkv.core.client.large_values.uploads import NewUploadId
+from zkv.core.client.request import PIECE, READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
 from zkv.core.client.steps import TimeLimited, Together
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
@@ -18,10 +19,21 @@ from zkv.core.client.transactions.snapshot_requests import (
     SnapshotEntry,
     SnapshotRequest,
 )
-from zkv.core.shard.atomic_batch import ANY_VERSION, CheckRange, CheckVersion, ExtendTtl, PutWithTtl
+from zkv.core.shard.atomic_batch import (
+    ANY_VERSION,
+    CheckRange,
+    CheckVersion,
+    EndUpload,
+    ExtendTtl,
+    PutLarge,
+    PutPiece,
+    PutWithTtl,
+)
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.commands import ConditionError, Delete, Deleted, Failed, Increment, Incremented, Put, PutIf
-from zkv.core.shard.key_layout import pack_row
+from zkv.core.shard.key_layout import FLAGS_AT, pack_row
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.core.shard.large_values.rows import with_flags
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store import limits
 from zkv.documents.store.keys import TABLE
@@ -33,11 +45,18 @@ NOT_APPLIED = Failed(ConditionError.NOT_APPLIED, 0)
 PAGE_BYTES = 1024 * 1024
 
 
+def _packed(version: int, value: StoredValue) -> bytes:
+    content, flags = with_flags(value)
+    row = pack_row(version, content)
+    return row[:FLAGS_AT] + bytes([flags]) + row[FLAGS_AT + 1 :]
+
+
 class MemoryStore:
     """One range table. `before` is called with each request, and can raise a ZkvError or do other requests."""
 
     def __init__(self) -> None:
         self.rows: dict[bytes, tuple[int, bytes]] = {}
+        self.pieces: dict[tuple[bytes, int], list[bytes]] = {}  # by key and upload; those of a replaced row go at once
         self.keys: list[bytes] = []  # sorted
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
@@ -87,6 +106,8 @@ class MemoryStore:
         if isinstance(request, AdminRequest):
             self.has_table = True
             return None
+        if isinstance(request, NewUploadId):
+            return self.requests
         if not self.has_table:
             raise NoSuchTable("there is no table documents")
         if isinstance(request, ChangesRequest):
@@ -101,8 +122,14 @@ class MemoryStore:
             return request.convert(self.write([operation for _, operation in request.items]), REPLY)
         assert isinstance(request, KeyRequest)
         if request.kind == READ:
-            raws = [pack_row(*self.rows[key]) if key in self.rows else None for key in request.items]
+            raws = [_packed(*self.rows[key]) if key in self.rows else None for key in request.items]
             return dict(zip(request.items, request.convert(raws, REPLY), strict=True))
+        if request.kind == PIECE:
+            key, upload, place = request.items[0]
+            pieces = self.pieces.get((key, upload))
+            return request.convert(pieces and pack_row(1, pieces[place]), REPLY)
+        if isinstance(request.items[0], PutPiece | EndUpload):
+            return request.convert(self.upload(request.items[0]), REPLY)
         if request.kind == SCAN:
             return request.convert(self.page(request.items[0]), REPLY)
         if request.is_atomic:
@@ -112,6 +139,14 @@ class MemoryStore:
         if request.single:
             return request.convert(results[0], REPLY)
         return dict(zip([one.key for one in request.items], request.convert(results, REPLY), strict=True))
+
+    def upload(self, operation: PutPiece | EndUpload) -> int:
+        """Store a piece, or delete those of an upload."""
+        if isinstance(operation, EndUpload):
+            self.pieces.pop((operation.key, operation.upload), None)
+        else:
+            self.pieces.setdefault((operation.key, operation.upload), []).append(operation.value)
+        return self.version
 
     def snapshot(self, request: SnapshotRequest | PageRequest | CloseRequest) -> Any:
         """Take, read or close a snapshot."""
@@ -141,9 +176,12 @@ class MemoryStore:
                 return [result if at == place else NOT_APPLIED for at in range(len(operations))]
             results.append(result)
         self.writes.append(tuple(operations))
+        for key, row in before.items():
+            if row is not None and isinstance(row[1], LargeValue) and self.rows.get(key) != row and not self.snapshots:
+                self.pieces.pop((key, row[1].upload))
         for operation, result in zip(operations, results, strict=True):
             match operation, result:
-                case ((Put() | PutIf() | PutWithTtl()), int()):
+                case ((Put() | PutIf() | PutWithTtl() | PutLarge()), int()):
                     self.changes.append((operation.key, result, operation.value))
                 case Delete(), Deleted(existed=True):
                     self.changes.append((operation.key, result.version, None))
@@ -191,8 +229,10 @@ class MemoryStore:
             return Failed(ConditionError.VERSION, version)
         if isinstance(operation, CheckVersion):
             return version
+        if isinstance(operation, PutLarge) and (key, operation.value.upload) not in self.pieces:
+            return Failed(ConditionError.PIECES, version)
         self.ttls.pop(key, None)
-        if isinstance(operation, PutWithTtl | ExtendTtl) and operation.ttl_ms:
+        if isinstance(operation, PutWithTtl | PutLarge | ExtendTtl) and operation.ttl_ms:
             self.ttls[key] = operation.ttl_ms
         if isinstance(operation, ExtendTtl):
             return version
@@ -205,7 +245,7 @@ class MemoryStore:
                 total = int(value or b"0") + operation.by
                 self.store(key, (self.version, b"%d" % total))
                 return Incremented(total, self.version)
-            case Put() | PutIf() | PutWithTtl():
+            case Put() | PutIf() | PutWithTtl() | PutLarge():
                 self.store(key, (self.version, operation.value))
         return self.version
 
@@ -228,7 +268,7 @@ class MemoryStore:
         rows, size = [], 0
         for key in keys[: window.limit]:
             version, value = self.rows[key]
-            size += len(key) + len(value)
+            size += len(key) + len(with_flags(value)[0])
             if rows and size > PAGE_BYTES:
                 break
             rows.append((key, version, value))

@@ -1,26 +1,27 @@
 """Documents above the size of a row lie in pieces."""
 
+import bson
 import pytest
 
 import zkv.limits
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.stepping import at_each_step, keep_house
-from zkv.core.client.request import KeyRequest, Request
+from tests.documents.store.stepping import keep_house
+from zkv.core.client.request import PIECE, KeyRequest, Request
 from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods
-from zkv.documents.store import limits
-from zkv.documents.store.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES
+from zkv.documents.store.keys import CATALOGUE_PIECES
 from zkv.documents.store.limits import DOCUMENT_BYTES_MAX
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
-from zkv.errors import TooLarge, Unavailable
+from zkv.errors import TooLarge
 
 CONTENT = b"0123456789" * 250_000
 
 
 def pieces(shop: Shop) -> int:
-    return sum(b"/o" in key for key in shop.memory.keys)
+    return sum(map(len, shop.memory.pieces.values()))
 
 
 @pytest.mark.parametrize("is_sharded", [False, True])
@@ -58,7 +59,7 @@ def test_replaced_document_is_read_again() -> None:
     other = shop.new_client()
 
     def replace(request: Request[object]) -> None:
-        if isinstance(request, KeyRequest) and b"/o" in bytes(str(request.items), "utf-8"):
+        if isinstance(request, KeyRequest) and request.kind == PIECE:
             shop.memory.before = lambda request: None
             shop.run(other.update(USERS, [{"q": {"_id": 1}, "u": {"photo": CONTENT[::-1]}}]))
 
@@ -66,48 +67,48 @@ def test_replaced_document_is_read_again() -> None:
     assert shop.find() == [{"_id": 1, "photo": CONTENT[::-1]}]
 
 
-def test_pieces_of_an_interrupted_write_expire() -> None:
+def test_refused_write_leaves_no_pieces_and_a_lost_upload_is_repeated() -> None:
     shop = Shop()
     shop.insert({"_id": 1})
+    assert shop.insert({"_id": 1, "photo": CONTENT})["writeErrors"][0]["code"] == Code.DuplicateKey
+    assert pieces(shop) == 0
 
-    def interrupt(request: Request[object]) -> None:
-        if pieces(shop):
-            raise Unavailable("the connection was lost")
+    def lose_upload(request: Request[object]) -> None:
+        if pieces(shop) == 3:
+            shop.memory.before = lambda request: None
+            shop.memory.pieces.clear()
 
-    shop.memory.before = interrupt
-    with pytest.raises(Unavailable):
-        shop.insert({"_id": 2, "photo": CONTENT})
-    assert shop.memory.ttls.keys() == {key for key in shop.memory.keys if b"/o" in key}
-    shop.memory.before = lambda request: None
-    shop.insert({"_id": 2, "photo": CONTENT})
-    assert pieces(shop) == 2 * len(shop.memory.ttls)
+    shop.memory.before = lose_upload
+    assert shop.insert({"_id": 2, "photo": CONTENT}) == {"n": 1}
+    assert shop.find({"_id": 2}) == [{"_id": 2, "photo": CONTENT}]
 
 
-def test_write_to_several_buckets_leaves_no_pieces_wherever_it_stops(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "ROW_BYTES", 200)
-    monkeypatch.setattr(limits, "LEASE_MS", 0)
-    documents = [{"_id": number, "text": "x" * 300} for number in range(3)]
+def in_old_pieces(shop: Shop, document: dict[str, object]) -> list[bytes]:
+    """Store the only document as release 0.2.0 does. Returns the keys of its pieces."""
+    content, size = bson.encode(document), 960 * 1024
+    (key,) = [key for key in shop.memory.keys if key[16:18] == b"/d"]
+    pieces = [Put(key[:16] + b"/o\0old-one" + bytes([at]), content[at * size : (at + 1) * size]) for at in range(3)]
+    shop.memory.write([*pieces, Put(key, bytes(4) + b"\0old-one" + len(content).to_bytes(4, "big"))])
+    return [piece.key for piece in pieces]
 
-    def make() -> Shop:
-        shop = Shop()
-        shop.run(shop.client.create_collection(USERS, is_sharded=True))
-        return shop
 
-    for fate in ("killed", "paused", "duplicate"):
-        for shop, running in at_each_step(make, lambda shop: shop.client.insert(USERS, documents)):
-            if fate == "duplicate":
-                shop.run(shop.new_client().insert(USERS, documents[:1]))
-            else:
-                keep_house(shop)
-            if fate != "killed":
-                running.finish()
-            keep_house(shop)
-            for key in [key for key in shop.memory.ttls if b"/o" in key]:
-                shop.memory.store(key, None)
-            found = shop.find(sort={"_id": 1})
-            assert found == documents or (fate != "paused" and found == documents[: len(found)])
-            assert pieces(shop) == 2 * len(found)
-            assert not [key for key in shop.memory.keys if key.startswith((CATALOGUE_PIECES, CATALOGUE_GARBAGE))]
+def test_document_of_an_earlier_release_is_read_and_its_pieces_go_with_it() -> None:
+    shop, large = Shop(), {"_id": 1, "photo": CONTENT}
+    shop.insert({"_id": 1})
+    keys, client = in_old_pieces(shop, large), shop.new_client()
+    assert shop.find() == [large]
+    assert shop.run(client.update(USERS, [{"q": {"_id": 1}, "u": {"$set": {"n": 1}}}]))["nModified"] == 1
+    assert shop.find() == [{**large, "n": 1}]
+    assert (shop.memory.rows.keys() & keys, pieces(shop)) == (set(), 3)
+
+
+def test_pieces_that_an_earlier_release_has_abandoned_are_deleted() -> None:
+    shop = Shop()
+    shop.insert({"_id": 1})
+    name = next(key[:16] for key in shop.memory.keys if key[16:18] == b"/d") + b"/o\0old-one"
+    shop.memory.write([Put(name + b"\0", b"piece"), Put(CATALOGUE_PIECES + name, b"0")])
+    keep_house(shop)
+    assert [key for key in shop.memory.keys if name in key] == []
 
 
 def test_rows_of_sessions_get_their_ttl_with_the_commit() -> None:

@@ -119,8 +119,12 @@ def test_only_a_client_without_a_sent_body_waits_for_continue() -> None:
     [
         (b"*1\r\n$4\r\nPING\r\n", 400),
         (b"PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n", 400),
-        (b"PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % (BODY_BYTES_MAX + 1), 413),
-        (b"PUT / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nffffff\r\n" + bytes(BODY_BYTES_MAX + 1), 413),
+        (b"PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % (512 * 1024 * 1024 + 1), 413),
+        (b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % (BODY_BYTES_MAX + 1), 413),
+        (
+            b"POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nffffff\r\n" + bytes(BODY_BYTES_MAX + 1),
+            413,
+        ),
         (b"PUT / HTTP/1.1\r\nHost: h\r\nExpect: money\r\n\r\n", 417),
         (b"GET /" + b"a" * (HEAD_BYTES_MAX + SLICE_BYTES), 431),
         (b"GET / HTTP/1.1\r\n" + b"A: b\r\n" * 10_000, 431),

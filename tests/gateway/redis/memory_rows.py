@@ -3,13 +3,41 @@
 import asyncio
 
 from zkv.core.protocol.quotas import Quota
-from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.atomic_batch import PutLarge, PutWithTtl
 from zkv.core.shard.commands import Delete
-from zkv.errors import TooLarge
+from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
+from zkv.errors import TooLarge, ValueReplaced
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.store import Loaded, RowAddress, StoredRow, version_of
+from zkv.gateway.redis.data.store import Loaded, RowAddress, stored_row, version_of
+from zkv.gateway.redis.large_rows import LargeRows
 from zkv.limits import BATCH_OPERATIONS_MAX
+
+
+def _upload_of(write):
+    return write.value.upload if isinstance(write, PutLarge) else 0
+
+
+class MemoryLargeRows(LargeRows):
+    """The uploads in memory. `read_bytes` and `uploaded_bytes` count what has passed."""
+
+    def __init__(self, rows):
+        self._rows = rows
+        self.uploads = {}
+        self.read_bytes = self.uploaded_bytes = 0
+
+    async def read(self, span):
+        await self._rows.between()
+        if (span.address, span.row.upload) not in self.uploads:
+            raise ValueReplaced("the pieces are gone")
+        self.read_bytes += span.end - span.start
+        return self.uploads[span.address, span.row.upload][span.start : span.end]
+
+    async def upload(self, address, header, parts):
+        row = header + b"".join([part async for part in parts])
+        self.uploaded_bytes += len(row)
+        self.uploads[address, self.uploaded_bytes] = row
+        return LargeValue(self.uploaded_bytes, len(row), limits.PIECE_BYTES, row[:FIRST_BYTES])
 
 
 class MemoryRows:
@@ -20,6 +48,7 @@ class MemoryRows:
 
     def __init__(self):
         self.rows = {}
+        self.large = MemoryLargeRows(self)
         self.expires_at = {}
         self.now_ms = 0
         self.version = 0
@@ -63,11 +92,14 @@ class MemoryRows:
             address = RowAddress(database, write.key)
             self.version += 1
             self.expires_at.pop(address, None)
+            if (old := self.rows.get(address)) and old.large and old.large.upload != _upload_of(write):
+                del self.large.uploads[address, old.large.upload]
+            assert not _upload_of(write) or (address, write.value.upload) in self.large.uploads
             if isinstance(write, Delete):
                 self.rows.pop(address, None)
                 continue
-            self.rows[address] = StoredRow(write.value, self.version)
-            if isinstance(write, PutWithTtl):
+            self.rows[address] = stored_row(write.value, self.version)
+            if isinstance(write, PutWithTtl | PutLarge) and write.ttl_ms:
                 self.expires_at[address] = self.now_ms + write.ttl_ms
         return versions
 

@@ -178,7 +178,7 @@ def test_a_command_that_waits_or_fails_leaves_the_order_of_a_pipeline(sent, repl
     assert pipeline(sent, MemoryRows()) == replies
 
 
-@pytest.mark.parametrize("refused", [b"INCR " + b"k" * 5_000, b"APPEND a y"])
+@pytest.mark.parametrize("refused", [b"INCR " + b"k" * 5_000, b"SETBIT a 99999999 1"])
 def test_a_command_past_a_limit_fails_alone(refused):
     replies = pipeline(b"INCR n\r\nSETRANGE a 999999 x\r\n" + refused + b"\r\nINCR n\r\n", MemoryRows())
     assert [reply[:8] for reply in replies.split(b"\r\n")] == [b":1", b":1000000", b"-ERR the", b":2", b""]

@@ -299,7 +299,7 @@ def test_a_watched_key_that_does_not_exist_is_not_visible(redis, remote):
 # Errors --------------------------------------------------------------------------------------------------------------
 
 
-def test_each_part_of_a_divided_pipeline_has_its_own_error(redis, rows, loop):
+def test_each_part_of_a_divided_pipeline_has_its_own_error(redis, rows, loop, monkeypatch):
     outcomes, commit = [None, Timeout("no answer", effect="unknown"), Unavailable("no leader")], rows.commit
 
     async def failing(*arguments):
@@ -308,7 +308,8 @@ def test_each_part_of_a_divided_pipeline_has_its_own_error(redis, rows, loop):
         return await commit(*arguments)
 
     rows.commit = failing
-    values = (b"1", b"2", b"x" * 1_000_001, b"4", b"5", b"6")
+    monkeypatch.setattr(limits, "COPIED_STRINGS_BYTES_MAX", 0)
+    values = (b"1", b"2", b"x" * 2_000_000, b"4", b"5", b"6")
     calls = [Call(COMMANDS["set"], [b"%d" % number, value], 0) for number, value in enumerate(values)]
     replies = loop.run_until_complete(redis.session.executor.execute(CommandBatch(calls, version=2)))
     assert [str(reply).split()[0] for reply in replies] == ["OK", "UNKNOWN", "ERR", "LOADING", "LOADING", "LOADING"]

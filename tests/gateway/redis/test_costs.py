@@ -107,13 +107,14 @@ def test_the_patterns_that_each_message_meets_are_limited(redis, other, monkeypa
 # Memory --------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("words", ["SETRANGE k 50000000 x", "SETBIT k 400000000 1", "BITFIELD k SET u8 400000000 1"])
+@pytest.mark.parametrize("words", ["SETRANGE k 536870911 x", "SETBIT k 400000000 1", "BITFIELD k SET u8 400000000 1"])
 def test_an_offset_is_checked_before_the_string_is_made(redis, words):
     with allocates_below(MB):
         assert ABOVE_LIMIT in redis(*words.split())
 
 
-def test_a_string_that_would_grow_too_large_stays_as_it_is(redis):
+def test_a_string_that_would_grow_too_large_stays_as_it_is(redis, monkeypatch):
+    monkeypatch.setattr(limits, "STRING_BYTES_MAX", MB)
     redis("SETRANGE", "k", MB - 1, "x")
     redis("MULTI")
     redis("APPEND", "k", "x")

@@ -6,8 +6,8 @@ from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.headers import size_of
 from zkv.documents.store.keys import COUNT, DOCUMENT, INDEXES
-from zkv.documents.store.large_values import size_of
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.moments import at_one_moment
 from zkv.documents.store.reading.open_collection import OpenCollection, read_checked

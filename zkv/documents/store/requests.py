@@ -1,29 +1,35 @@
-"""The zkv requests that the store yields: reads of rows, pages of a scan, atomic batches."""
+"""The zkv requests that the store yields: reads of rows, pages of a scan, atomic batches.
+
+Of a large value, reads return only what `headers` describes.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, TypeVar, cast
 
 from zkv import limits
 from zkv.core.client import admin
+from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import (
     LINEARIZABLE,
     READ,
     SCAN,
     WRITE,
-    AtomicRequest,
     CommitRequest,
     KeyRequest,
     ReplyInfo,
     Request,
+    atomic_class,
 )
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.transaction import operation_bytes, require_transaction_size
-from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.atomic_batch import AtomicOperation, pieces_bytes
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
 from zkv.core.shard.key_layout import Row, unpack_row
+from zkv.core.shard.large_values.rows import has_header, value_of
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
 from zkv.documents.meter import each
+from zkv.documents.store.headers import as_bytes
 from zkv.documents.store.keys import DELIMITER, SLASH, SPLITS, TABLE, group_of
 from zkv.errors import NoSuchTable, TooLarge, ZkvError
 
@@ -35,7 +41,7 @@ LOCKED: Final = -1
 class Outcome(NamedTuple):
     """What an atomic batch did. `failed`: the place of the operation whose condition did not hold; None: none.
 
-    LOCKED: a transaction uses a row, and the batch can be repeated.
+    LOCKED: a transaction uses a row, or an upload is gone; the batch can be repeated.
     """
 
     failed: int | None
@@ -46,7 +52,7 @@ def read_rows(keys: Sequence[bytes]) -> KeyRequest[dict[bytes, Row | None]]:
     """Read rows with their versions, at most limits.BATCH_OPERATIONS_MAX."""
     wanted = tuple(dict.fromkeys(keys))
     size = sum(map(len, wanted)) + OPERATION_BYTES * len(wanted)
-    return KeyRequest(READ, TABLE, LINEARIZABLE, wanted, _rows, size, single=False)
+    return with_headers(KeyRequest(READ, TABLE, LINEARIZABLE, wanted, _rows, size, single=False))
 
 
 def scan_page(
@@ -55,7 +61,9 @@ def scan_page(
     """Read one page of the rows with start <= key < end. `position`: that of the page before."""
     limit = max(1, min(limit, limits.SCAN_PAGE_ROWS_MAX))
     window = ScanWindow(start, end, b"", limit, reverse, position)
-    return KeyRequest(SCAN, TABLE, LINEARIZABLE, (window,), _page, len(start) + len(end) + OPERATION_BYTES)
+    return with_headers(
+        KeyRequest(SCAN, TABLE, LINEARIZABLE, (window,), _page, len(start) + len(end) + OPERATION_BYTES)
+    )
 
 
 def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
@@ -65,10 +73,12 @@ def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     size = sum(map(operation_bytes, operations))
     if size > limits.BATCH_BYTES_MAX:
         raise TooLarge(f"the write has {size} bytes; the maximum is {limits.BATCH_BYTES_MAX}")
+    if size > limits.VALUE_BYTES_MAX and any(map(pieces_bytes, operations)):  # only documents and sessions can be large
+        raise TooLarge(f"the write has a row of more than {limits.VALUE_BYTES_MAX} bytes")
     keys = [operation.key for operation in cast(Sequence[PutIf], operations)]
     group = group_of(keys[0]) + SLASH
     if all(key.startswith(group) for key in keys):
-        return AtomicRequest(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, size, single=False)
+        return atomic_class(operations)(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, size, single=False)
     return CommitRequest(tuple([(TABLE, operation) for operation in operations]), _outcome, size)
 
 
@@ -118,16 +128,23 @@ def create_table(random: Callable[[], float]) -> Request[None]:
 
 
 def _rows(raws: Sequence[bytes | None], reply: ReplyInfo) -> list[Row | None]:
-    return [None if raw is None else unpack_row(raw) for raw in raws]
+    return [None if raw is None else _header_row(raw) if has_header(raw) else unpack_row(raw) for raw in raws]
+
+
+def _header_row(raw: bytes) -> Row:
+    version, value = unpack_row(raw)
+    return Row(version, as_bytes(value_of(raw, value)))
 
 
 def _page(page: ScanPage, reply: ReplyInfo) -> ScanPage:
-    return page
+    if {type(row[2]) for row in page.rows} <= {bytes}:
+        return page
+    return page._replace(rows=tuple([(key, version, as_bytes(value)) for key, version, value in page.rows]))
 
 
 def _outcome(results: Sequence[object], reply: ReplyInfo) -> Outcome:
     for place, result in enumerate(results):
         if type(result) is Failed and result.reason != ConditionError.NOT_APPLIED:
-            is_lock = result.reason in (ConditionError.LOCKED, ConditionError.ABORTED)
+            is_lock = result.reason in (ConditionError.LOCKED, ConditionError.ABORTED, ConditionError.PIECES)
             return Outcome(LOCKED if is_lock else place, results)
     return Outcome(None, results)

@@ -19,8 +19,9 @@ from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document, encode
 from zkv.documents.store.collection import Collection
 from zkv.documents.store.exact_bson import exact_document
-from zkv.documents.store.keys import SESSION, SESSION_TTL_MS, SLASH, group_of
-from zkv.documents.store.large_values import is_header, read_pieces
+from zkv.documents.store.headers import is_header
+from zkv.documents.store.keys import SESSION, SESSION_TTL_MS
+from zkv.documents.store.large_values import read_pieces
 from zkv.documents.store.requests import Steps
 
 Answer = Mapping[str, Any]
@@ -283,8 +284,8 @@ def _of_owner(whole: Document, owner: str) -> tuple[Document, SessionRow]:
 
 def _content(key: bytes, row: Row | None) -> Steps[tuple[Document, int]]:
     value = row.value if row is not None else b""
-    if is_header(value):  # the pieces expire shortly before their header
-        value = (yield from read_pieces(group_of(key) + SLASH, value)) or b""
+    if is_header(value):  # without its pieces, the row has expired, or the commit finds another version
+        value = (yield from read_pieces(key, value)) or b""
     return exact_document(value) if value else {}, len(value)
 
 

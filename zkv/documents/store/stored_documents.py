@@ -11,8 +11,8 @@ from zkv.documents.scalars.depth import check_depth
 from zkv.documents.store.bson_codec import Document, decode, encode, require_size
 from zkv.documents.store.collection import Collection
 from zkv.documents.store.exact_bson import exact_documents, exact_form, with_id, with_id_first
+from zkv.documents.store.headers import is_header
 from zkv.documents.store.keys import DOCUMENT
-from zkv.documents.store.large_values import is_header
 from zkv.documents.values import encode_key, is_exact
 
 _SHORT_BYTES: Final = 1_024  # decoding more needs a tick

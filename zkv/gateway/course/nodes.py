@@ -7,6 +7,7 @@ import msgspec
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.client.operations import Receipt
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue, size_of
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import InvalidRequest, TooLarge, ZkvError
@@ -18,6 +19,7 @@ from zkv.gateway.http import limits
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.connection import Answer
 from zkv.gateway.http.messages import Response
+from zkv.limits import VALUE_BYTES_MAX
 
 _TABLE: Final = "default"
 
@@ -52,14 +54,19 @@ class CourseNode:
         def failed(error: ZkvError) -> Response:
             return _outcome(500, "partial_failure", body.key, 0, failed_nodes=[], error=str(error))
 
-        return call.submit(ops.with_receipt(ops.put(body.key, _stored_form(body.value), table=_TABLE)), stored, failed)
+        value = _stored_form(body.value)
+        if len(value) > VALUE_BYTES_MAX:
+            raise TooLarge(f"the value has {len(value)} bytes; the maximum is {VALUE_BYTES_MAX}")
+        return call.submit(ops.with_receipt(ops.put(body.key, value, table=_TABLE)), stored, failed)
 
     def get(self, call: Call, key: bytes) -> Answer:
         """Read a value."""
 
-        def found(value: bytes | None) -> Response:
+        def found(value: StoredValue | None) -> Response:
             if value is None:
                 return Response(404, to_json({"error": "Key not found"}))
+            if isinstance(value, LargeValue):
+                return Response(413, to_json({"error": "The value is larger than 1 MiB; read it through /v1"}))
             text = key.decode(errors="backslashreplace")
             row = {"key": text, "value": from_bytes(value), "node": self._port}
             try:
@@ -93,7 +100,7 @@ class CourseNode:
         async for key, value in client.scan(table=_TABLE, limit=limits.COURSE_COUNTED_ROWS_MAX + 1):
             shard = shard_map.locate(table.table, partition_key(table.partitioner, key))
             count += shard is not None and shard.shard in own
-            rows, size = rows + 1, size + len(value)
+            rows, size = rows + 1, size + size_of(value)
             if rows > limits.COURSE_COUNTED_ROWS_MAX or size > limits.COURSE_COUNTED_BYTES_MAX:
                 replicas = await Members(client, self._first).replicas(self._port)
                 return sum(max(replica["rows"], 0) for replica in replicas.values())

@@ -13,7 +13,7 @@ from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
 from zkv.gateway.http.budget import Budget, SharedBudget
 from zkv.gateway.http.caller_client import CallerClient, Use
-from zkv.gateway.http.connection import Pending
+from zkv.gateway.http.connection import Later, Pending
 from zkv.gateway.http.messages import Request, Response
 from zkv.gateway.http.problems import LoginRequired
 from zkv.gateway.http.routes import Needs, Route
@@ -95,13 +95,17 @@ class Call:
         self._own = table
 
     def submit(
-        self, request: KeyRequest[T], convert: Callable[[T], Response], failure: Failure | None = None
+        self, request: KeyRequest[T], convert: Callable[[T], Response | Later], failure: Failure | None = None
     ) -> Pending:
-        """Open the table of a request and send it. That needs neither a task nor a client, so it costs less."""
+        """Open the table of a request and send it. That needs neither a task nor a client, so it costs less.
+
+        As with the clients of a call, a read returns the header of a large value.
+        """
         is_read = request.kind == READ
         assert self.route.right is (Right.READ if is_read else Right.WRITE), "the route has declared another right"
         if self._shared.access.has_users:  # else there is no login, and `confirm` needs no table
             self._open(Right.READ if is_read else Right.WRITE, request.table)
+        request.keeps_headers = True
         future = self._shared.client.ask(request)
         return Pending(future, partial(self._confirmed, convert) if is_read else convert, failure)
 
@@ -153,7 +157,7 @@ class Call:
             if right not in _INCLUDED.get(self._opened.get(table), ()) and not (table and table == self._own):
                 raise AccessDeniedError(f"{self.route.name} has not opened table {table!r} with the right {right}")
 
-    def _confirmed(self, convert: Callable[[T], Response], result: T) -> Response:
+    def _confirmed(self, convert: Callable[[T], Response | Later], result: T) -> Response | Later:
         try:
             self.confirm()
         except ZkvError as error:

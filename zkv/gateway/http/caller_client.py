@@ -10,6 +10,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.durations import Duration, optional_seconds
+from zkv.core.client.large_values.uploads import NewUploadId
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, Request
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
@@ -36,7 +37,7 @@ def uses_of(request: Request[object]) -> Sequence[Use]:
             return [(Right.READ if kind is CheckVersion else Right.WRITE, table) for kind, table in kinds]
         case ChangesRequest():
             return [(Right.READ, request.feed.table)]
-        case AdminRequest(command=None) | SnapshotRequest(tables=("",)):  # the shard map and the status
+        case NewUploadId() | AdminRequest(command=None) | SnapshotRequest(tables=("",)):  # these use no rows
             return []
         case AdminRequest(command=CreateTable(name=name) | DropTable(name=name)):
             return [(Right.ADMIN, name)]
@@ -48,7 +49,8 @@ class CallerClient(AsyncClient):
     """Uses the connections of `client`. `check` raises ZkvError if the caller may not use these tables now.
 
     Each request is checked before it is sent, and a read again when its result arrives. The values of reads that are
-    requested together count for `budget`. Above it, further ones fail and are not sent.
+    requested together count for `budget`. Above it, further ones fail and are not sent. No read loads a large value:
+    its result has the header.
     """
 
     def __init__(self, client: AsyncClient, check: Callable[[Sequence[Use]], None], budget: Budget) -> None:
@@ -64,6 +66,9 @@ class CallerClient(AsyncClient):
     def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> "asyncio.Future[T]":
         """Submit a request. A refusal is the outcome of the future, like any other error."""
         uses, timeout_s = uses_of(request), optional_seconds(timeout_s, "timeout_s")
+        request.keeps_headers = True
+        if isinstance(request, ChangesRequest):
+            request.feed.headers = True
         if not uses:
             return self._client.ask(request, timeout_s=timeout_s)
         try:
@@ -125,11 +130,12 @@ class CallerClient(AsyncClient):
             self._check(())
         except ZkvError as error:
             return error
-        self._largest = max(self._largest, len(outcome.value) if isinstance(outcome, VersionedValue) else 0)
-        if not isinstance(outcome, VersionedValue):
+        value = outcome.value if isinstance(outcome, VersionedValue) else None
+        self._largest = max(self._largest, len(value) if isinstance(value, bytes) else 0)
+        if not isinstance(value, bytes):
             return None
         if self._budget.excess() is None:
-            self._budget.add(len(outcome.value))
+            self._budget.add(len(value))
         return self._budget.excess()
 
 

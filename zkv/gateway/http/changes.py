@@ -46,7 +46,7 @@ async def _parts(feed: AsyncChangeIterator, as_lines: bool) -> AsyncGenerator[by
 
 
 def _change(change: Change, as_lines: bool) -> bytes:
-    row = row_of(change.key, change.value, change.version)
+    row = row_of(change.key, change.stored, change.version)
     if as_lines:
         return _encode(row | {"cursor": change.cursor}) + b"\n"
     return b"id: " + change.cursor.encode() + b"\ndata: " + _encode(row) + b"\n\n"

@@ -34,11 +34,12 @@ class Pending(NamedTuple):
     """A response that is made from the outcome of a future. It needs no task, so it costs less than a coroutine."""
 
     future: "asyncio.Future[Any]"
-    convert: Callable[[Any], Response]  # gets the result
+    convert: Callable[[Any], "Response | Later"]  # gets the result
     failure: Callable[[ZkvError], Response] | None = None  # None: that of the server
 
 
-Answer = Response | Pending | Coroutine[object, object, Response]
+Later = Coroutine[object, object, Response]
+Answer = Response | Pending | Later
 Handler = Callable[[Request], Answer]
 
 
@@ -48,7 +49,7 @@ class _Reply:
     `size`: the memory of the request.
     """
 
-    __slots__ = ("data", "endless", "future", "request", "size", "started_s", "stream")
+    __slots__ = ("data", "endless", "future", "is_sized", "request", "size", "started_s", "stream")
 
     def __init__(self, request: Request, size: int, started_s: float, data: bytes | None = None) -> None:
         self.request = request
@@ -57,6 +58,7 @@ class _Reply:
         self.data = data
         self.stream: AsyncGenerator[bytes, None] | None = None
         self.endless = False
+        self.is_sized = False  # the length of the stream is in the head
         self.future: asyncio.Future[Any] | None = None
 
 
@@ -140,7 +142,8 @@ class HttpConnection(Connection):
             self._head_s = None if self._head_s is None else now_s
             waits = bool(self._replies) and self._replies[0].data is None
             is_abandoned = self._is_gone and waits and quiet_s > limits.HALF_CLOSED_S_MAX
-            if is_abandoned or (is_stalled and not self.can_write):
+            is_awaited = reader.incoming is not None and reader.incoming.wants_input
+            if is_abandoned or (is_stalled and (is_awaited or not self.can_write)):
                 self.abort()
         elif reader.is_between_requests:
             if quiet_s > limits.IDLE_S_MAX:
@@ -164,6 +167,8 @@ class HttpConnection(Connection):
     # Requests -------------------------------------------------------------------------------------------------------
 
     def _wants_input(self) -> bool:
+        if self._reader.incoming is not None:
+            return self._reader.incoming.wants_input
         is_full = len(self._replies) >= limits.UNANSWERED_MAX or self._reader.held_bytes > _UNANSWERED_BYTES
         return not is_full and not self._reader.requests and self.can_write
 
@@ -190,6 +195,9 @@ class HttpConnection(Connection):
     def _proceed(self) -> None:
         """Begin the requests that have arrived. A write waits for all earlier requests, and later ones wait for it."""
         replies, requests = self._replies, self._reader.requests
+        if self._reader.incoming is not None and not self._has_input and not self._unread:
+            self._reader.incoming.end(is_complete=False)
+            self._refused = None  # its handler answers
         if replies and replies[0].data is not None:
             self._write()
         while requests and self.can_write and not self._is_scheduled:
@@ -204,7 +212,7 @@ class HttpConnection(Connection):
             return
         if self._refused is not None:
             self._refuse(self._refused)
-        elif self._reader.wants_continue:
+        elif self._reader.wants_continue and self._reader.incoming is None:
             self._reader.wants_continue = False
             self._add_reply(_CONTINUE)
 
@@ -228,7 +236,9 @@ class HttpConnection(Connection):
         reply = _Reply(request, size, began_s)
         if b"authorization" in request.headers:
             request.host, self._has_credentials = self.host, True
-        if not request.keep_alive:
+        if request.incoming is not None:
+            request.incoming.on_read = self._read_on
+        elif not request.keep_alive:
             self.stop_input(lingers=False)
         self._replies.append(reply)
         try:
@@ -237,7 +247,18 @@ class HttpConnection(Connection):
             answer = self._failure(error)
         if isinstance(answer, Response):
             self._complete(reply, answer)
-            return
+        else:
+            self._wait_for(reply, answer)
+
+    def _read_on(self) -> None:
+        """A handler has checked the rights, and needs further bytes of its body."""
+        if self._reader.wants_continue and self._reader.incoming is not None:
+            self._reader.wants_continue = False
+            self.write(_CONTINUE)
+        self.active_s = machine.monotonic_s()  # the client has waited for the cluster
+        self.advance()
+
+    def _wait_for(self, reply: _Reply, answer: Pending | Later) -> None:
         if not isinstance(answer, Pending):
             answer = Pending(self._loop.create_task(answer), _unchanged)
         reply.future = answer.future
@@ -253,6 +274,7 @@ class HttpConnection(Connection):
         error = future.exception()
         if not is_wanted:
             return
+        response: Response | Later
         try:
             if isinstance(error, ZkvError) and pending.failure is not None:
                 response = pending.failure(error)
@@ -260,6 +282,9 @@ class HttpConnection(Connection):
                 response = pending.convert(future.result())
         except Exception as raised:
             response = self._failure(raised)
+        if not isinstance(response, Response):
+            self._wait_for(reply, response)
+            return
         self._complete(reply, response)
         if len(self._replies) > 1:  # other responses may be complete in the same turn of the event loop
             self._count_memory()
@@ -283,6 +308,7 @@ class HttpConnection(Connection):
             reply.data = self._encoded(request, response)
         reply.stream = None if request.method == "HEAD" else response.stream
         reply.endless = response.endless and reply.stream is not None
+        reply.is_sized = response.length is not None
         self._reply_bytes += len(reply.data)
         if len(reply.data) > _SMALL_BYTES:
             self._parallel = _FIRST_PARALLEL
@@ -295,6 +321,10 @@ class HttpConnection(Connection):
 
     def _encoded(self, request: Request, response: Response) -> bytes:
         is_http_10, is_head = request.is_http_10, request.method == "HEAD"
+        if request.incoming is not None and not request.incoming.is_complete:
+            request.keep_alive = False
+            self.stop_input()
+            self._reader.clear()
         close = not request.keep_alive or (response.stream is not None and is_http_10)
         if close:
             self.stop_input(lingers=False)
@@ -310,7 +340,7 @@ class HttpConnection(Connection):
             if replies[0].stream is None:
                 self._reader.held_bytes -= replies.popleft().size
             else:
-                self._streaming = self._loop.create_task(self._stream(replies[0].request, replies[0].stream))
+                self._streaming = self._loop.create_task(self._stream(replies[0], replies[0].stream))
                 self._streaming.add_done_callback(self._streamed)
         if not ready:
             return
@@ -319,23 +349,24 @@ class HttpConnection(Connection):
         for data in ready if len(ready) == 1 or size > _JOINED_BYTES else [b"".join(ready)]:
             self.write(data)
 
-    async def _stream(self, request: Request, parts: AsyncGenerator[bytes, None]) -> None:
-        """Write a body of unknown length, no faster than the client reads it."""
+    async def _stream(self, reply: _Reply, parts: AsyncGenerator[bytes, None]) -> None:
+        """Write a body in parts, no faster than the client reads it."""
+        is_chunked = not reply.request.is_http_10 and not reply.is_sized
         async with aclosing(parts):
             async for part in parts:
-                self.write(part if request.is_http_10 else b"%x\r\n%b\r\n" % (len(part), part))
+                self.write(b"%x\r\n%b\r\n" % (len(part), part) if is_chunked else part)
                 before_s, self.active_s = self.active_s, machine.monotonic_s()
                 if not self.can_write:
                     await self.writable()
                 elif self.is_turn_over(self.active_s - before_s):
                     await asyncio.sleep(0)
-        if not request.is_http_10:
+        if is_chunked:
             self.write(b"0\r\n\r\n")
 
     def _streamed(self, task: "asyncio.Task[None]") -> None:
         """A stream has ended. Continue with the responses after it. After an error, the body stays incomplete."""
         error = None if task.cancelled() else task.exception()
-        if error is not None:
+        if error is not None and not isinstance(error, ZkvError):
             self.unexpected(error)
         if not self._replies:  # it was dropped
             return

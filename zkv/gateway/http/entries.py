@@ -1,30 +1,42 @@
 """One entry of a table: GET, PUT, DELETE, and increments. The ETag of an entry is its version."""
 
 import asyncio
-from collections.abc import Callable
-from typing import Final, TypeVar
+from collections.abc import AsyncGenerator, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar, cast
 
 import msgspec
 
+from zkv.budget import Charge
 from zkv.client.aio import AsyncClient
+from zkv.client.runners import run_async
 from zkv.core.client import operations as ops
+from zkv.core.client.large_values.reads import read_range
+from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import KeyRequest
-from zkv.errors import ConditionFailed
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.errors import ConditionFailed, Unavailable, ValueReplaced
+from zkv.gateway.connections.incoming import Incoming, transfer_charge, upload_parts
 from zkv.gateway.http import arguments as a
+from zkv.gateway.http import limits
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.conditions import ANY, TAG_HEADERS, UNCONDITIONAL, Conditions, conditions_of, unmet
-from zkv.gateway.http.connection import Answer
+from zkv.gateway.http.connection import Answer, Later
+from zkv.gateway.http.guard import finished
 from zkv.gateway.http.messages import JSON, Response, to_json
 from zkv.gateway.http.problems import problem, simple_problem
 from zkv.gateway.http.router import table_name
 from zkv.gateway.http.rows import Condition, Increment, row_of
 from zkv.gateway.http.transactions import TransactionBody, once_of, run
+from zkv.limits import VALUE_BYTES_MAX
 
 T = TypeVar("T")
 Show = Callable[[VersionedValue | None], Response]
 
 _NOT_PLAIN: Final = TAG_HEADERS | {b"accept", b"prefer"}
+_READS_MAX: Final = 8
 _TEXT: Final = "text/plain; charset=utf-8"
 _BINARY: Final = "application/octet-stream"
 
@@ -42,30 +54,75 @@ def get(call: Call, table: bytes, key: bytes) -> Answer:
     """Read the value."""
     request, name = call.request, table_name(table)
     read = ops.get_entry(key, table=name, r=call.query.get("r", "linearizable"))
-    if _NOT_PLAIN.isdisjoint(request.headers):
-        return call.submit(read, _raw)
-    conditions, show = conditions_of(request), _as_json(key) if a.accepts(request, JSON) else _raw
-    if wait_s := a.preferred_wait_s(request):
-        return _get_later(call.open(name), name, key, conditions, wait_s, show)
-    return call.submit(read, lambda entry: _if_met(entry, conditions, show))
+    conditions, show = UNCONDITIONAL, cast(Show, _raw)
+    if not _NOT_PLAIN.isdisjoint(request.headers):
+        conditions, show = conditions_of(request), _as_json(key) if a.accepts(request, JSON) else _raw
+        if wait_s := a.preferred_wait_s(request):
+            return _get_later(call, name, key, conditions, wait_s, show)
+
+    def found(entry: VersionedValue | None) -> Response | Later:
+        if entry is not None and type(entry.value) is not bytes:
+            return finished(call, _get_large(call, name, key, entry, conditions, show))
+        return show(entry) if conditions is UNCONDITIONAL else _if_met(entry, conditions, show)
+
+    return call.submit(read, found)
 
 
-async def _get_later(
-    client: AsyncClient, table: str, key: bytes, conditions: Conditions, wait_s: float, show: Show
+async def _get_large(
+    call: Call, table: str, key: bytes, entry: VersionedValue | None, conditions: Conditions, show: Show
 ) -> Response:
+    """The response for an entry that can have the header of a large value. If that is replaced, it is read again."""
+    client, budget = call.open(table), call.budget()
+    for _ in range(_READS_MAX):
+        value: object = entry and entry.value
+        if entry is None or not isinstance(value, LargeValue) or not conditions.hold(entry.version):
+            return _if_met(entry, conditions, show)
+        budget.release()
+        budget.add(value.size)
+        is_long = value.size > limits.LOADED_VALUE_BYTES or call.request.method == "HEAD"
+        if show is _raw and (is_long or budget.excess()):
+            budget.release()
+            pieces = _pieces(client, table, key, value, transfer_charge())
+            return Response(200, b"", _BINARY, _headers(entry.version), pieces, length=value.size)
+        if error := budget.excess():
+            raise error
+        with suppress(ValueReplaced):
+            content = await run_async(client.ask, read_range(key, value, table=table))
+            await budget.before_work(value.size)
+            whole = entry._replace(value=content)
+            whole.ttl_s = entry.ttl_s
+            return show(whole)
+        entry = await client.get_entry(key, table=table)
+    raise Unavailable(f"the value was replaced {_READS_MAX} times while it was read", advice="try again")
+
+
+async def _pieces(
+    client: AsyncClient, table: str, key: bytes, value: LargeValue, charge: Charge
+) -> AsyncGenerator[bytes, None]:
+    try:
+        for start in range(0, value.size, value.piece_bytes):
+            yield await run_async(client.ask, read_range(key, value, start, start + value.piece_bytes, table=table))
+    finally:
+        charge.set(0)
+
+
+async def _get_later(call: Call, table: str, key: bytes, conditions: Conditions, wait_s: float, show: Show) -> Response:
     """Wait for a change if the client knows the present entry, or if there is none."""
+    client = call.open(table)
     entry = await client.get_entry(key, table=table)
     version = entry.version if entry is not None else 0
     is_known = conditions.is_known(version) if conditions.none_match else entry is None
     if is_known and await client.wait(key, version=version, table=table, timeout_s=wait_s):
         entry = await client.get_entry(key, table=table)
-    return _if_met(entry, conditions, show)
+    return await _get_large(call, table, key, entry, conditions, show)
 
 
 def put(call: Call, table: bytes, key: bytes) -> Answer:
     """Store the body as the value."""
     request, query, name = call.request, call.query, table_name(table)
     ttl_s, w, conditions = a.duration_s(query.get("ttl"), "ttl"), query.get("w", "majority"), conditions_of(request)
+    if request.incoming is not None:
+        return _put_large(call, name, key, request.incoming, conditions)
     if conditions is UNCONDITIONAL:
         return call.submit(ops.put(key, request.body, table=name, w=w, ttl_s=ttl_s), _stored)
 
@@ -76,6 +133,20 @@ def put(call: Call, table: bytes, key: bytes) -> Answer:
     if conditions.only_version is not None:
         return call.submit(over(conditions.only_version), show)
     return _write_if_met(call.open(name), name, key, conditions, over, show)
+
+
+async def _put_large(call: Call, table: str, key: bytes, incoming: Incoming, conditions: Conditions) -> Response:
+    """Upload the body while it arrives. Wrong options, a missing table and an unmet condition are refused before."""
+    client, w = call.open(table), call.query.get("w", "majority")
+    write = partial(ops.put, key, table=table, w=w, ttl_s=a.duration_s(call.query.get("ttl"), "ttl"))
+    write(b"")  # checks the options
+    if not conditions.hold(version := await _version(client, table, key)):
+        raise unmet(version)
+    value = await upload_parts(client.ask, Upload(key, table=table, w=w), incoming.parts())
+    if conditions is UNCONDITIONAL:
+        return _stored(await client.ask(write(value)))
+    show = _created if conditions.none_match == ANY else _stored
+    return await _write_if_met(client, table, key, conditions, lambda version: write(value, if_version=version), show)
 
 
 def delete(call: Call, table: bytes, key: bytes) -> Answer:
@@ -138,7 +209,7 @@ class _OfHeaders(Condition, kw_only=True):
 
     headers: Conditions
 
-    def holds(self, version: int, value: bytes | None) -> bool:
+    def holds(self, version: int, value: StoredValue | None) -> bool:
         del value
         return self.headers.hold(version)
 
@@ -165,13 +236,18 @@ def _raw(entry: VersionedValue | None) -> Response:
     """The value itself. A browser shows text as text, whatever it looks like."""
     if entry is None:
         return missing()
-    value = entry.value
+    return Response(200, entry.value, _TEXT if _is_text(entry.value) else _BINARY, _headers(entry.version))
+
+
+def _is_text(value: bytes) -> bool:
+    """A large value is not: its type would depend on whether it is sent before all of it is read."""
+    if len(value) > VALUE_BYTES_MAX:
+        return False
     try:
         value.decode()
-        kind = _TEXT
     except UnicodeDecodeError:
-        kind = _BINARY
-    return Response(200, value, kind, _headers(entry.version))
+        return False
+    return True
 
 
 def _as_json(key: bytes) -> Show:

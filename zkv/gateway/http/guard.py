@@ -7,10 +7,10 @@ from types import MappingProxyType
 from typing import Final
 
 from zkv.client.aio import AsyncClient
-from zkv.errors import InvalidRequest, ZkvError
+from zkv.errors import InvalidRequest, TooLarge, ZkvError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login
-from zkv.gateway.http import conditions
+from zkv.gateway.http import conditions, limits
 from zkv.gateway.http.budget import SharedBudget
 from zkv.gateway.http.call import Call, Failure, Shared
 from zkv.gateway.http.connection import Answer, Handler, Pending
@@ -79,11 +79,12 @@ class Guard:
         if not isinstance(answer, Pending):
             return await answer
         try:
-            return answer.convert(await answer.future)
+            response = answer.convert(await answer.future)
         except ZkvError as error:
             if answer.failure is None:
                 raise
             return answer.failure(error)
+        return response if isinstance(response, Response) else await response
 
     def _call(self, route: Route, request: Request, variables: Sequence[bytes], login: Login | None) -> Answer:
         request.has_login = login is not None
@@ -94,8 +95,10 @@ class Guard:
             call.confirm()
         if not conditions.HEADERS.isdisjoint(request.headers):
             conditions.require_usable(request, has_versions=route.has_versions)
+        if request.incoming is not None and not route.takes_incoming:
+            raise TooLarge(f"the body has more than {limits.BODY_BYTES_MAX} bytes, the maximum of this route")
         answer: Answer = route.handler(call, *variables)
-        return answer if isinstance(answer, tuple) else _finished(call, answer)  # Response and Pending are tuples
+        return answer if isinstance(answer, tuple) else finished(call, answer)  # Response and Pending are tuples
 
 
 def _query(request: Request, route: Route) -> Mapping[str, str]:
@@ -107,7 +110,7 @@ def _query(request: Request, route: Route) -> Mapping[str, str]:
     return query
 
 
-async def _finished(call: Call, handler: Coroutine[object, object, Response]) -> Response:
+async def finished(call: Call, handler: Coroutine[object, object, Response]) -> Response:
     """The handler has waited, so a read needs its rights again. A write has taken effect, and its response says so."""
     try:
         response = await handler
@@ -119,20 +122,25 @@ async def _finished(call: Call, handler: Coroutine[object, object, Response]) ->
     if response.stream is None:
         call.finish()
         return response
-    return response._replace(stream=_while_permitted(call, response.stream, response.content_type))
+    return response._replace(stream=_while_permitted(call, response.stream, response))
 
 
 async def _while_permitted(
-    call: Call, parts: AsyncGenerator[bytes, None], content_type: str
+    call: Call, parts: AsyncGenerator[bytes, None], response: Response
 ) -> AsyncGenerator[bytes, None]:
-    """The parts of a stream, until the caller loses the right to it. Then the last part says why."""
+    """The parts of a stream, until the caller loses the right to it. Then the last part says why.
+
+    A value has no place for that, so its stream fails.
+    """
     try:
         async with aclosing(parts):
             async for part in parts:
                 call.confirm()
                 yield part
     except ZkvError as error:
+        if response.length is not None:
+            raise
         last = to_json({"complete": False, "problem": members(error, status_of(error))})
-        yield b"event: problem\ndata: %b\n" % last if content_type == EVENTS else last
+        yield b"event: problem\ndata: %b\n" % last if response.content_type == EVENTS else last
     finally:
         call.finish()

@@ -9,7 +9,7 @@ from zkv.limits import BATCH_BYTES_MAX
 HEAD_BYTES_MAX = 32 * 1024
 # The time in which the URL and the headers of a request arrive. Then the response is 408 and the connection is closed.
 HEAD_S_MAX = 30.0
-# The body of one request. Above it, the response is 413 and the connection is closed.
+# The body of one request, except for the value of a PUT. Above it, the response is 413 and the connection is closed.
 BODY_BYTES_MAX = 2 * BATCH_BYTES_MAX
 # The requests of one connection that are in progress. Further ones wait until some are answered.
 UNANSWERED_MAX = 64
@@ -20,6 +20,7 @@ HALF_CLOSED_S_MAX = 5.0
 
 # Replies
 
+LOADED_VALUE_BYTES = 4 * 1024 * 1024  # a larger value is sent while it is read
 # The rows in the reply of a batch, a transaction or a page of a list. Above it, further reads of a batch get 413, a
 # transaction gets 413 and has no effect, and a page ends with a cursor.
 REPLY_BYTES_MAX = 16 * 1024 * 1024

@@ -50,7 +50,8 @@ async def _lock(call: Call, name: bytes, ttl_s: float) -> AsyncLock:
         entry = await client.get_entry(name, table=table)
         if entry is None or entry.version != lock.token:
             raise lost_lock(name, entry.version if entry is not None else None)
-        if _USER in entry.value and not entry.value.endswith(_USER + call.user.encode()):
+        owner = entry.value if isinstance(entry.value, bytes) else b""  # no lock has a large value
+        if _USER in owner and not owner.endswith(_USER + call.user.encode()):
             raise AccessDeniedError("another user holds the lock", advice="wait until it is free")
     return lock
 

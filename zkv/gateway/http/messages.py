@@ -8,6 +8,7 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from zkv.errors import InvalidRequest
+from zkv.gateway.connections.incoming import Incoming
 
 JSON: Final = "application/json"
 NDJSON: Final = "application/x-ndjson"
@@ -20,15 +21,16 @@ _WITHOUT_BODY: Final = (204, 304)
 
 
 class Request:
-    """A complete request. The names of headers are in lower case."""
+    """A request. The names of headers are in lower case."""
 
-    __slots__ = ("body", "has_login", "headers", "host", "is_http_10", "keep_alive", "method", "target")
+    __slots__ = ("body", "has_login", "headers", "host", "incoming", "is_http_10", "keep_alive", "method", "target")
 
     def __init__(self, method: str, target: bytes, headers: dict[bytes, bytes], body: bytes = b"") -> None:
         self.method = method
         self.target = target
         self.headers = headers
         self.body = body
+        self.incoming: Incoming | None = None  # the body of a PUT above BODY_BYTES_MAX, in place of `body`
         self.keep_alive = True
         self.is_http_10 = False
         self.host = ""  # the address of the client, if it sends a password
@@ -60,7 +62,7 @@ class Request:
 
 
 class Response(NamedTuple):
-    """A response. `stream` has the parts of a body of unknown length, and then `body` is empty.
+    """A response. `stream` has the parts of the body, and then `body` is empty. `length`: their bytes, if known.
 
     `endless`: only the client ends the stream, so that a gateway that stops does not wait for it.
     """
@@ -71,16 +73,17 @@ class Response(NamedTuple):
     headers: Mapping[str, str] = {}
     stream: AsyncGenerator[bytes, None] | None = None
     endless: bool = False
+    length: int | None = None
 
 
 def encode(response: Response, *, date: str, connection: str, chunked: bool = False, is_head: bool = False) -> bytes:
     """The bytes of the response, without the parts of a stream. `connection`: the value of this header; "": none."""
-    status, body, content_type, headers, stream, _ = response
+    status, body, content_type, headers, stream, _, length = response
     lines = [_START[status], date]
     if status not in _WITHOUT_BODY:
         lines.append(f"Content-Type: {content_type}\r\n")
-        if stream is None:
-            lines.append(f"Content-Length: {len(body)}\r\n")
+        if stream is None or length is not None:
+            lines.append(f"Content-Length: {length or len(body)}\r\n")
         elif chunked:
             lines.append("Transfer-Encoding: chunked\r\n")
     for name, value in headers.items():

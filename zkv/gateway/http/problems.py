@@ -47,6 +47,7 @@ _STATUSES: Final[dict[type[ZkvError], HTTPStatus]] = {
     errors.QuotaExceeded: HTTPStatus.INSUFFICIENT_STORAGE,
     errors.Overloaded: HTTPStatus.TOO_MANY_REQUESTS,
     errors.Unavailable: HTTPStatus.SERVICE_UNAVAILABLE,
+    errors.ValueReplaced: HTTPStatus.SERVICE_UNAVAILABLE,
     errors.Timeout: HTTPStatus.GATEWAY_TIMEOUT,
     errors.ProtocolError: HTTPStatus.BAD_GATEWAY,
     errors.ClusterReplaced: HTTPStatus.SERVICE_UNAVAILABLE,

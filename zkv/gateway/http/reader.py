@@ -5,8 +5,10 @@ from typing import Final
 
 import httptools
 
+from zkv.gateway.connections.incoming import Incoming
 from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Request
+from zkv.limits import LARGE_VALUE_BYTES_MAX
 
 _LENGTH_DIGITS_MAX: Final = 18
 _REQUEST_BYTES: Final = 512  # the memory of a request beside its content
@@ -25,7 +27,8 @@ class Refused(Exception):
 class RequestReader:
     """Call `feed` with the bytes that arrive, and take the complete requests with their memory from `requests`.
 
-    `headers`, `body_bytes`: what has arrived of the request after these.
+    `headers`, `body_bytes`: what has arrived of the request after these. `incoming`: the rest of the body of the last
+    of them, which goes on arriving.
     """
 
     def __init__(self) -> None:
@@ -33,6 +36,7 @@ class RequestReader:
         self.held_bytes = 0  # of the complete requests; the caller subtracts those that it has answered
         self.headers: dict[bytes, bytes] = {}
         self.body_bytes = 0
+        self.incoming: Incoming | None = None
         self.wants_continue = False  # the client waits for `100 Continue` before it sends the body
         self.is_ended = False  # the last request ends the connection, so further bytes are ignored
         self.is_between_requests = True
@@ -40,12 +44,15 @@ class RequestReader:
         self._head_bytes = 0  # of the URL and of the fields that are complete
         self._silent_bytes = 0  # of the last slices in which no request began, and no head or part of a body ended
         self._body: bytes | bytearray = b""
+        self._keeps_alive = True  # of the last request
         self._head_again = b""  # of a request whose body the parser has skipped
         self._parser = httptools.HttpRequestParser(self)
 
     @property
     def unfinished_bytes(self) -> int:
         """The memory of the request that is being received, if there is one."""
+        if self.incoming is not None:
+            return self.incoming.unread_bytes + self._silent_bytes
         return self.body_bytes + max(self._head_bytes, self._silent_bytes) + _HEADER_BYTES * len(self.headers)
 
     def feed(self, data: bytes) -> None:
@@ -61,6 +68,9 @@ class RequestReader:
         self.held_bytes -= sum([size for _, size in self.requests])
         self.requests.clear()
         self.headers, self._body, self.body_bytes = {}, b"", 0
+        if self.incoming is not None:
+            self.incoming.end(is_complete=False)
+        self.incoming = None
         self.is_ended = self.is_between_requests = True
         self.wants_continue = False
 
@@ -129,8 +139,9 @@ class RequestReader:
         elif len(headers) == 1:
             return
         length = headers.get(b"content-length", b"0")
-        if len(length) > _LENGTH_DIGITS_MAX or int(length) > limits.BODY_BYTES_MAX:
-            raise Refused(413, f"the body has {length[:40].decode()} bytes; the maximum is {limits.BODY_BYTES_MAX}")
+        most = LARGE_VALUE_BYTES_MAX if parser.get_method() == b"PUT" else limits.BODY_BYTES_MAX
+        if len(length) > _LENGTH_DIGITS_MAX or int(length) > most:
+            raise Refused(413, f"the body has {length[:40].decode()} bytes; the maximum is {most}")
         coding = headers.get(b"transfer-encoding")
         if coding is not None and coding.strip().lower() != b"chunked":
             raise Refused(501, "the only Transfer-Encoding that the gateway decodes is `chunked`")
@@ -142,13 +153,28 @@ class RequestReader:
         if expected is not None and expected.strip().lower() != b"100-continue":
             raise Refused(417, "the only expectation that can be met is `100-continue`")
         self.wants_continue = expected is not None and parser.get_http_version() != "1.0"
+        if int(length) > limits.BODY_BYTES_MAX and not self._head_again:
+            self._pass_body_on()
+
+    def _pass_body_on(self) -> None:
+        """Hand the request to its handler before the end of its body."""
+        self.incoming = Incoming()
+        self.incoming.add(bytes(self._body))
+        self._body, self.body_bytes = b"", 0
+        self._add_request(self.headers).incoming = self.incoming
+        self.headers = {}
 
     def on_body(self, part: bytes) -> None:
         """A part of the body."""
         self.wants_continue, self._silent_bytes = False, 0
+        if self.incoming is None and self.body_bytes + len(part) > limits.BODY_BYTES_MAX:  # it is in chunks
+            if self._parser.get_method() != b"PUT":
+                raise Refused(413, f"the body has more than {limits.BODY_BYTES_MAX} bytes")
+            self._pass_body_on()
+        if self.incoming is not None:
+            self.incoming.add(part)
+            return
         self.body_bytes += len(part)
-        if self.body_bytes > limits.BODY_BYTES_MAX:  # of a body in chunks, which has no length in its headers
-            raise Refused(413, f"the body has more than {limits.BODY_BYTES_MAX} bytes")
         if not self._body:
             self._body = part
         elif isinstance(self._body, bytearray):
@@ -158,18 +184,28 @@ class RequestReader:
 
     def on_message_complete(self) -> None:
         """The request is complete."""
-        parser, headers, self.headers = self._parser, self.headers, {}
+        headers, self.headers = self.headers, {}
         if self._head_again:
             return
+        if self.incoming is None:
+            self._add_request(headers)
+        else:
+            self.incoming.end(is_complete=True)
+            self.incoming = None
+        self._body, self.body_bytes = b"", 0
+        self.wants_continue = False
+        self.is_ended = not self._keeps_alive
+        self.is_between_requests = True
+
+    def _add_request(self, headers: dict[bytes, bytes]) -> Request:
+        parser = self._parser
         request = Request(parser.get_method().decode("latin-1"), self._target, headers, bytes(self._body))
         request.is_http_10 = parser.get_http_version() == "1.0"
         request.keep_alive = parser.should_keep_alive()
         if request.is_http_10 and b"transfer-encoding" in headers:  # a proxy of that version sees other requests
             request.keep_alive = False
         size = _REQUEST_BYTES + self._head_bytes + _HEADER_BYTES * len(headers) + self.body_bytes
-        self._body, self.body_bytes = b"", 0
-        self.wants_continue = False
-        self.is_ended = not request.keep_alive
-        self.is_between_requests = True
+        self._keeps_alive = request.keep_alive
         self.held_bytes += size
         self.requests.append((request, size))
+        return request

@@ -21,7 +21,8 @@ class Route(NamedTuple):
     """`path`: such as /v1/tables/{table}. `handler` gets a Call, then the variable parts of the path as bytes.
 
     `right`: if it is a Right, the handler can open tables with at most that one. `query`: the parameters of the URL;
-    others are refused. `has_versions`: the handler evaluates If-Match and If-None-Match.
+    others are refused. `has_versions`: the handler evaluates If-Match and If-None-Match. `takes_incoming`:
+    it reads `Request.incoming`.
     """
 
     method: str
@@ -31,6 +32,7 @@ class Route(NamedTuple):
     help: str
     query: tuple[str, ...] = ()
     has_versions: bool = False
+    takes_incoming: bool = False
 
     @property
     def name(self) -> str:

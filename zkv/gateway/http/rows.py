@@ -4,7 +4,8 @@ from typing import TypeVar
 
 import msgspec
 
-from zkv.errors import InvalidRequest
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.errors import InvalidRequest, TooLarge
 from zkv.gateway.http.budget import Budget
 
 T = TypeVar("T")
@@ -12,10 +13,13 @@ Row = dict[str, object]
 _encode = msgspec.json.Encoder().encode
 
 
-def row_of(key: bytes, value: bytes | None, version: int = 0) -> Row:
-    """The JSON object of a row. `value` None: there is no row."""
+def row_of(key: bytes, value: StoredValue | None, version: int = 0) -> Row:
+    """The JSON object of a row. `value` None: there is no row. Of a large value, it has only the size."""
     row = named("key", key)
-    row |= {"value": None} if value is None else named("value", value)
+    if isinstance(value, LargeValue):
+        row["value_bytes"] = value.size
+    else:
+        row |= {"value": None} if value is None else named("value", value)
     return row | {"version": version} if version else row
 
 
@@ -89,10 +93,12 @@ class Condition(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         """The key. Raises InvalidRequest."""
         return _either(self.key, self.key_base64, "key")
 
-    def holds(self, version: int, value: bytes | None) -> bool:
+    def holds(self, version: int, value: StoredValue | None) -> bool:
         """Whether a row meets it. Raises InvalidRequest if the condition says nothing."""
         if (self.version, self.exists, self.value) == (None, None, None):
             raise InvalidRequest("a condition needs `version`, `exists` or `value`")
+        if isinstance(value, LargeValue) and self.value is not None and len(self.value.encode()) == value.size:
+            raise TooLarge("a condition cannot compare a value above 1 MiB", advice="compare the version")
         return (
             self.version in (None, version)
             and self.exists in (None, value is not None)

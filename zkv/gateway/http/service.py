@@ -41,7 +41,16 @@ _OF_TABLES = (
         query=("prefix", "after"),
     ),
     Route("GET", _ENTRY, entries.get, Right.READ, "Read a value.", query=("r",), has_versions=True),
-    Route("PUT", _ENTRY, entries.put, Right.WRITE, "Store a value.", query=("ttl", "w"), has_versions=True),
+    Route(
+        "PUT",
+        _ENTRY,
+        entries.put,
+        Right.WRITE,
+        "Store a value.",
+        query=("ttl", "w"),
+        has_versions=True,
+        takes_incoming=True,
+    ),
     Route("DELETE", _ENTRY, entries.delete, Right.WRITE, "Remove a row.", has_versions=True),
     Route(
         "POST",

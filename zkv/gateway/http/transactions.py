@@ -16,13 +16,14 @@ from zkv.client.aio import AsyncClient
 from zkv.client.async_transaction import AsyncTransaction, transact
 from zkv.core.access.rules import Right
 from zkv.core.client.transactions.transaction import parts_s
-from zkv.errors import InvalidRequest, NoSuchTable, TooLarge
+from zkv.core.shard.large_values.messages import LargeValue
+from zkv.errors import ConditionFailed, InvalidRequest, NoSuchTable, TooLarge
 from zkv.gateway.http import limits, rows
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.conditions import TAG_HEADERS
 from zkv.gateway.http.messages import Request
 from zkv.gateway.http.problems import KeyReused
-from zkv.limits import BATCH_OPERATIONS_MAX, TRANSACTION_OPERATIONS_MAX
+from zkv.limits import BATCH_OPERATIONS_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX
 
 REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key
 _OPERATION_BYTES: Final = 16 * 1024  # take as long to encode as an operation can: it applies earlier writes again
@@ -139,6 +140,8 @@ class _Attempts:
                 raise error
         if once is not None:
             stored = msgspec.msgpack.encode(Stored(once.fingerprint, result, self._call.user))
+            if len(stored) > VALUE_BYTES_MAX:
+                raise TooLarge(f"with an Idempotency-Key, the response has at most {VALUE_BYTES_MAX} bytes")
             txn.put(place, stored, table=REQUESTS_TABLE, ttl_s=kept_s)
         return result
 
@@ -167,7 +170,7 @@ class _Attempts:
 def _decoded(value: bytes | None) -> Stored | None:
     """None: there is no row, or another program has written it."""
     try:
-        return _stored.decode(value) if value is not None else None
+        return _stored.decode(value) if isinstance(value, bytes) else None
     except (msgspec.DecodeError, ValueError, RecursionError):
         return None
 
@@ -206,5 +209,7 @@ async def _execute(txn: AsyncTransaction, operation: rows.Operation) -> rows.Row
             txn.delete(key, table=table)
             return {"deleted": existed}
         case rows.Increment():
+            if isinstance(await txn.get(key, table=table), LargeValue):
+                raise ConditionFailed("the value is no integer", version=txn.version_read(key, table=table))
             txn.increment(key, operation.by, table=table)
             return {"value": int(await txn.get(key, table=table) or b"0")}

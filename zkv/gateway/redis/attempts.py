@@ -12,17 +12,19 @@ from collections.abc import Callable, Coroutine, Sequence
 from types import CoroutineType
 from typing import Any, Final, Generic, TypeVar, cast
 
+from zkv.core.client.large_values.uploads import put_operation
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.meter import NotBrief
-from zkv.errors import NotPossible, TooLarge, ZkvError
+from zkv.errors import NotPossible, TooLarge, ValueReplaced, ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.large_strings import Span
 from zkv.gateway.redis.data.recent_rows import RecentRows
 from zkv.gateway.redis.data.rows import now_ms
 from zkv.gateway.redis.data.store import Placed, RowAddress, Rows, StoredRow, version_of
 from zkv.gateway.redis.data.used_rows import UsedRows
-from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage, View
+from zkv.gateway.redis.data.view import LargeWrite, Missing, MissingContent, MissingNames, MissingPage, View
 from zkv.gateway.redis.replies import RedisError
 from zkv.gateway.redis.turns import briefly, in_slices, slices_of
 from zkv.limits import BATCH_OPERATIONS_MAX
@@ -99,7 +101,7 @@ class Attempts(Generic[T]):
                     continue
                 raise _refusal(error) from error
             try:
-                if await self._finish(view, writes if writes or view.flushed else None):
+                if await self._finish(view, writes if writes or view.flushed or view.large_writes else None):
                     return cast(T, result)
             except (TooLarge, NotPossible) as error:
                 if error.effect != "none":
@@ -123,6 +125,11 @@ class Attempts(Generic[T]):
     def reply_bytes(self) -> int:
         """The size of the replies of the last execution."""
         return 0 if self._view is None else self._view.reply_bytes
+
+    @property
+    def is_streamed(self) -> bool:
+        """Whether a reply of the last execution has a LargeString."""
+        return self._view is not None and self._view.is_streamed
 
     def _close_view(self) -> None:
         if self._view is not None:
@@ -156,12 +163,25 @@ class Attempts(Generic[T]):
     async def _want(self, view: View, missing: Missing | MissingNames) -> None:
         used = self._used
         used.wanted = [*view.guessed]
-        if isinstance(missing, MissingNames):
+        if isinstance(missing, MissingContent):
+            await self._load_content(missing.spans)
+        elif isinstance(missing, MissingNames):
             used.add_names(missing.database, dict((await self._rows.names(missing.database, 0, 0))[0]))
         elif self._snapshot_ms:  # it has all pages that exist
             used.loaded |= dict.fromkeys(missing.addresses)
         else:
             used.wanted = [*missing.addresses, *view.guessed]
+
+    async def _load_content(self, spans: Sequence[Span]) -> None:
+        used = self._used
+        used.expect(spans)
+        try:
+            for span in spans:
+                used.content[span] = await self._rows.large.read(span)
+        except ValueReplaced:
+            self._count_conflict()
+            used.conflict()
+            used.restart()
 
     async def _finish(self, view: View, writes: Sequence[Placed] | None) -> bool:
         """Commit the writes, or without writes check what was read. False: execute the commands again."""
@@ -202,6 +222,11 @@ class Attempts(Generic[T]):
             return False
 
     async def _commit(self, view: View, writes: Sequence[Placed]) -> bool:
+        if view.large_writes:
+            try:
+                writes = [*writes, *[await self._uploaded(one) for one in view.large_writes]]
+            except ValueReplaced:
+                return False
         versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts)
         if versions is None:
             return False
@@ -220,7 +245,13 @@ class Attempts(Generic[T]):
             }
             self.written |= written
             self._recent.written(written)
+        if view.large_writes:  # with an unknown version, the cache forgets a row
+            self._recent.written({one.address: StoredRow(b"", 0) for one in view.large_writes})
         return True
+
+    async def _uploaded(self, write: LargeWrite) -> Placed:
+        row = await self._rows.large.row(write.address, write.header, write.string)
+        return write.address.database, put_operation(write.address.key, row, ttl_ms=write.ttl_ms)
 
     def _count_conflict(self) -> None:
         self._conflicts += 1

@@ -9,6 +9,7 @@ from zkv.budget import Charge, no_memory
 from zkv.client.aio import AsyncClient
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
+from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, CommitRequest, KeyRequest, ReplyInfo
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
@@ -18,6 +19,7 @@ from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
 from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.large_values.rows import value_of
 from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.absent_rows import AbsentRows
@@ -30,12 +32,14 @@ from zkv.gateway.redis.data.store import (
     RowsByAddress,
     StoredRow,
     Versions,
+    stored_row,
     version_of,
 )
 from zkv.gateway.redis.data.used_rows import NAME_BYTES, ROW_BYTES
 from zkv.gateway.redis.data.view import too_much_data
+from zkv.gateway.redis.large_rows import LargeRows
 from zkv.gateway.redis.table_drops import TableDrops
-from zkv.gateway.redis.tables import DATABASES, create_table, has_table, scan_pages, table_name
+from zkv.gateway.redis.tables import DATABASES, create_table, first_bytes, has_table, scan_pages, table_name
 from zkv.gateway.redis.turns import slices_of
 from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, SMALL_WORK_BYTES
 from zkv.net import machine
@@ -54,7 +58,7 @@ class RowReader:
     def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
         """The request for these rows."""
         size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
-        return KeyRequest(READ, table_name(database), LINEARIZABLE, keys, self._count, size, single=False)
+        return with_headers(KeyRequest(READ, table_name(database), LINEARIZABLE, keys, self._count, size, single=False))
 
     def _count(self, rows: Any, reply: ReplyInfo) -> Any:
         self.replies += 1
@@ -106,6 +110,7 @@ class ClusterRows:
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
+        self.large = LargeRows(client)
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
         self.to_sweep: dict[PagesOfKey, int] = {}
 
@@ -190,20 +195,20 @@ class ClusterRows:
             last = max([key[: r.SLOT_BYTES] for key in keys if pin.info.owns(key)], default=b"")
             if not last:
                 continue
-            async for entry in self._entries(TableReader(snapshot, table, place), last):
-                if entry.key in wanted:  # head rows come first in a slot
-                    generations.add(r.generation_of(entry.value))
-                if entry.key in wanted or r.generation_of_page(entry.key) in generations:
-                    charge.require(charge.size + ROW_BYTES + len(entry.value))
-                    rows[RowAddress(database, entry.key)] = StoredRow(entry.value, entry.version)
+            async for key, row in self._entries(TableReader(snapshot, table, place, headers=True), last):
+                if key in wanted:  # head rows come first in a slot
+                    generations.add(r.generation_of(row.value))
+                if key in wanted or r.generation_of_page(key) in generations:
+                    charge.require(charge.size + ROW_BYTES + len(row.value))
+                    rows[RowAddress(database, key)] = row
         return rows
 
-    async def _entries(self, reader: TableReader, last_slot: bytes = b"\xff") -> AsyncIterator[SnapshotEntry]:
+    async def _entries(self, reader: TableReader, last_slot: bytes = b"\xff") -> AsyncIterator[tuple[bytes, StoredRow]]:
         async for entries in self._pages(reader):
             for entry in entries:
                 if entry.key[: r.SLOT_BYTES] > last_slot:
                     return
-                yield entry
+                yield entry.key, stored_row(entry.value, entry.version)
 
     async def _pages(self, reader: TableReader) -> AsyncIterator[tuple[SnapshotEntry, ...]]:
         while (request := reader.next_request()) is not None:
@@ -239,8 +244,8 @@ class ClusterRows:
         table, now_ms, charge = table_name(database), r.now_ms(), Charge()
         try:
             async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
-                entries = self._entries(TableReader(snapshot.contents, table))
-                names = (r.name_of(one.key, one.value, now_ms) async for one in entries)
+                entries = self._entries(TableReader(snapshot.contents, table, headers=True))
+                names = (r.name_of(key, row.value, now_ms) async for key, row in entries)
                 return [_counted(name, charge) async for name in names if name is not None]
         except NoSuchTable:
             return []
@@ -257,8 +262,8 @@ class ClusterRows:
         count = 0
         with suppress(NoSuchTable):
             async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
-                async for entries in self._pages(TableReader(snapshot.contents, table)):
-                    count += sum([r.name_of(one.key, one.value, now_ms) is not None for one in entries])
+                async for entries in self._pages(TableReader(snapshot.contents, table, headers=True)):
+                    count += sum([r.name_of(one.key, first_bytes(one.value), now_ms) is not None for one in entries])
             return count
         return 0
 
@@ -414,7 +419,7 @@ def _chunks(items: Sequence[T], size: int) -> list[Sequence[T]]:
 
 def _stored_row(raw: bytes) -> StoredRow:
     row = unpack_row(raw)
-    return StoredRow(row.value, row.version)
+    return stored_row(value_of(raw, row.value), row.version)
 
 
 def _unchanged(results: Any, reply: ReplyInfo) -> Any:

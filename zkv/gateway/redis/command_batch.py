@@ -50,6 +50,8 @@ class CommandBatch:
         self.is_last_attempt = is_transaction
         self.is_refused = False  # the only reply is that of the whole transaction: a changed key, or an error
         self.reply_bytes = 0  # about the size of the replies
+        self.may_stream = False  # replies can have a LargeString; not in `halves`
+        self.is_streamed = False  # one has
         self.outage: ZkvError | None = None  # the cluster did not reply
         self.memory: dict[object, object] = {}  # see Context.memory
         self.runner: Runner | None = None  # if a command has the flag RUNS_SCRIPT

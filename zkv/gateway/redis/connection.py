@@ -7,6 +7,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final
 
+from zkv.errors import InvalidRequest
 from zkv.gateway import client_log
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.client_log import UnexpectedError
@@ -14,14 +15,16 @@ from zkv.gateway.connections.connection import Connection
 from zkv.gateway.connections.registry import ConnectionSet
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.execution import error_reply
-from zkv.gateway.redis.parser import CommandParser, SpeaksHttp, Words
+from zkv.gateway.redis.parser import CommandParser, LongWord, SpeaksHttp, Words
 from zkv.gateway.redis.plain_strings import PlainBatch, is_get, outcome_of
 from zkv.gateway.redis.replies import RedisError, encode
+from zkv.gateway.redis.sessions import transfers
 from zkv.gateway.redis.sessions.session import Session, Wire, command_names
 from zkv.net import machine
 
 _PENDING_COMMANDS: Final = 1_000  # with more, or with more bytes, further input is not parsed yet
 _PENDING_BYTES: Final = 4 * 1024 * 1024
+_NO_LOGIN: Final = "the command is too large for a client without a login"
 
 Start = Callable[[int, int, Iterable[Words | RedisError]], PlainBatch | None]  # see PlainStrings.start
 
@@ -39,7 +42,7 @@ class RedisConnection(Connection):
         self._new_session = new_session
         self._start = start
         self._pending: deque[Words | RedisError] = deque()
-        self._parser = CommandParser(self._pending)
+        self._parser = CommandParser(self._pending, transfers.takes_value)
         self._pending_bytes = 0
         self._sizes: deque[tuple[int, int]] = deque()  # for each slice: `_done` after its commands, and their memory
         self._done = 0  # commands that were answered
@@ -61,7 +64,15 @@ class RedisConnection(Connection):
         return self._is_waiting or self._task is not None
 
     def _begin(self) -> None:
-        wire = Wire(self._push, self.is_open, self.disconnect, f"{self.host}:{self.port}", self.hold, self.set_blocked)
+        wire = Wire(
+            self._push,
+            self.is_open,
+            self.disconnect,
+            f"{self.host}:{self.port}",
+            self.hold,
+            self.set_blocked,
+            self.writable,
+        )
         self._session = self._new_session(wire)
 
     def _push(self, message: bytes) -> None:
@@ -82,6 +93,9 @@ class RedisConnection(Connection):
     def _check_times(self, now_s: float) -> None:
         self._was_admitted = self._was_admitted or self.is_admitted
         if not self._was_admitted and now_s > self.opened_s + gateway_limits.LOGIN_S_MAX:
+            self.disconnect()
+        value = self._parser.value
+        if value is not None and value.incoming.wants_input and now_s > self.active_s + gateway_limits.STALLED_S_MAX:
             self.disconnect()
 
     def _input_ended(self) -> None:
@@ -115,11 +129,15 @@ class RedisConnection(Connection):
             self._task.cancel()
 
     def _command_bytes(self) -> int:
-        return self._pending_bytes + self._parser.unfinished_bytes
+        parser = self._parser
+        passing = parser.value.incoming.unread_bytes if parser.value is not None else 0
+        return self._pending_bytes + parser.unfinished_bytes + passing
 
     # Input ----------------------------------------------------------------------------------------------------------
 
     def _wants_input(self) -> bool:
+        if self._parser.value is not None:
+            return self._parser.value.incoming.wants_input
         if not self._pending:
             return True
         has_room = len(self._pending) < _PENDING_COMMANDS and self._pending_bytes < _PENDING_BYTES
@@ -130,7 +148,7 @@ class RedisConnection(Connection):
             size = self._parser.feed(data)
             is_large = self._parser.unfinished_bytes > gateway_limits.COMMAND_BEFORE_LOGIN_BYTES_MAX
             if is_large and not self._pending and not self.is_admitted:  # a pending command can be the login
-                raise RedisError("the command is too large for a client without a login")
+                raise RedisError(_NO_LOGIN)
         except RedisError as error:  # the next command cannot be found
             self._pending.append(RedisError(f"ERR Protocol error: {error}"))
             self.stop_input()
@@ -160,6 +178,8 @@ class RedisConnection(Connection):
     # Execution ------------------------------------------------------------------------------------------------------
 
     def _proceed(self) -> None:
+        if self._parser.value is not None:
+            self._proceed_with(self._parser.value)
         if not self._pending or self._is_waiting or self._task is not None or self._session.is_closing:
             return
         while self._is_lost and self._session.is_plain and is_get(self._pending[0]):  # its reply has no reader
@@ -169,6 +189,33 @@ class RedisConnection(Connection):
         if self._to_execute or not self._start_plain():
             self._task = self._loop.create_task(self._run())
             self._task.add_done_callback(self._ended)
+
+    def _proceed_with(self, value: LongWord) -> None:
+        """Upload a value after all earlier commands: they can log in, or select another database."""
+        if not self._has_input and not self._unread:
+            value.incoming.end(is_complete=False)
+        if self._pending or self.is_busy or self._session.is_closing:
+            return
+        if not self.is_admitted:
+            self._parser.value = None
+            self._pending.append(RedisError(f"ERR Protocol error: {_NO_LOGIN}"))
+            self.stop_input()
+            return
+        value.incoming.on_read = self._read_on
+        self._task = self._loop.create_task(self._receive(value))
+        self._task.add_done_callback(self._ended)
+
+    def _read_on(self) -> None:
+        self.active_s = machine.monotonic_s()  # the client has waited for the cluster
+        self.advance()
+
+    async def _receive(self, value: LongWord) -> None:
+        try:
+            word = await transfers.receive(self._session, value.before, value.length, value.incoming)
+        except InvalidRequest:  # as with any incomplete command, there is no reply
+            return
+        after, self._task = self._parser.end_value(word), None
+        self.advance(after)
 
     def _front(self) -> Iterable[Words | RedisError]:
         """The commands that may be started together."""
@@ -202,7 +249,7 @@ class RedisConnection(Connection):
             for (name, outcome), count in batch.counts(replies).items():
                 self._metrics.add(name, outcome, seconds, count)
             self._answer(replies)
-        if self._pending:
+        if self._pending or self._parser.value is not None:
             self.advance()
         else:
             self.answered_all()

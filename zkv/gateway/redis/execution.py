@@ -173,7 +173,7 @@ class Executor:
         is_last = True  # otherwise the commit can have an element that the blocked command has not seen
         for batch, outcome in zip(reversed(batches), reversed(outcomes), strict=True):
             batch.memory, batch.is_refused = outcome.memory, outcome.is_refused
-            batch.reply_bytes = attempts.reply_bytes // len(batches)
+            batch.reply_bytes, batch.is_streamed = attempts.reply_bytes // len(batches), attempts.is_streamed
             if outcome.replies and isinstance(blocked := outcome.replies[0], Blocked):
                 addresses = [RowAddress(batch.calls[0].database, head_key(key)) for key in blocked.keys]
                 batch.awaited = {address: attempts.version(address, after_commit=is_last) for address in addresses}
@@ -271,6 +271,7 @@ class Executor:
     def _context(self, kind: type[C], view: View, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:
         c = kind(view, call.database, machine.random, self._subscribers, version=batch.version, rights=batch.rights)
         c.is_last_attempt, c.memory = batch.is_last_attempt, outcome.memory
+        c.may_stream = batch.may_stream
         return c
 
     def _run(self, call: Call, context: Context, outcome: _Outcome) -> None:

@@ -3,7 +3,10 @@
 Read them at the time of use, as `limits.PAGE_BYTES`, so that tests and simulations can set small values.
 """
 
-# The arguments of one command. Above it, the client gets a protocol error and its connection is closed.
+from zkv import limits as _core
+
+# The arguments of one command, without values above 1 MiB of SET, MSET, APPEND and their variants. Above it,
+# the client gets a protocol error and its connection is closed.
 COMMAND_BYTES_MAX = 8 * 1024 * 1024
 # The number of arguments of one command. Above it, the client gets a protocol error and its connection is closed.
 COMMAND_WORDS_MAX = 1024 * 1024
@@ -94,11 +97,21 @@ CLIENT_NAME_BYTES_MAX = 4_096
 KEYS_MAX = 100_000
 # The keys for which one blocking command waits. With more, it is refused in place of the wait.
 AWAITED_KEYS_MAX = 10_000
-# A string, an element, or the consumer groups of a stream. A command that would make a larger one is refused.
+# A string. A command that would make a larger one is refused. After a larger argument, the connection is closed.
+STRING_BYTES_MAX = _core.LARGE_VALUE_BYTES_MAX - 9
+# A string that a command on bits, DUMP, LCS or SORT reads or makes. With a larger one, the command is refused.
+COMPUTED_STRING_BYTES_MAX = 8 * 1024 * 1024
+# The strings above 1 MiB that one command or transaction appends to, changes, renames or copies. Above it, it is
+# refused and writes nothing.
+COPIED_STRINGS_BYTES_MAX = 1024 * 1024 * 1024
+PIECE_BYTES = _core.PIECE_BYTES  # a string with a longer row is stored in pieces of this size
+LOADED_STRINGS_BYTES = 16 * 1024 * 1024  # of large strings in a reply; commands that only read stream the further ones
+# An element, a stored script, or the consumer groups of a stream. A command that would make a larger one is refused.
 VALUE_BYTES_MAX = 1_000_000
 # The name of a consumer group. A longer one is refused.
 GROUP_NAME_BYTES_MAX = 4_096
 # The reply of one command or transaction, with 16 bytes for each element. Above it, it is refused and writes nothing.
+# Strings above 1 MiB count only in a script, beside a write, or for a subscriber.
 REPLY_BYTES_MAX = 64 * 1024 * 1024
 # The values that one command or transaction reads and makes, with 48 bytes for each element that it reads. Above it,
 # it is refused and writes nothing.

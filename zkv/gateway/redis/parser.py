@@ -5,9 +5,10 @@ hiredis is made for replies. It accepts all types, and allocates an array as soo
 
 import re
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
+from zkv.gateway.connections.incoming import Incoming
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.replies import RedisError
 
@@ -27,10 +28,36 @@ class SpeaksHttp(Exception):
     """The client has sent a request of HTTP. Any web page can make a browser do that, with commands as the body."""
 
 
-class CommandParser:
-    """`feed` appends the complete commands to `commands`. `unfinished_bytes`: the memory of the one after them."""
+class LongWord:
+    """A word that is not kept. `before`: the earlier words of its command."""
 
-    def __init__(self, commands: deque[Words | RedisError]) -> None:
+    def __init__(self, before: Words, length: int) -> None:
+        self.before = before
+        self.length = length
+        self.incoming = Incoming()
+        self.after = b""  # what has arrived after it
+        self._left = length + 2  # with the line end
+
+    def add(self, data: bytes) -> None:
+        """Take the next input."""
+        self.incoming.add(data[: max(self._left - 2, 0)])
+        self.after += data[self._left :]
+        self._left = max(self._left - len(data), 0)
+        if not self._left:
+            self.incoming.end(is_complete=True)
+
+
+class CommandParser:
+    """`feed` appends the complete commands to `commands`. `unfinished_bytes`: the memory of the one after them.
+
+    At a long word for which `takes_value` holds, it stops and sets `value`. It goes on after `end_value`.
+    """
+
+    def __init__(
+        self, commands: deque[Words | RedisError], takes_value: Callable[[Words], bool] = lambda words: False
+    ) -> None:
+        self.value: LongWord | None = None
+        self._takes_value = takes_value
         self.unfinished_bytes = 0
         self._commands = commands
         self._rest = bytearray()  # the begin of a line or word
@@ -42,6 +69,9 @@ class CommandParser:
 
     def feed(self, data: bytes) -> int:
         """Read more bytes. Returns the memory of the new commands. Raises RedisError and SpeaksHttp."""
+        if self.value is not None:
+            self.value.add(data)
+            return 0
         before, self._added_words, at = self.unfinished_bytes, 0, 0
         size = len(data)
         if self._rest:
@@ -60,6 +90,17 @@ class CommandParser:
             at = self._read(data, at)
         self.unfinished_bytes = len(self._rest) + (self._missing and self._size + WORD_BYTES * (len(self._words) + 1))
         return max(before + size + WORD_BYTES * self._added_words - self.unfinished_bytes, 0)
+
+    def end_value(self, word: bytes) -> bytes:
+        """Put a word in place of `value`, which is complete. Returns the bytes to feed next."""
+        assert self.value is not None
+        after, self.value = self.value.after, None
+        self._words.append(word)
+        self._missing -= 1
+        if not self._missing:
+            self._commands.append(self._words)
+            self._words, self.unfinished_bytes = [], 0
+        return after
 
     def _read_usual(self, data: bytes) -> bytes:
         """Read the complete arrays of short words without line ends, for speed. Returns what follows them."""
@@ -96,6 +137,8 @@ class CommandParser:
                 raise RedisError(f"expected '$', got '{data[at : at + 1].decode('latin-1')}'")
             length, start = _length(data, at, None, "bulk")
             end = start + length
+            if length > limits.PIECE_BYTES and self._takes_value(self._words):
+                return self._begin_value(data, start, length)
             if self._size + length > limits.COMMAND_BYTES_MAX:
                 raise RedisError(f"the command is larger than {limits.COMMAND_BYTES_MAX} bytes, the maximum of zkv")
             if not start or end + 2 > len(data):
@@ -107,6 +150,13 @@ class CommandParser:
             self._commands.append(self._words)
             self._words = []
         return at
+
+    def _begin_value(self, data: bytes, start: int, length: int) -> int:
+        if length > limits.STRING_BYTES_MAX:
+            raise RedisError(f"the value is larger than {limits.STRING_BYTES_MAX} bytes, the maximum of zkv")
+        self.value = LongWord(self._words, length)
+        self.value.add(data[start:])
+        return len(data)
 
     def _read_inline(self, data: bytes, at: int) -> int:
         """Read a command as telnet and redis-benchmark send it."""

@@ -15,6 +15,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, ReplyInfo
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, unpack_row
+from zkv.core.shard.large_values.rows import has_header
 from zkv.errors import Conflict, NoSuchTable, NotPossible, QuotaExceeded, ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
 from zkv.gateway.redis import limits
@@ -196,6 +197,7 @@ class PlainStrings:
         read: KeyRequest[object] = KeyRequest(
             READ, table_name(database), LINEARIZABLE, (reads[0],), _READERS[version], size
         )
+        read.keeps_headers = True
         return PlainBatch(self._client.ask(read, timeout_s=limits.REQUEST_S), count, null)
 
     def _write(
@@ -254,7 +256,11 @@ def _expiry_of_set(words: Words) -> int | None:
     count = len(words)
     if count not in (3, 5) or words[0] not in _SET:
         return None
-    if len(words[1]) > KEY_BYTES_MAX or len(words[2]) > limits.VALUE_BYTES_MAX:
+    if (
+        len(words[1]) > KEY_BYTES_MAX
+        or type(words[2]) is not bytes
+        or len(words[2]) + r.HEADER_BYTES > limits.PIECE_BYTES
+    ):
         return None
     if count == 3:
         return 0
@@ -272,13 +278,15 @@ def outcome_of(reply: bytes) -> str:
 
 
 def _replies(rows: Iterable[bytes | None], null: bytes) -> list[bytes] | None:
-    """The replies of GET for stored rows. None: a key has expired, and an execution must delete it."""
+    """The replies of GET for stored rows. None: an execution must delete an expired key, or read a large string."""
     replies: list[bytes] = []
     for row in rows:
         if row is None:
             replies.append(null)
         elif row.startswith(_WITHOUT_TTL, ROW_HEADER_BYTES):  # the usual case, for speed
             replies.append(bulk(row[_VALUE_AT:]))
+        elif has_header(row):
+            return None
         elif r.is_marker(header := row[ROW_HEADER_BYTES:_VALUE_AT]):
             replies.append(null)
         elif r.has_expired(header, r.now_ms()):

@@ -4,12 +4,13 @@ A command returns plain Python values. int, bytes, None, list, dict and float ha
 simple string such as OK. The classes below are the other types.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
 from zkv.documents.meter import each, tick
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.large_strings import LargeString
 
 Reply = object
 
@@ -98,6 +99,18 @@ def encode(reply: Reply, version: int) -> bytes:
     parts: list[bytes] = []
     _add(reply, version, parts)
     return b"".join(parts)
+
+
+def encode_parts(reply: Reply, version: int) -> Iterator[bytes | LargeString]:
+    """As `encode`, for a reply with large strings. Each stands for its content."""
+    if isinstance(reply, LargeString):
+        yield from (b"$%d\r\n" % len(reply), reply, b"\r\n")
+    elif type(reply) is list:  # only MGET and EXEC have them as elements
+        yield b"*%d\r\n" % len(reply)
+        for one in reply:
+            yield from encode_parts(one, version)
+    else:
+        yield encode(reply, version)
 
 
 def bulk(value: bytes) -> bytes:

@@ -5,6 +5,7 @@ from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client.scan import Scan, ScanPage
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import NoSuchTable, ZkvError
 from zkv.gateway.redis import limits
 
@@ -30,17 +31,26 @@ async def create_table(client: AsyncClient, table: str) -> None:
 async def scan_pages(
     client: AsyncClient, table: str, *, start: bytes = b"", prefix: bytes = b"", limit: int | None = None
 ) -> AsyncIterator[ScanPage]:
-    """Iterate over the pages of a scan. Each shows a range of one shard at one moment. Without a table, it ends."""
-    scan = Scan(table, start=start, prefix=prefix, limit=limit, page_size=limits.SCAN_ROWS_MAX)
+    """Iterate over the pages of a scan. Each shows a range of one shard at one moment. Without a table, it ends.
+
+    Of a large string, a page has only the first bytes.
+    """
+    scan = Scan(table, start=start, prefix=prefix, limit=limit, page_size=limits.SCAN_ROWS_MAX, headers=True)
     while (request := scan.next_request()) is not None:
         try:
             page = await client.ask(request, timeout_s=limits.REQUEST_S)
         except NoSuchTable:
             return
         scan.add_page(page)
-        yield page
+        rows = [(key, version, first_bytes(value)) for key, version, value in page.rows]
+        yield page._replace(rows=tuple(rows))
 
 
 async def has_table(client: AsyncClient, table: str) -> bool:
     """Whether the table exists."""
     return bool([page async for page in scan_pages(client, table, limit=1)])
+
+
+def first_bytes(value: StoredValue) -> bytes:
+    """A row, or as much of a large string as shows its type and its time of expiry."""
+    return value.first if isinstance(value, LargeValue) else value

@@ -75,8 +75,14 @@ def read_range(
             if isinstance(result, BaseException):
                 raise result
             offset = place * value.piece_bytes
-            pieces.append(result[max(0, start - offset) : end - offset])
+            pieces.append(_with_first(value, offset, result)[max(0, start - offset) : end - offset])
     return b"".join(pieces)
+
+
+def _with_first(value: LargeValue, offset: int, piece: bytes) -> bytes:
+    """The first bytes of a value are those in its header. So a write can change them and keep the pieces."""
+    first = value.first[offset : offset + len(piece)]
+    return piece if piece.startswith(first) else first + piece[len(first) :]
 
 
 def _piece(raw: object, reply: ReplyInfo) -> object:

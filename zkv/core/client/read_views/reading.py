@@ -66,14 +66,14 @@ class ViewReading(Generic[Pending]):
             raise InvalidRequest("the snapshot is not open", advice="use it inside `with client.snapshot(...) as view`")
         return self._open
 
-    def _begin(self, table: str, *, in_order: bool) -> ViewPages[Pending]:
-        view, readers = self.contents, [TableReader(self.contents, table)]
+    def _begin(self, table: str, *, in_order: bool, headers: bool = False) -> ViewPages[Pending]:
+        view, readers = self.contents, [TableReader(self.contents, table, headers=headers)]
         if table in self._read:
             what = f"table {table!r} of the snapshot was read before"
             raise InvalidRequest(what, advice="keep the rows, or take another snapshot")
         self._read.add(table)
         if not in_order:
-            readers = [TableReader(view, table, shard) for shard in range(len(view.tables[table][1]))]
+            readers = [TableReader(view, table, shard, headers=headers) for shard in range(len(view.tables[table][1]))]
         return ViewPages(readers, self._fetch, self._timeout_s)
 
     def _close(self) -> Steps[None]:

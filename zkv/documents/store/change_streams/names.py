@@ -72,7 +72,7 @@ def _search(change: Change, bucket: bytes, spans: list[NameSpan]) -> Steps[NameS
     """Read the later changes of the bucket until they show the name at this one."""
     collection, cursor = bucket[:COLLECTION_ID_BYTES], change.cursor
     records_renames = bucket in (collection + SLASH, collection + b"0" + SLASH)
-    feed = Changefeed(TABLE, prefix=bucket, keep_s=KEEP_CHANGES_S, after=cursor)
+    feed = Changefeed(TABLE, prefix=bucket, keep_s=KEEP_CHANGES_S, after=cursor, headers=True)
     while True:
         batch: ChangeBatch = yield TimeLimited(feed.next_request(), _SEARCH_S)
         if not batch.changes and batch.cursor == cursor:

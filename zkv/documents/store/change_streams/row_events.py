@@ -14,8 +14,8 @@ from zkv.documents.store.change_streams.records import (
     descriptions,
 )
 from zkv.documents.store.exact_bson import exact_document, exact_form
+from zkv.documents.store.headers import is_header
 from zkv.documents.store.keys import BUCKETS, COLLECTION_ID_BYTES, DESCRIPTION, DOCUMENT, INDEXES, SLASH
-from zkv.documents.store.large_values import is_header
 from zkv.documents.store.stored_documents import encoded_id
 
 DROP: Final = "drop"

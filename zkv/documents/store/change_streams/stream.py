@@ -26,6 +26,7 @@ from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_
 from zkv.documents.store.change_streams.row_events import DROP, Event, RowEvents
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.exact_bson import exact_document
+from zkv.documents.store.headers import as_bytes
 from zkv.documents.store.keys import KEEP_CHANGES_S, TABLE
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.large_documents import complete_content
@@ -111,7 +112,7 @@ class ChangeStream:
             self.resume_token = self._shown(self._progress.token)
 
     def _add_change(self, change: Change) -> Steps[None]:
-        events = self._rows.add(change.key, change.value)
+        events = self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored))
         is_settled = self._rows.is_settled
         new = self._progress.new_events(change, events)
         for left, event in zip(range(len(new) - 1, -1, -1), new, strict=True):
@@ -137,7 +138,9 @@ class ChangeStream:
         self._emit(event.type, content, self._shown(token))
         scope = self._options.scope
         if (event.type in (DROP, RENAME) and scope.collection) or (event.type == DROP_DATABASE and scope.database):
-            start = yield from _begin(self._state, Changefeed(TABLE, prefix=None, keep_s=KEEP_CHANGES_S, after=None))
+            start = yield from _begin(
+                self._state, Changefeed(TABLE, prefix=None, keep_s=KEEP_CHANGES_S, after=None, headers=True)
+            )
             self._emit(_INVALIDATE, {}, ResumeToken(start, b"", token.scope, is_end=True))
             self._is_ended = True
 
@@ -228,13 +231,13 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
     names: dict[bytes, Namespace] = {}
     if start is None:
         prefix = yield from _prefix(state, scope)
-        feed = Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=None)
+        feed = Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=None, headers=True)
         start = ResumeToken((yield from _begin(state, feed)), prefix, str(scope))
     else:
         is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
-        feed = Changefeed(TABLE, prefix=start.prefix, keep_s=KEEP_CHANGES_S, after=start.cursor)
+        feed = Changefeed(TABLE, prefix=start.prefix, keep_s=KEEP_CHANGES_S, after=start.cursor, headers=True)
     if start.prefix:
         names[start.prefix] = Namespace(*scope)
     return ChangeStream(state, options, feed, start, names)

@@ -3,8 +3,8 @@
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store import requests
 from zkv.documents.store.collection import Namespace
+from zkv.documents.store.headers import is_header
 from zkv.documents.store.keys import INDEXES
-from zkv.documents.store.large_values import is_header
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.large_documents import complete_some
 from zkv.documents.store.reading.open_collection import OpenCollection, read_checked

@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import incomplete
 from zkv.documents.store.collection import Collection
-from zkv.documents.store.keys import SLASH, group_of
-from zkv.documents.store.large_values import is_header, read_pieces, size_of
+from zkv.documents.store.headers import is_header, size_of
+from zkv.documents.store.large_values import read_pieces
 from zkv.documents.store.reading.open_collection import OpenCollection
 from zkv.documents.store.reading.sources import Source, read_stored
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.stored_documents import Stored
+from zkv.documents.store.stored_documents import Stored, document_key
 from zkv.errors import TooLarge
 
 
@@ -65,7 +65,7 @@ def read_documents(collection: Collection, wanted: Sequence[tuple[int, bytes]]) 
 def complete_content(key: bytes, value: bytes | None) -> Steps[bytes | None]:
     """The content of a document with this row. If its pieces were replaced meanwhile, the present content or None."""
     while value is not None and is_header(value):
-        content = yield from read_pieces(group_of(key) + SLASH, value)
+        content = yield from read_pieces(key, value)
         if content is not None:
             return content
         row = (yield requests.read_rows([key]))[key]
@@ -77,7 +77,7 @@ def _complete(opened: OpenCollection, stored: Stored) -> Steps[Stored | None]:
     """The document with its content; None: it was deleted meanwhile. Raises ChangedCollection."""
     bucket, encoded = stored.bucket, stored.encoded_id
     while not stored.is_complete:
-        content = yield from read_pieces(opened.collection.prefixes[bucket], stored.header)
+        content = yield from read_pieces(document_key(opened.collection, bucket, encoded), stored.header)
         if content is not None:
             return Stored(bucket, encoded, stored.row._replace(value=content), stored.header)
         found = yield from read_stored(opened, [(bucket, encoded)])  # it was replaced

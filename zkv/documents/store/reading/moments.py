@@ -12,9 +12,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar, cast
 
-from zkv.core.client.request import READ, KeyRequest, Request
+from zkv.core.client.request import READ, SCAN, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
-from zkv.core.client.steps import Together
+from zkv.core.client.steps import Together, result_of
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest
 from zkv.documents.meter import tick
@@ -24,7 +24,7 @@ from zkv.documents.store.reading.open_collection import ChangedCollection, OpenC
 from zkv.documents.store.reading.snapshot_rows import SnapshotRows, TooCostly, cost_of
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
-from zkv.errors import SnapshotGone, ZkvError
+from zkv.errors import SnapshotGone, ValueReplaced, ZkvError
 
 T = TypeVar("T")
 Wanted = tuple[bytes, ...] | ScanWindow  # the keys of a read, or the page of a scan
@@ -110,8 +110,19 @@ def _answer_from(state: StoreState, rows: SnapshotRows, batch: Sequence[Request[
     answers: list[Any] = []
     for request in cast(Sequence[KeyRequest[Any]], batch):
         items: Any = request.items
-        answers.append((yield from rows.read(items)) if request.kind == READ else (yield from rows.scan(items[0])))
+        if request.kind == READ:
+            answers.append((yield from rows.read(items)))
+        else:
+            answers.append((yield from rows.scan(items[0]) if request.kind == SCAN else _kept_piece(request)))
     return answers
+
+
+def _kept_piece(request: Request[T]) -> Steps[T]:
+    """Nodes keep the pieces of large values while a snapshot is open."""
+    try:
+        return (yield from result_of(request))
+    except ValueReplaced as error:
+        raise SnapshotGone("another leader has deleted a large document of this snapshot") from error
 
 
 def _close(snapshot: OpenSnapshot) -> Steps[None]:
@@ -236,9 +247,11 @@ def _versions_in(answer: Any) -> object:
 def _wanted(request: Request[Any]) -> Wanted | None:
     """What the request reads; None: it needs no check."""
     assert isinstance(request, KeyRequest)
-    if request.kind != READ:
+    if request.kind == SCAN:
         window = cast(ScanWindow, request.items[0])
         return None if window.start.startswith(CATALOGUE) else window
+    if request.kind != READ:  # a piece never changes
+        return None
     keys = cast(tuple[bytes, ...], request.items)
     return None if keys[-1].startswith(CATALOGUE) or kind_of(keys[-1]) in _UNCHECKED_KINDS else keys
 

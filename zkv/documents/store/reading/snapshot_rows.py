@@ -16,6 +16,7 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store import limits
 from zkv.documents.store.catalogue import is_current
 from zkv.documents.store.collection import Collection, index_row_keys
+from zkv.documents.store.headers import as_bytes
 from zkv.documents.store.keys import DOCUMENT, INDEXES, SLASH, TABLE, group_of, kind_of
 from zkv.documents.store.reading.open_collection import ChangedCollection
 from zkv.documents.store.requests import Steps
@@ -59,7 +60,7 @@ class SnapshotRows:
 
     def __init__(self, snapshot: OpenSnapshot, collection: Collection, kinds: Sequence[bytes], cost_max: int) -> None:
         pins = snapshot.tables[TABLE][1]
-        shards = [_Shard(TableReader(snapshot, TABLE, place)) for place in range(len(pins))]
+        shards = [_Shard(TableReader(snapshot, TABLE, place, headers=True)) for place in range(len(pins))]
         self._shards = {
             group_of(prefix): next(shard for shard, pin in zip(shards, pins, strict=True) if pin.info.owns(prefix))
             for prefix in collection.prefixes
@@ -103,8 +104,9 @@ class SnapshotRows:
             raise TooCostly
         page: EntryPage = yield request
         shard.reader.add_page(page)
-        self._cost_left -= cost_of(len(page.entries), sum([len(entry.value) for entry in page.entries]))
-        for key, value, version, _ in page.entries:
+        entries = [(key, as_bytes(value), version) for key, value, version, _ in page.entries]
+        self._cost_left -= cost_of(len(entries), sum([len(value) for _, value, _ in entries]))
+        for key, value, version in entries:
             shard.last = key
             if key.startswith(self._kept):
                 shard.keys.append(key)

@@ -8,9 +8,9 @@ checked too. So a transaction never sees a part of another one.
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
-from zkv.core.client.request import READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
+from zkv.core.client.request import PIECE, READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow
-from zkv.core.client.steps import Together
+from zkv.core.client.steps import Together, result_of
 from zkv.core.client.transactions.transaction import commit_request, operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Failed, Increment, Put
@@ -25,7 +25,7 @@ from zkv.documents.store.state import attempts
 from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, read_outcome
 from zkv.documents.store.transactions.overlay import Overlay, range_check, require_size
 from zkv.documents.store.transactions.reads import Reads
-from zkv.errors import Conflict, NoSuchTable, Unavailable, ZkvError
+from zkv.errors import Conflict, NoSuchTable, Unavailable, ValueReplaced, ZkvError
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 if TYPE_CHECKING:
@@ -145,6 +145,8 @@ class DocumentTransaction:
         if isinstance(request, CommitRequest):
             return (yield from self._write([operation for _, operation in request.items], request.convert))
         assert isinstance(request, KeyRequest)
+        if request.kind == PIECE:
+            return (yield from self._piece(request))
         if request.kind == SCAN:
             window = cast(ScanWindow, request.items[0])
             yield from self._reads.before_scan(window.start)
@@ -157,6 +159,14 @@ class DocumentTransaction:
         if request.is_atomic and not request.single:
             return (yield from self._write(request.items, request.convert))
         raise DocumentError("the operation is not supported in a transaction", Code.OperationNotSupportedInTransaction)
+
+    def _piece(self, request: Request[T]) -> Steps[T]:
+        """If the pieces of a document are gone, it has changed since the transaction read its row."""
+        try:
+            return (yield from result_of(request))
+        except ValueReplaced as error:
+            self._has_conflict = True
+            raise _write_conflict() from error
 
     def _read(self, keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
         unknown = self._overlay.unknown(keys)

@@ -19,8 +19,9 @@ _NOT_TYPE: Final = "ERR Invalid bitfield type. Use something like i16 u8. Note t
 @command("getbit", 3, first_key, "Read one bit of a string", right=READ)
 def getbit(c: Context, key: bytes, offset: bytes) -> Reply:
     """GETBIT key offset"""
-    place, value = _offset(offset), c.string(key) or b""
-    return value[place // 8] >> (7 - place % 8) & 1 if place // 8 < len(value) else 0
+    at, bit = divmod(_offset(offset), 8)
+    byte = c.content((c.any_string(key) or b"")[at : at + 1])
+    return byte[0] >> (7 - bit) & 1 if byte else 0
 
 
 @command("setbit", 4, first_key, "Set or clear one bit of a string", right=WRITE)

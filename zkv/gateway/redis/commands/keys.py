@@ -10,6 +10,7 @@ from zkv.gateway.redis.commands.registry import Context, all_keys, command, firs
 from zkv.gateway.redis.data.collections import Collection, Value
 from zkv.gateway.redis.data.dump import dump_value, load_value
 from zkv.gateway.redis.data.keys import Keys
+from zkv.gateway.redis.data.large_strings import LargeString
 from zkv.gateway.redis.data.paged_list import PagedList
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.tables import DATABASES
@@ -166,7 +167,7 @@ def _copy(c: Context, key: bytes, target: Keys, name: bytes) -> None:
 
 def copied(value: Value) -> Value:
     """A value with the same items and pages of its own."""
-    if isinstance(value, bytes):
+    if not isinstance(value, Collection):
         return value
     kind: type[Collection] = type(value)
     lists = []
@@ -227,6 +228,8 @@ def object_encoding(c: Context, key: bytes) -> Reply:
     value = c.find(key)
     if value is None:
         return None
+    if isinstance(value, LargeString):
+        return b"raw"
     if isinstance(value, bytes):
         is_integer = value.removeprefix(b"-").isdigit() and len(value) < 19 and value == b"%d" % int(value)
         return b"int" if is_integer else b"embstr" if len(value) <= 44 else b"raw"
@@ -263,14 +266,14 @@ def memory_usage(c: Context, key: bytes, *words: bytes) -> Reply:
     value = c.find(key)
     if value is None:
         return None
-    return len(key) + (len(value) if isinstance(value, bytes) else value.size)
+    return len(key) + (value.size if isinstance(value, Collection) else len(value))
 
 
 @command("dump", 2, first_key, "Serialize a value for RESTORE", right=READ)
 def dump(c: Context, key: bytes) -> Reply:
     """DUMP key"""
     value = c.find(key)
-    return None if value is None else dump_value(value)
+    return None if value is None else dump_value(value if isinstance(value, Collection) else c.content(value))
 
 
 @command("restore", -4, first_key, "Create a key from the result of DUMP", right=WRITE)

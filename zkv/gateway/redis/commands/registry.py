@@ -9,6 +9,7 @@ from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.flags import PUBLISHES
 from zkv.gateway.redis.commands.needs import Need
 from zkv.gateway.redis.data.keys import Keys
+from zkv.gateway.redis.data.large_strings import LargeString, String
 from zkv.gateway.redis.data.view import DatabaseRights, View
 from zkv.gateway.redis.replies import RedisError, Reply, above_limit
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
@@ -70,6 +71,7 @@ class Context(Keys):
         self.version = version  # of the protocol, for the few replies that differ in more than their types
         self.rights = rights  # None: all
         self.is_last_attempt = False  # of a blocking command: its time has passed
+        self.may_stream = False  # replies can have a LargeString
         self.memory: dict[object, Any] = {}  # what a blocking command keeps for its next attempt
         self.messages: list[Message] = []  # to publish after the commit
 
@@ -77,6 +79,10 @@ class Context(Keys):
     def now_ms(self) -> int:
         """The time in ms since the epoch. It does not change during the execution."""
         return self._view.now_ms
+
+    def shown(self, string: String | None) -> Reply:
+        """The reply with a string, or with null."""
+        return self._view.shown(string, may_stream=self.may_stream) if isinstance(string, LargeString) else string
 
     def other_database(self, database: int) -> Keys:
         """The keys of a database that the command changes, or of the scripts. Raises RedisError."""
@@ -113,6 +119,7 @@ class Command:
     flags: int
     run: Run
     run_in_session: Callable[[Any, Sequence[bytes]], Awaitable[Reply]] | None = None
+    values: range = range(0)  # the places of the arguments that can be `Received`
     writes: bool = field(init=False)  # it can change keys
 
     def __post_init__(self) -> None:
@@ -145,11 +152,13 @@ SUBCOMMANDS: Final[dict[str, list[Command]]] = {}  # by the first word
 _NAME_BYTES: Final = 64  # more than any name has
 
 
-def command(name: str, arity: int, keys: KeyFinder, help: str, *, right: Need, flags: int = 0) -> Callable[[F], F]:
+def command(
+    name: str, arity: int, keys: KeyFinder, help: str, *, right: Need, flags: int = 0, values: range = range(0)
+) -> Callable[[F], F]:
     """Add a command to the table. The name of a subcommand is `xgroup|create`."""
 
     def add(run: F) -> F:
-        declare(Command(name, arity, keys, help, right, flags, run))
+        declare(Command(name, arity, keys, help, right, flags, run, values=values))
         return run
 
     return add

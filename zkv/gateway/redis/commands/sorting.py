@@ -9,7 +9,7 @@ from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
 from zkv.gateway.redis.commands.work import check_passes
-from zkv.gateway.redis.data.collections import HashValue, ListValue, SetValue, SortedSet, new
+from zkv.gateway.redis.data.collections import Collection, HashValue, ListValue, SetValue, SortedSet, new
 from zkv.gateway.redis.replies import SYNTAX_ERROR, WRONG_TYPE, RedisError, Reply
 
 _NOT_SCORE = "ERR One or more scores can't be converted into double"
@@ -107,6 +107,6 @@ def _look_up(c: Context, pattern: bytes) -> Callable[[bytes], bytes | None]:
         value = c.find(before + element + (end if field else after))
         if field:
             return value.get(field) if isinstance(value, HashValue) else None
-        return value if isinstance(value, bytes) else None
+        return None if value is None or isinstance(value, Collection) else c.content(value)
 
     return look_up

@@ -17,20 +17,24 @@ from zkv.gateway.redis.commands.registry import (
     two_keys,
     wrong_arity,
 )
-from zkv.gateway.redis.commands.work import check_string
+from zkv.gateway.redis.data.collections import Collection
+from zkv.gateway.redis.data.large_strings import Zeros, joined, string_of
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
 _REDIS_STRING_BYTES: Final = 512 * 1024 * 1024  # above it, Redis refuses too
 _EXPIRY: Final = ("EX", "PX", "EXAT", "PXAT")
+_SECOND: Final = range(1, 2)  # argument
+_THIRD: Final = range(2, 3)
+_OF_PAIRS: Final = range(1, limits.COMMAND_WORDS_MAX, 2)
 
 
 @command("get", 2, first_key, "Read a string", right=READ)
 def get(c: Context, key: bytes) -> Reply:
     """GET key"""
-    return c.string(key)
+    return c.shown(c.any_string(key))
 
 
-@command("set", -3, first_key, "Write a string", right=WRITE, flags=BLIND)
+@command("set", -3, first_key, "Write a string", right=WRITE, flags=BLIND, values=_SECOND)
 def set_(c: Context, key: bytes, value: bytes, *words: bytes) -> Reply:
     """SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
     options = Options(words)
@@ -49,52 +53,52 @@ def set_(c: Context, key: bytes, value: bytes, *words: bytes) -> Reply:
             raise RedisError(SYNTAX_ERROR)
     expires_ms = expiry_ms("set", unit, time, c.now_ms) if unit else 0
     if not (condition or gets or keeps_ttl):
-        c.set(key, value, expires_ms)
+        c.set(key, string_of(value), expires_ms)
         return OK
-    old = c.string(key) if gets else c.find(key)
-    if (condition == "NX" and old is not None) or (condition == "XX" and old is None):
-        return old if gets else None
+    old, exists = c.shown(c.any_string(key)) if gets else None, c.find(key) is not None
+    if condition == ("NX" if exists else "XX"):
+        return old
     if keeps_ttl:
         expires_ms = c.expires_ms(key)
-    c.set(key, value, expires_ms)
+    c.set(key, string_of(value), expires_ms)
     return old if gets else OK
 
 
-@command("setnx", 3, first_key, "Write a string unless the key exists", right=WRITE)
+@command("setnx", 3, first_key, "Write a string unless the key exists", right=WRITE, values=_SECOND)
 def setnx(c: Context, key: bytes, value: bytes) -> Reply:
     """SETNX key value"""
     if c.find(key) is not None:
         return 0
-    c.set(key, value)
+    c.set(key, string_of(value))
     return 1
 
 
-@command("setex", 4, first_key, "Write a string with a TTL in seconds", right=WRITE, flags=BLIND)
+@command("setex", 4, first_key, "Write a string with a TTL in seconds", right=WRITE, flags=BLIND, values=_THIRD)
 def setex(c: Context, key: bytes, seconds: bytes, value: bytes) -> Reply:
     """SETEX key seconds value"""
-    c.set(key, value, expiry_ms("setex", "EX", seconds, c.now_ms))
+    c.set(key, string_of(value), expiry_ms("setex", "EX", seconds, c.now_ms))
     return OK
 
 
-@command("psetex", 4, first_key, "Write a string with a TTL in milliseconds", right=WRITE, flags=BLIND)
+@command("psetex", 4, first_key, "Write a string with a TTL in milliseconds", right=WRITE, flags=BLIND, values=_THIRD)
 def psetex(c: Context, key: bytes, milliseconds: bytes, value: bytes) -> Reply:
     """PSETEX key milliseconds value"""
-    c.set(key, value, expiry_ms("psetex", "PX", milliseconds, c.now_ms))
+    c.set(key, string_of(value), expiry_ms("psetex", "PX", milliseconds, c.now_ms))
     return OK
 
 
-@command("getset", 3, first_key, "Write a string and return the old one", right=WRITE)
+@command("getset", 3, first_key, "Write a string and return the old one", right=WRITE, values=_SECOND)
 def getset(c: Context, key: bytes, value: bytes) -> Reply:
     """GETSET key value"""
-    old = c.string(key)
-    c.set(key, value)
+    old = get(c, key)
+    c.set(key, string_of(value))
     return old
 
 
 @command("getdel", 2, first_key, "Read a string and delete it", right=WRITE)
 def getdel(c: Context, key: bytes) -> Reply:
     """GETDEL key"""
-    old = c.string(key)
+    old = get(c, key)
     c.delete(key)
     return old
 
@@ -107,29 +111,29 @@ def getex(c: Context, key: bytes, *words: bytes) -> Reply:
     time = options.value() if unit in _EXPIRY else b""
     if options or (words and unit not in ("PERSIST", *_EXPIRY)):
         raise RedisError(SYNTAX_ERROR)
-    value = c.string(key)
+    value = c.any_string(key)
     if value is not None and unit:
         c.set(key, value, 0 if unit == "PERSIST" else expiry_ms("getex", unit, time, c.now_ms))
-    return value
+    return c.shown(value)
 
 
 @command("mget", -2, all_keys, "Read several strings", right=READ)
 def mget(c: Context, *keys: bytes) -> Reply:
     """MGET key [key ...]"""
     values = [c.find(key) for key in keys]
-    return [value if isinstance(value, bytes) else None for value in values]
+    return [None if isinstance(value, Collection) else c.shown(value) for value in values]
 
 
-@command("mset", -3, every_second, "Write several strings", right=WRITE, flags=BLIND)
+@command("mset", -3, every_second, "Write several strings", right=WRITE, flags=BLIND, values=_OF_PAIRS)
 def mset(c: Context, *pairs: bytes) -> Reply:
     """MSET key value [key value ...]"""
     _check_pairs("mset", pairs)
     for key, value in zip(pairs[::2], pairs[1::2], strict=True):
-        c.set(key, value)
+        c.set(key, string_of(value))
     return OK
 
 
-@command("msetnx", -3, every_second, "Write several strings unless one key exists", right=WRITE)
+@command("msetnx", -3, every_second, "Write several strings unless one key exists", right=WRITE, values=_OF_PAIRS)
 def msetnx(c: Context, *pairs: bytes) -> Reply:
     """MSETNX key value [key value ...]"""
     _check_pairs("msetnx", pairs)
@@ -171,6 +175,13 @@ def decrby(c: Context, key: bytes, by: bytes) -> Reply:
     return _increment(c, key, -number)
 
 
+def _check_length(length: int) -> None:
+    if length > _REDIS_STRING_BYTES:
+        raise RedisError("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
+    if length > limits.STRING_BYTES_MAX:
+        raise above_limit("the value", limits.STRING_BYTES_MAX)
+
+
 def _increment(c: Context, key: bytes, by: int) -> int:
     value = c.string(key)
     number = (0 if value is None else n.integer(value)) + by
@@ -189,12 +200,12 @@ def incrbyfloat(c: Context, key: bytes, by: bytes) -> Reply:
     return text
 
 
-@command("append", 3, first_key, "Append to a string", right=WRITE)
+@command("append", 3, first_key, "Append to a string", right=WRITE, values=_SECOND)
 def append(c: Context, key: bytes, value: bytes) -> Reply:
     """APPEND key value"""
-    stored = c.string(key) or b""
-    check_string(len(stored) + len(value))
-    whole = stored + value
+    stored, added = c.any_string(key) or b"", string_of(value)
+    _check_length(len(stored) + len(added))
+    whole = joined(stored, added)
     c.update(key, whole)
     return len(whole)
 
@@ -202,7 +213,7 @@ def append(c: Context, key: bytes, value: bytes) -> Reply:
 @command("strlen", 2, first_key, "Measure a string", right=READ)
 def strlen(c: Context, key: bytes) -> Reply:
     """STRLEN key"""
-    return len(c.string(key) or b"")
+    return len(c.any_string(key) or b"")
 
 
 @command("getrange", 4, first_key, "Read a part of a string", right=READ)
@@ -210,27 +221,25 @@ def strlen(c: Context, key: bytes) -> Reply:
 def getrange(c: Context, key: bytes, start: bytes, end: bytes) -> Reply:
     """GETRANGE key start end"""
     first, last = n.integer(start), n.integer(end)
-    value = c.string(key) or b""
+    value = c.any_string(key) or b""
     if first < 0 and last < 0 and first > last:
         return b""
     first = max(first + len(value), 0) if first < 0 else first
     last = max(last + len(value), 0) if last < 0 else last
-    return value[first : last + 1]
+    return c.shown(value[first : last + 1])
 
 
-@command("setrange", 4, first_key, "Overwrite a part of a string", right=WRITE)
+@command("setrange", 4, first_key, "Overwrite a part of a string", right=WRITE, values=_THIRD)
 def setrange(c: Context, key: bytes, offset: bytes, part: bytes) -> Reply:
     """SETRANGE key offset value"""
     start = n.integer(offset)
     if start < 0:
         raise RedisError("ERR offset is out of range")
-    value = c.string(key) or b""
-    if not part:
+    value, new = c.any_string(key) or b"", string_of(part)
+    if not new:
         return len(value)
-    if start + len(part) > _REDIS_STRING_BYTES:
-        raise RedisError("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
-    check_string(start + len(part))
-    value = value[:start].ljust(start, b"\0") + part + value[start + len(part) :]
+    _check_length(start + len(new))
+    value = joined(value[:start], Zeros(max(start - len(value), 0)), new, value[start + len(new) :])
     c.update(key, value)
     return len(value)
 
@@ -252,11 +261,11 @@ def lcs(c: Context, first: bytes, second: bytes, *words: bytes) -> Reply:
     if {"LEN", "IDX"} <= flags:
         raise RedisError("ERR If you want both the length and indexes, please just use IDX.")
     one, other = c.find(first) or b"", c.find(second) or b""
-    if not (isinstance(one, bytes) and isinstance(other, bytes)):
+    if isinstance(one, Collection) or isinstance(other, Collection):
         raise RedisError("ERR The specified keys must contain string values")
     if len(one) * len(other) > limits.LCS_CELLS_MAX:
         raise above_limit("the product of the lengths", limits.LCS_CELLS_MAX, "cells")
-    common, matches = _longest_common(one, other)
+    common, matches = _longest_common(c.content(one), c.content(other))
     if "LEN" in flags:
         return len(common)
     if "IDX" not in flags:

@@ -7,9 +7,9 @@ from zkv.gateway.redis.replies import above_limit
 
 
 def check_string(length: int) -> None:
-    """Raise RedisError if a string of this length cannot be stored."""
-    if length > limits.VALUE_BYTES_MAX:
-        raise above_limit("the value", limits.VALUE_BYTES_MAX)
+    """Raise RedisError if a string of this length cannot be computed."""
+    if length > limits.COMPUTED_STRING_BYTES_MAX:
+        raise above_limit("the value", limits.COMPUTED_STRING_BYTES_MAX)
 
 
 def check_passes(steps: int, elements: int) -> None:

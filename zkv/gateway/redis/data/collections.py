@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, ClassVar, Final
 
+from zkv.gateway.redis.data.large_strings import LargeString
 from zkv.gateway.redis.data.paged_list import PagedList
 
 Fetch = Callable[[int, int], list[Any]]  # number of the paged list, number of the page -> items
@@ -150,7 +151,7 @@ class StreamValue(Collection):
         return False
 
 
-Value = bytes | Collection
+Value = bytes | LargeString | Collection
 KINDS: Final[Sequence[type[Collection]]] = (ListValue, HashValue, SetValue, SortedSet, StreamValue)
 
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from math import isnan
 from typing import Any, Final
 
+from zkv.documents.meter import tick
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import (
     Collection,
@@ -37,17 +38,20 @@ def _table() -> list[int]:
 
 
 _TABLE: Final = _table()
+_TICK_BYTES: Final = 1_024
 
 
 def checksum(data: bytes) -> int:
     """Return the CRC-64 of a payload."""
     crc = 0
-    for byte in data:
-        crc = _TABLE[(crc ^ byte) & 255] ^ crc >> 8
+    for start in range(0, len(data), _TICK_BYTES):
+        tick()
+        for byte in data[start : start + _TICK_BYTES]:
+            crc = _TABLE[(crc ^ byte) & 255] ^ crc >> 8
     return crc
 
 
-def dump_value(value: Value) -> bytes:
+def dump_value(value: bytes | Collection) -> bytes:
     """Return the payload of a value. Raises RedisError for a stream."""
     if isinstance(value, bytes):
         body = b"\0" + _string(value)

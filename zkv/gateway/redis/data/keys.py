@@ -3,9 +3,11 @@
 from typing import TypeVar, cast
 
 from zkv.documents.meter import tick
+from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import Collection, Value, new
+from zkv.gateway.redis.data.large_strings import LargeString, String
 from zkv.gateway.redis.data.view import DatabaseRights, Entry, View
-from zkv.gateway.redis.replies import WRONG_TYPE, RedisError
+from zkv.gateway.redis.replies import WRONG_TYPE, RedisError, above_limit
 
 C = TypeVar("C", bound=Collection)
 
@@ -36,11 +38,22 @@ class Keys:
         return self._entry(key).value
 
     def string(self, key: bytes) -> bytes | None:
-        """The string, or None. Raises RedisError for another type."""
+        """The bytes of the string, to compute with, or None. Raises RedisError for another type."""
+        value = self.any_string(key)
+        return self.content(value) if isinstance(value, LargeString) else value
+
+    def any_string(self, key: bytes) -> String | None:
+        """As `string`, but a large one is not loaded."""
         value = self.find(key)
-        if value is not None and not isinstance(value, bytes):
+        if value is not None and not isinstance(value, bytes) and not isinstance(value, LargeString):
             raise RedisError(WRONG_TYPE)
         return value
+
+    def content(self, string: String) -> bytes:
+        """The bytes of a string, to compute with. Raises RedisError."""
+        if len(string) > limits.COMPUTED_STRING_BYTES_MAX:
+            raise above_limit("the value for this command", limits.COMPUTED_STRING_BYTES_MAX)
+        return self._view.content(string)
 
     def read(self, key: bytes, kind: type[C]) -> C | None:
         """The collection, or None. Raises RedisError for another type."""
@@ -61,7 +74,7 @@ class Keys:
         """Replace the key, whatever it was."""
         self._view.set(self._opened().replaced(self.database, key), value, expires_ms)
 
-    def update(self, key: bytes, value: bytes) -> None:
+    def update(self, key: bytes, value: String) -> None:
         """Change a string that was read. It keeps its time of expiry."""
         entry = self._entry(key)
         self._view.set(entry, value, entry.expires_ms)

@@ -4,6 +4,9 @@ A key's head row has its type, its time of expiry and, if it is small, its whole
 for each page. All rows of a key begin with the hash slot of its name, as in Redis Cluster, and the delimiter of the
 table. So they are in one shard, together with the rows of all keys that have the same hash tag.
 
+A string above the size of a row is a large value of zkv. Its type and time of expiry are read from the first bytes,
+which its header has. A new time of expiry changes only these.
+
 A watched key that does not exist has a marker in place of its head row. Each write of the key replaces or deletes the
 marker, so its version shows that the key has not existed since. The marker's time of expiry is for the sweeper only.
 """
@@ -18,6 +21,7 @@ from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import KINDS, Collection, Fetch, Value
+from zkv.gateway.redis.data.large_strings import HEADER_BYTES as HEADER_BYTES
 from zkv.gateway.redis.data.paged_list import Page, PagedList
 from zkv.gateway.redis.replies import RedisError
 from zkv.limits import KEY_BYTES_MAX as ROW_KEY_BYTES_MAX
@@ -27,7 +31,6 @@ from zkv.net import machine
 SLOTS: Final = 16_384
 SLOT_BYTES: Final = 5  # four hexadecimal digits and the delimiter
 KEY_BYTES_MAX: Final = ROW_KEY_BYTES_MAX - SLOT_BYTES - 1  # of a key; a command with a longer one is refused
-HEADER_BYTES: Final = 9
 _RECENT_KEYS: Final = 2_000  # whose row keys are not computed again; at most 16 MiB
 _STRING: Final = ord("s")
 _MARKER: Final = ord("w")
@@ -129,10 +132,14 @@ def encode_string(value: bytes, expires_ms: int = 0) -> bytes:
 
 def put_head(row_key: bytes, row: bytes, at_ms: int) -> Put | PutWithTtl:
     """Return the write of a head row at this time. The cluster deletes the row after its key has expired."""
+    left_ms = ttl_ms(row, at_ms)
+    return PutWithTtl(row_key, row, left_ms) if left_ms else Put(row_key, row)
+
+
+def ttl_ms(row: bytes, at_ms: int) -> int:
+    """Return the TTL of a head row that is written at this time; 0: none."""
     expires_ms = _expires_ms(row)
-    if not expires_ms:
-        return Put(row_key, row)
-    return PutWithTtl(row_key, row, min(max(expires_ms - at_ms, 1), TTL_MS_MAX))
+    return expires_ms and min(max(expires_ms - at_ms, 1), TTL_MS_MAX)
 
 
 def is_string(row: bytes) -> bool:

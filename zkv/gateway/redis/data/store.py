@@ -1,10 +1,14 @@
 """What commands need from the tables of the databases."""
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+
+if TYPE_CHECKING:
+    from zkv.gateway.redis.large_rows import LargeRows
 
 Placed = tuple[int, AtomicOperation]  # number of the database, operation
 
@@ -17,10 +21,14 @@ class RowAddress(NamedTuple):
 
 
 class StoredRow(NamedTuple):
-    """A row as it was read. The cluster never gives a row the same version twice."""
+    """A row as it was read. The cluster never gives a row the same version twice.
+
+    `large`: the header of a large string. Then `value` has only the first bytes of the row.
+    """
 
     value: bytes
     version: int
+    large: LargeValue | None = None
 
 
 RowsByAddress = Mapping[RowAddress, StoredRow | None]  # None: there is no such row
@@ -44,6 +52,10 @@ class PagesOfKey(NamedTuple):
 
 class Rows(Protocol):
     """The tables with the rows of all databases. The methods raise ZkvError."""
+
+    @property
+    def large(self) -> "LargeRows":
+        """The content of large strings."""
 
     async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
         """Read rows. Raises RedisError if they are larger than what one execution may read."""
@@ -92,6 +104,11 @@ class Rows(Protocol):
 
     async def set_quotas(self, max_bytes: int | None, when_full: WhenFull | None, label: str) -> None:
         """Change the quota of each database. None: unchanged."""
+
+
+def stored_row(value: StoredValue, version: int) -> StoredRow:
+    """A row with a value or a header."""
+    return StoredRow(value.first, version, value) if isinstance(value, LargeValue) else StoredRow(value, version)
 
 
 def version_of(row: StoredRow | None) -> int:

@@ -9,6 +9,7 @@ from typing import Final
 
 from zkv.budget import Charge
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.large_strings import Span
 from zkv.gateway.redis.data.recent_rows import CommandKind, NewKeys, RecentRows
 from zkv.gateway.redis.data.rows import is_head
 from zkv.gateway.redis.data.store import Loaded, RowAddress, RowsByAddress, StoredRow, version_of
@@ -34,6 +35,7 @@ class UsedRows:
         self.loaded: dict[RowAddress, StoredRow | None] = {}
         self.assumed: dict[RowAddress, StoredRow | None] = {}
         self.names: dict[int, Mapping[bytes, str]] = {}
+        self.content: dict[Span, bytes] = {}  # of large strings, which never changes
         self.is_one_moment = True
         self.charge = Charge()
         self._row_bytes = 0
@@ -46,8 +48,14 @@ class UsedRows:
     def _measure(self) -> None:
         self._row_bytes = sum([ROW_BYTES + (len(row.value) if row else 0) for row in self.loaded.values()])
         self._row_bytes += sum([NAME_BYTES * len(names) + sum(map(len, names)) for names in self.names.values()])
+        self._row_bytes += sum([span.end - span.start for span in self.content])
         self._unmeasured = 0
         self.count(0)
+
+    def expect(self, spans: Iterable[Span]) -> None:
+        """These parts of large strings are loaded next. Raises Overloaded."""
+        self.content |= dict.fromkeys(spans, b"")
+        self._measure()
 
     def add_names(self, database: int, names: Mapping[bytes, str]) -> None:
         """The names of all keys of a database were loaded. Raises Overloaded."""
@@ -128,7 +136,7 @@ class UsedRows:
         used = [*dict.fromkeys((*self.loaded, *self.assumed, *self.wanted))]
         self.wanted = used if len(used) <= limits.LOAD_ROWS_MAX else _heads(used)
         self.loaded, self.assumed, self.names, self.recent = {}, {}, {}, None
-        self._row_bytes = 0
+        self.content, self._row_bytes = {}, 0
 
 
 def _heads(addresses: Iterable[RowAddress]) -> list[RowAddress]:

@@ -7,7 +7,7 @@ have no effect outside its view.
 
 from collections.abc import Iterable
 from hashlib import blake2b
-from typing import Any, Final, Protocol, cast
+from typing import Any, Final, NamedTuple, Protocol, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Delete, Put
@@ -16,14 +16,17 @@ from zkv.errors import Overloaded
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.collections import Collection, Value
+from zkv.gateway.redis.data.large_strings import LargeString, Span, String, stored_string
 from zkv.gateway.redis.data.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.replies import ELEMENT_BYTES, RedisError, Reply, above_limit, reply_bytes
+from zkv.gateway.redis.tables import SYSTEM_DATABASE
 from zkv.limits import (
     BATCH_OPERATIONS_MAX,
     SMALL_WORK_BYTES,
     TRANSACTION_BYTES_MAX,
     TRANSACTION_OPERATIONS_MAX,
+    VALUE_BYTES_MAX,
 )
 
 _ENTRY_BYTES: Final = 512  # the memory of a key in a view, besides its value
@@ -37,6 +40,23 @@ class Missing(Exception):
     def __init__(self, addresses: Iterable[RowAddress]) -> None:
         super().__init__()
         self.addresses = list(addresses)
+
+
+class MissingContent(Missing):
+    """These parts of large strings must be loaded."""
+
+    def __init__(self, spans: list[Span]) -> None:
+        super().__init__(())
+        self.spans = spans
+
+
+class LargeWrite(NamedTuple):
+    """The write of a string in pieces. `header`: the first bytes of its row. `ttl_ms` 0: no TTL."""
+
+    address: RowAddress
+    header: bytes
+    string: LargeString
+    ttl_ms: int
 
 
 class MissingNames(Exception):
@@ -95,6 +115,9 @@ class View:
         self.left_pages: dict[PagesOfKey, int] = {}  # see Rows.sweep_at
         self.assigned: list[Entry] = []  # the keys of all calls of `set`; scripts count their memory by it
         self.reply_bytes = ELEMENT_BYTES  # of the replies so far, as one array
+        self.large_writes: list[LargeWrite] = []  # of the commit, besides the result of `writes`
+        self.is_streamed = False  # a reply has a LargeString
+        self._shown_bytes = 0  # of the large strings that were loaded for replies
         self._bytes = 0  # of the values that were read and made
         self._written_keys = 0
         self._counted = 0  # of these and the replies, for the process
@@ -129,6 +152,26 @@ class View:
             self._count(0)
         if self._refusal:
             raise RedisError(self._refusal)
+
+    def content(self, string: String) -> bytes:
+        """The bytes of a string. Raises MissingContent, and RedisError as `_count` does."""
+        if isinstance(string, bytes):
+            return string
+        self._count(len(string))
+        pieces, loaded = [*string.pieces()], self._used.content
+        if missing := [one for one in pieces if isinstance(one, Span) and one not in loaded]:
+            raise MissingContent(missing)
+        return b"".join([loaded[one] if isinstance(one, Span) else one for one in pieces])
+
+    def shown(self, string: LargeString, *, may_stream: bool) -> String:
+        """The string for a reply. Once it is loaded, no other client can make the reply fail by replacing the key."""
+        if may_stream and self._shown_bytes + len(string) > limits.LOADED_STRINGS_BYTES:
+            self.is_streamed = True
+            return string
+        self._shown_bytes += len(string)
+        if self._shown_bytes > limits.REPLY_BYTES_MAX:
+            self._refusal = str(above_limit("the reply", limits.REPLY_BYTES_MAX))
+        return self.content(string)
 
     def close(self) -> None:
         """Free the values at once. Collections refer to their view, so they would wait for a garbage collection."""
@@ -239,13 +282,20 @@ class View:
                 continue
             if self._users:
                 self._require_write(database, key)
-            if type(value) is bytes and (copied := copied + len(value)) > _COPIED_BYTES_MAX:
+            if (
+                type(value) is bytes
+                and not _is_large(database, value)
+                and (copied := copied + len(value)) > _COPIED_BYTES_MAX
+            ):
                 raise above_limit("the change", TRANSACTION_BYTES_MAX)
             self.expired.pop(entry.address, None)
             writes += [(database, operation) for operation in self._write(key, entry)]
             if stored is not None and (value is not stored or stored.is_empty):
                 owner = PagesOfKey(entry.address, entry.generation)
                 old_pages += [(owner, page) for page in _stored_pages(key, entry.generation, stored)]
+        copies = [one.string for one in self.large_writes if one.string.own_row(one.address) is None]
+        if copies and sum(map(len, copies)) > limits.COPIED_STRINGS_BYTES_MAX:
+            raise above_limit("the change", limits.COPIED_STRINGS_BYTES_MAX)
         if old_pages:  # the sweeper deletes those for which the commit has no room
             room = max(min(BATCH_OPERATIONS_MAX - len(self.required) - len(writes), limits.DELETED_PAGES_MAX), 0)
             writes += [(owner.head.database, Delete(page)) for owner, page in old_pages[:room]]
@@ -285,6 +335,8 @@ class View:
             return
         self._count(len(row.value))
         head = r.decode_head(row.value, lambda part, number: self._page(key, entry, part, number))
+        if row.large is not None:
+            head = head._replace(value=stored_string(entry.address, row.large))
         entry.generation = head.generation
         entry.stored = head.value if isinstance(head.value, Collection) else None
         if entry.address not in self.expired:
@@ -315,8 +367,13 @@ class View:
         value = entry.value
         if value is None or (isinstance(value, Collection) and value.is_empty):
             return [Delete(entry.address.key)]
-        if isinstance(value, bytes):
+        if isinstance(value, bytes) and not _is_large(entry.address.database, value):
             return [self._put(entry, r.encode_string(value, entry.expires_ms))]
+        if not isinstance(value, Collection):
+            string = LargeString([value]) if isinstance(value, bytes) else value
+            header = r.encode_string(b"", entry.expires_ms)
+            self.large_writes.append(LargeWrite(entry.address, header, string, r.ttl_ms(header, self.now_ms)))
+            return []
         # before the pages are encoded: they can repeat one large value
         self._count(sum([page.size for one in value.lists for page in one.pages if page.is_changed]))
         generation = entry.generation
@@ -333,12 +390,12 @@ class View:
                     one.items(page)
                     operations.append(Delete(page_key))
                 elif not is_inline:
-                    operations.append(Put(page_key, r.encode_page(one.items(page))))
+                    operations.append(Put(page_key, _page_row(one.items(page))))
             operations += [Delete(r.page_key(key, generation, part, number)) for number in one.removed]
         return [*operations, self._put(entry, r.encode_collection(value, entry.expires_ms, generation))]
 
     def _put(self, entry: Entry, row: bytes) -> AtomicOperation:
-        if len(row) > limits.VALUE_BYTES_MAX + r.HEADER_BYTES:
+        if len(row) > limits.VALUE_BYTES_MAX + r.HEADER_BYTES and not _is_users_string(entry):
             raise above_limit("the value", limits.VALUE_BYTES_MAX)
         return r.put_head(entry.address.key, row, self.now_ms)
 
@@ -346,6 +403,23 @@ class View:
 def too_much_data() -> RedisError:
     """The error for an execution above EXECUTION_BYTES_MAX."""
     return above_limit("the data of the command or transaction", limits.EXECUTION_BYTES_MAX)
+
+
+def _is_users_string(entry: Entry) -> bool:
+    return isinstance(entry.value, bytes) and entry.address.database != SYSTEM_DATABASE
+
+
+def _is_large(database: int, string: bytes) -> bool:
+    """Whether a string is stored in pieces. Scripts and functions never are."""
+    return len(string) + r.HEADER_BYTES > limits.PIECE_BYTES and database != SYSTEM_DATABASE
+
+
+def _page_row(items: list[Any]) -> bytes:
+    """Only strings are large values."""
+    row = r.encode_page(items)
+    if len(row) > VALUE_BYTES_MAX:
+        raise above_limit("the value", limits.VALUE_BYTES_MAX)
+    return row
 
 
 def _stored_pages(key: bytes, generation: bytes, value: Collection) -> list[bytes]:

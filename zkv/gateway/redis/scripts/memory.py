@@ -3,6 +3,7 @@
 from typing import Final
 
 from zkv.gateway.redis.data.collections import Collection, Value
+from zkv.gateway.redis.data.large_strings import LargeString
 from zkv.gateway.redis.data.store import RowAddress
 from zkv.gateway.redis.data.view import View
 from zkv.gateway.redis.scripts.messages import ITEM_BYTES
@@ -38,6 +39,8 @@ class ViewMemory:
 
 
 def _changed_bytes(value: Value | None) -> int:
+    if isinstance(value, LargeString):
+        return value.size
     if not isinstance(value, Collection):
         return len(value or b"")
     return sum([page.size + ITEM_BYTES * page.count for one in value.lists for page in one.pages if page.is_changed])

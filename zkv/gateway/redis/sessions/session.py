@@ -1,7 +1,7 @@
 """The state of one connection. It finds and executes the commands."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import cache
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -13,6 +13,7 @@ from zkv.gateway.redis.command_batch import Call, CommandBatch
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, wrong_arity
+from zkv.gateway.redis.data.large_strings import Received
 from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.store import RowAddress, Versions
 from zkv.gateway.redis.execution import Executor
@@ -20,6 +21,7 @@ from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
 from zkv.gateway.redis.replies import Push, RedisError, Reply, above_limit, encode, limited
 from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
+from zkv.gateway.redis.sessions import transfers
 from zkv.gateway.redis.sessions.databases import Databases
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Words
 from zkv.gateway.redis.turns import computed, in_slices
@@ -45,6 +47,7 @@ class Wire(NamedTuple):
     address: str
     hold: Callable[[int], bool] = lambda size: True
     set_blocked: Callable[[bool], None] = lambda is_blocked: None
+    writable: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
 
 
 class Sessions:
@@ -109,6 +112,8 @@ class Session:
         self.command = "NULL"  # the last one that was executed, as CLIENT LIST shows it
         self.library: dict[str, bytes] = {}
         self.is_closing = False
+        self.has_refused_value = False  # since then, commands are searched for a `Received` without a string
+        self._is_streamed = False  # the replies of the last execution have a LargeString
         self.input_ended = asyncio.Event()  # the client has closed its side of the connection
         self.queue: list[Call] | None = None  # the commands of a transaction
         self.has_queue_error = False
@@ -216,6 +221,8 @@ class Session:
             reply = await self._dispatch(words)
         except RedisError as error:
             reply = error
+        if self._is_streamed:
+            return (await self._streamed([reply]))[0]
         if isinstance(reply, (list, dict)):
             return (await (in_slices if self._replies.size else computed)(self._encoded, [reply]))[0]
         if self._replies.size:
@@ -249,15 +256,29 @@ class Session:
         """Execute commands with one commit and return the bytes of their replies. After large ones, it stops early."""
         self.command = calls[-1].command.name
         replies = await self.execute(CommandBatch(calls, version=self.version, rights=self.rights))
-        return await computed(self._encoded, replies)
+        return await (self._streamed(replies) if self._is_streamed else computed(self._encoded, replies))
 
     async def execute(self, batch: CommandBatch) -> list[Reply]:
         """See Executor.execute. Large replies count for the process until they are encoded."""
+        if not batch.writes and not batch.flags & (RUNS_SCRIPT | PUBLISHES):  # no message may come amid a string
+            batch.may_stream = not any(self.subscriptions.values()) and self.number not in self.sessions.monitors
         replies = await self.executor.execute(batch)
+        self._is_streamed = batch.is_streamed
         if batch.reply_bytes > LARGE_BYTES:
             self._replies.set(2 * batch.reply_bytes)  # it has taken effect, so it cannot be refused
             await self.executor.large_replies.turn(batch.reply_bytes)
         return replies
+
+    async def _streamed(self, replies: Sequence[Reply]) -> list[bytes]:
+        """Write the replies. Returns what is left to write of each."""
+        self._is_streamed = False
+        try:
+            await transfers.send(self, replies)
+        except RedisError as error:
+            return [encode(error, self.version)] * len(replies)
+        finally:
+            self._replies.set(0)
+        return [b""] * len(replies)
 
     def _encoded(self, replies: Sequence[Reply]) -> list[bytes]:
         encoded = [encode(reply, self.version) for reply in replies]
@@ -288,6 +309,8 @@ class Session:
             raise RedisError(_unknown(words))
         command.check_arity(arguments)
         self.rights.require(command, self.database)
+        if self.has_refused_value and (refusal := _refusal_of(arguments)):
+            raise RedisError(refusal)
         if len(arguments) > limits.KEYS_MAX and len(command.keys(arguments)) > limits.KEYS_MAX:
             raise above_limit("the command", limits.KEYS_MAX, "keys")
         if self.version == 2 and any(self.subscriptions.values()) and not command.flags & WHILE_SUBSCRIBED:
@@ -353,6 +376,10 @@ def command_names() -> frozenset[str]:
 def escape(word: bytes) -> str:
     """The text of a word, with escapes for bytes that cannot be printed."""
     return word.decode("latin-1").translate(_ESCAPES)
+
+
+def _refusal_of(arguments: Words) -> str:
+    return next((one.refusal for one in arguments if isinstance(one, Received) and one.refusal), "")
 
 
 def _unknown(words: Words) -> str:

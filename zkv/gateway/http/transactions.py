@@ -89,9 +89,9 @@ def open_tables(call: Call, what: str, most: int, *lists: Sequence[rows.Operatio
 
 async def run(call: Call, body: TransactionBody, once: Once | None) -> Result:
     """Execute the transaction; after a conflict with another write, again. Raises Conflict after the timeout."""
-    parts = (body.conditions, body.then, body.otherwise)
+    parts: tuple[Sequence[rows.Operation | rows.Condition], ...] = (body.conditions, body.then, body.otherwise)
     client = open_tables(call, "transaction", TRANSACTION_OPERATIONS_MAX, *parts)
-    timeout_s = limits.TRANSACTION_S_MAX + parts_s(sum(map(len, parts)), len(call.request.body))
+    timeout_s = limits.TRANSACTION_S_MAX + parts_s(sum([len(some) for some in parts]), len(call.request.body))
     if once is not None and not any(call.may(Right.WRITE, table) for table in {one.table for one in chain(*parts)}):
         once = None  # the request changes nothing, and a reader must not fill the table of responses
     if once is not None:

@@ -22,6 +22,7 @@ _RATE_MIN = 0.75
 _MEMORY_MAX = 1.5
 _CONNECTIONS = 4
 _PIPELINE = 1_000
+_ATTEMPTS = 5
 _OK = b"+OK\r\n"
 _WAIT_S = 600.0  # for one reply
 
@@ -41,16 +42,21 @@ def connect(cluster: Cluster) -> socket.socket:
 
 
 def write(cluster: Cluster, starts: range, keys: int, value: bytes, expires_ms: int) -> None:
-    """Write one pipeline for each start. Raises RuntimeError if a key is refused."""
+    """Write one pipeline for each start. Raises RuntimeError if one fails again and again."""
     rest = b"\r\n$%d\r\n%b\r\n$4\r\nPXAT\r\n$%d\r\n%d\r\n" % (len(value), value, len(str(expires_ms)), expires_ms)
     command = b"*5\r\n$3\r\nSET\r\n$18\r\nsession:%010d" + rest
     with connect(cluster) as connection, connection.makefile("rb") as replies:
         for start in starts:
             numbers = range(start, min(start + _PIPELINE, keys))
-            connection.sendall(b"".join([command % number for number in numbers]))
-            received = replies.read(len(_OK) * len(numbers))
-            if received != _OK * len(numbers):
-                raise RuntimeError(f"a key was refused: {received.replace(_OK, b'')[:200]!r}")
+            pipeline = b"".join([command % number for number in numbers])
+            for _ in range(_ATTEMPTS):
+                connection.sendall(pipeline)
+                errors = {replies.readline() for _ in numbers} - {_OK}
+                if not errors:
+                    break
+                print(f"a pipeline is repeated after {min(errors).decode().strip()}")
+            else:
+                raise RuntimeError(f"a pipeline has failed {_ATTEMPTS} times")
 
 
 def node_figures(cluster: Cluster) -> list[dict[str, Any]]:

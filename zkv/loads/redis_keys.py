@@ -116,7 +116,7 @@ class Registers(RedisLoad):
             self._recorder.complete(token, self.driver.now_ns(), outcome=None, effect=error.effect)
             raise
         outcome = {
-            Verb.GET: Outcome(value=reply and reply.lstrip(), found=reply is not None),
+            Verb.GET: Outcome(value=reply and str(reply).lstrip(), found=reply is not None),
             Verb.DELETE: Outcome(found=bool(reply)),
             Verb.INCREMENT: Outcome(value=str(reply)),
         }.get(verb, Outcome())

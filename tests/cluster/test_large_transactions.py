@@ -39,7 +39,7 @@ def test_both_clients_commit_many_rows_and_many_bytes(cluster: Cluster) -> None:
 
 
 def test_http_transaction_has_many_operations_and_a_large_body(cluster: Cluster) -> None:
-    puts = [{"op": "put", "key": f"http/{number}", "value": "x" * 2_000} for number in range(COUNT)]
+    puts = [{"op": "put", "key": f"http/{number}", "value": "x" * 4_000} for number in range(COUNT)]
     with urlopen(f"{cluster.http_url}/v1/transactions", json.dumps({"then": puts}).encode(), timeout=60) as response:
         assert json.load(response)["results"] == [{"stored": True}] * COUNT
     with cluster.client(timeout_s=60) as client:

@@ -9,7 +9,7 @@ from zkv.limits import BATCH_BYTES_MAX
 HEAD_BYTES_MAX = 32 * 1024
 # The time in which the URL and the headers of a request arrive. Then the response is 408 and the connection is closed.
 HEAD_S_MAX = 30.0
-# The body of one request, except for the value of a PUT. Above it, the response is 413 and the connection is closed.
+# The body of a request, except of a PUT or a transaction. Above it, the response is 413 and the connection is closed.
 BODY_BYTES_MAX = 2 * BATCH_BYTES_MAX
 # The requests of one connection that are in progress. Further ones wait until some are answered.
 UNANSWERED_MAX = 64
@@ -35,7 +35,8 @@ IDEMPOTENCY_KEY_BYTES_MAX = 255  # of an Idempotency-Key; a longer one gets 400
 IDEMPOTENCY_KEY_S_MAX = 86_400.0  # how long the response for an Idempotency-Key is kept; a later repetition runs again
 
 # Transactions
-TRANSACTION_S_MAX = 5.0  # of a transaction with its repetitions after conflicts; then it fails
+TRANSACTION_S_MAX = 5.0  # of a transaction with its repetitions, and up to 30 s more for its parts; then it fails
+TRANSACTION_BODY_BYTES_MAX = 96 * 1024 * 1024  # in place of BODY_BYTES_MAX; above it, the response is 413
 
 # The dashboard
 DASHBOARD_WARNINGS_MAX = 20  # problems that the dashboard shows; `zkv status` lists the further ones

@@ -30,7 +30,7 @@ class Request:
         self.target = target
         self.headers = headers
         self.body = body
-        self.incoming: Incoming | None = None  # the body of a PUT above BODY_BYTES_MAX, in place of `body`
+        self.incoming: Incoming | None = None  # a body above BODY_BYTES_MAX, in place of `body`
         self.keep_alive = True
         self.is_http_10 = False
         self.host = ""  # the address of the client, if it sends a password

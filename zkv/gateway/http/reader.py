@@ -139,7 +139,7 @@ class RequestReader:
         elif len(headers) == 1:
             return
         length = headers.get(b"content-length", b"0")
-        most = LARGE_VALUE_BYTES_MAX if parser.get_method() == b"PUT" else limits.BODY_BYTES_MAX
+        most = self._body_bytes_max()
         if len(length) > _LENGTH_DIGITS_MAX or int(length) > most:
             raise Refused(413, f"the body has {length[:40].decode()} bytes; the maximum is {most}")
         coding = headers.get(b"transfer-encoding")
@@ -156,6 +156,12 @@ class RequestReader:
         if int(length) > limits.BODY_BYTES_MAX and not self._head_again:
             self._pass_body_on()
 
+    def _body_bytes_max(self) -> int:
+        if self._parser.get_method() == b"PUT":
+            return LARGE_VALUE_BYTES_MAX
+        is_transaction = self._target.partition(b"?")[0].endswith(b"/v1/transactions")
+        return limits.TRANSACTION_BODY_BYTES_MAX if is_transaction else limits.BODY_BYTES_MAX
+
     def _pass_body_on(self) -> None:
         """Hand the request to its handler before the end of its body."""
         self.incoming = Incoming()
@@ -168,7 +174,7 @@ class RequestReader:
         """A part of the body."""
         self.wants_continue, self._silent_bytes = False, 0
         if self.incoming is None and self.body_bytes + len(part) > limits.BODY_BYTES_MAX:  # it is in chunks
-            if self._parser.get_method() != b"PUT":
+            if self._body_bytes_max() == limits.BODY_BYTES_MAX:
                 raise Refused(413, f"the body has more than {limits.BODY_BYTES_MAX} bytes")
             self._pass_body_on()
         if self.incoming is not None:

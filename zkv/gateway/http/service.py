@@ -67,6 +67,7 @@ _OF_TABLES = (
         batches.transaction,
         Right.WRITE,
         "Execute operations that all take effect, or none of them.",
+        takes_incoming=True,
     ),
     Route(
         "PUT",

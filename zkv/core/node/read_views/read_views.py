@@ -152,7 +152,8 @@ class ReadViews:
             self._reply(route, SnapshotRows(group.id, is_gone=True))
             return
         if not isinstance(group, KnowsHeaders) and any(has_header(row) for _, row in page[0]):
-            self._reply(route, in_pieces(group.id))
+            # An older client repeats each rejected page. With this pause, it reports the reason at its deadline.
+            self._reply(route, in_pieces(group.id, limits.DEADLINE_MS_MAX))
             return
         self._sent_bytes[route] = sent + sum([len(key) + len(row) for key, row in page[0]])
         self._reply(route, SnapshotRows(group.id, *page))

@@ -62,6 +62,6 @@ def asking_for_headers(group: G) -> G:
     return cast(G, _WITH_HEADERS[type(group)](*astuple(group)))
 
 
-def in_pieces(number: int) -> Rejected:
+def in_pieces(number: int, retry_ms: int = 0) -> Rejected:
     """The reply to the group with this id, which must not get a header."""
-    return Rejected(number, Reason.TOO_LARGE, EFFECT_NONE, IN_PIECES)
+    return Rejected(number, Reason.TOO_LARGE, EFFECT_NONE, IN_PIECES, retry_ms)

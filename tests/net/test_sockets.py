@@ -12,9 +12,9 @@ from typing import cast
 import pytest
 import zmq
 
-from zkv.core.coordinator.nodes.registry import NODES_MAX
 from zkv.errors import StartError
 from zkv.net import socket_io, sockets
+from zkv.server.process_tuning import raise_open_files_limit
 
 WITHIN_MS = 10_000
 Listen = Callable[[zmq.Context[zmq.Socket[bytes]], str], zmq.Socket[bytes]]
@@ -127,6 +127,14 @@ def test_host_name_with_only_an_ipv6_address_is_bound(tmp_path: Path) -> None:
     assert (process.stdout, process.stderr) == ("True\n", "")
 
 
-def test_context_has_sockets_for_a_connection_to_each_node() -> None:
-    with sockets.context() as context:
-        assert context.get(zmq.MAX_SOCKETS) > 3 * NODES_MAX
+def test_context_has_sockets_for_more_than_341_monitored_connections() -> None:
+    raise_open_files_limit()
+    with sockets.context() as context, context.socket(zmq.ROUTER) as router:
+        address = f"127.0.0.1:{router.bind_to_random_port('tcp://127.0.0.1')}"
+        links = [sockets.monitored_dealer(context, address, zmq.EVENT_HANDSHAKE_SUCCEEDED) for _ in range(400)]
+        connected = [bool(monitor.poll(WITHIN_MS)) for _, monitor in links]
+        for dealer, monitor in links:
+            dealer.disable_monitor()
+            monitor.close(linger=0)
+            dealer.close(linger=0)
+    assert all(connected)

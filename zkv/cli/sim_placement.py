@@ -45,8 +45,9 @@ def sim_placement(
     """Simulate the coordinator in a large cluster, and hours of balancing.
 
     First the real coordinator serves modelled nodes, and the command reports its longest turn for each kind of event.
-    Then the balancer for range tables runs alone, without messages and faults. The exit code is 0 only if each event
-    had its result, and no shard moved twice within its cooling time.
+    It has at least 10 shards for each node, and at most 50,000. Then the balancer for range tables runs alone, without
+    messages and faults. The exit code is 0 only if each event had its result, and no shard moved twice within its
+    cooling time.
 
     Example: zkv sim-placement --nodes 1000 --shards 50000
     Example: zkv sim-placement --nodes 20 --shards 500 --still 1 --moving 1 --rest 1

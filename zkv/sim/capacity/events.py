@@ -26,6 +26,8 @@ from zkv.sim.environment.world import InvariantViolation
 from zkv.wire import codec
 
 TURN_MS_TARGET = 200
+SHARDS_PER_NODE_MIN = 10  # with fewer, the hash table would split throughout the simulation
+SHARDS_MAX = 50_000
 _STEP_MS = 50
 _EVENT_MS_MAX = 120_000
 _CLIENTS = 20  # that fetch the map at once
@@ -43,7 +45,7 @@ class EventCost(Message, frozen=True, gc=False):
 
 
 class CapacitySimulation:
-    """A cluster with this many nodes once one has joined. `cpu_s` reads the CPU time of the process."""
+    """A cluster of about this size. One more node joins. `cpu_s` reads the CPU time of the process."""
 
     def __init__(self, nodes: int, shards: int, seed: int, cpu_s: Callable[[], float]) -> None:
         self._rng = rng = Random(seed)
@@ -54,6 +56,7 @@ class CapacitySimulation:
         self._model = ModelCluster(0, rng)
         self._run_until(lambda: self.state.map.version > 0 and not self._process.is_flushing)
         infos = [node_info(number, rng) for number in range(min(nodes, NODES_MAX - 1))]
+        shards = min(max(shards, SHARDS_PER_NODE_MIN * nodes), SHARDS_MAX)
         self._process.restart_after(first_command(self.state, infos, shards, rng))
         self._model = ModelCluster(split_size(limits.SPLIT_BYTES, self.state.map), rng)
         for info in infos:
@@ -114,8 +117,6 @@ class CapacitySimulation:
         self._run_until(lambda: self.state.map.shards[shard] == self._model.shards[shard])
 
     def _split(self) -> None:
-        if self.state.map.bytes + 2 * limits.SHARD_MAP_BYTES >= limits.MAP_BYTES_MAX:
-            return
         count = self.state.map.shard_count(RANGE_TABLE.table)
         self._model.grow(self._rng.choice(self.state.map.shards_of(RANGE_TABLE.table)).shard)
         self._run_until(lambda: self.state.map.shard_count(RANGE_TABLE.table) > count and not self.state.splits)
@@ -123,11 +124,7 @@ class CapacitySimulation:
     def _join(self) -> None:
         info = node_info(len(self._model.nodes), self._rng)
         self._model.add_node(info, 0)
-        has_share = len(self.state.map.shards) >= len(self._model.nodes)
-        self._run_until(lambda: info.node in self.state.map.nodes)
-        self._run_until(
-            lambda: not has_share or (self.state.map.voter_counts[info.node] > 0 and not self.state.operators)
-        )
+        self._run_until(lambda: self.state.map.voter_counts[info.node] > 0 and not self.state.operators)
 
     def _kill(self) -> None:
         name = NodeId("n0")

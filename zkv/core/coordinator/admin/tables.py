@@ -171,7 +171,8 @@ class TableRequests(PendingRequests[CreateTable | DropTable]):
         table = self._state.map.table(request.name)
         if table is None or table.table != checked:  # `_result` has not checked it yet, or it is a new table
             return
-        for info in changeset.shards():
+        shards = self._state.map.shards_of(table.table)
+        for info in changeset.shards_among(info.shard for info in shards if info.state != ShardState.DROPPING):
             if info.table == table.table:
                 changeset.put_shard(structs.replace(info, state=ShardState.DROPPING))
 

@@ -95,7 +95,13 @@ def _transfers(shard_map: ShardMap, by_requests: Collection[ShardId]) -> Steps[l
 
 def _first_leaders(shard_map: ShardMap) -> Steps[list[_Transfer]]:
     """Return transfers to nodes that lead nothing although their fair share is a shard or more, the best first."""
-    led = Counter((yield from in_slices(list(shard_map.shards.values()), lambda shards: map(leader_of, shards))))
+
+    def leaders_of(part: Sequence[ShardDescriptor]) -> list[NodeId]:
+        return [leader for info in part if (leader := leader_of(info)) or _can_be_led(shard_map, info)]
+
+    led = Counter((yield from in_slices(list(shard_map.shards.values()), leaders_of)))
+    if "" in led:
+        return []  # an election may give the node a shard
     nodes = [node for node in shard_map.nodes.values() if node.accepts_replicas]
     idle = [node for node in nodes if node.node not in led]
     shards = _balanced_by_count(shard_map, frozenset()) if idle else []

@@ -17,6 +17,7 @@ class OldRecords:
     """`by_key`: the expiry times by partition key. Such a row is an ordinary row until an entry deletes it."""
 
     def __init__(self, metadata: ShardMetadata) -> None:
+        self._heap: list[tuple[int, bytes]] = []
         self._metadata = metadata
         self.load()
 

@@ -144,3 +144,11 @@ def test_values_above_the_limit_of_a_command_pass_through_in_order(port, rows, m
     assert ("key is larger" in str(refusal), pong, none) == (True, b"PONG", False)
     assert (len(rows.rows), len(rows.large.uploads)) == (4, 3)
     assert "larger than" in str(exchange(port, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\n", count=1))
+
+
+@pytest.mark.usefixtures("tiny")
+def test_pipeline_with_writes_gets_a_string_above_the_limit_of_a_reply(port, monkeypatch):
+    monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 300)
+    commands = [("SET", "k", TEXT), ("INCR", "n"), ("GET", "k"), ("DEL", "k"), ("INCR", "n")]
+    replies = exchange(port, b"".join(map(hiredis.pack_command, commands)), count=5)
+    assert replies == [b"OK", 1, TEXT.encode(), 1, 2]

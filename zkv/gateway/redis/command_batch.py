@@ -50,7 +50,7 @@ class CommandBatch:
         self.is_last_attempt = is_transaction
         self.is_refused = False  # the only reply is that of the whole transaction: a changed key, or an error
         self.reply_bytes = 0  # about the size of the replies
-        self.may_stream = False  # replies can have a LargeString; not in `halves`
+        self.may_stream = False  # the connection can send replies with a LargeString
         self.is_streamed = False  # one has
         self.outage: ZkvError | None = None  # the cluster did not reply
         self.memory: dict[object, object] = {}  # see Context.memory
@@ -76,6 +76,7 @@ class CommandBatch:
         halves = [CommandBatch(calls, version=self.version, rights=self.rights) for calls in parts]
         for half in halves:
             half.list_keys()
+            half.may_stream = self.may_stream
         return halves
 
     def refuse(self, error: RedisError) -> list[Reply]:

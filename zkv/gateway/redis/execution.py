@@ -165,7 +165,7 @@ class Executor:
                 return [*await self._commit(batches[:middle], locks), *await self._commit(batches[middle:], locks)]
             if not is_divisible and isinstance(error, RedisError):
                 return [batches[0].refuse(error)]
-            return [await self._commit_halves(*batches[0].halves())]
+            return [await self._commit_halves(batches[0])]
         except ZkvError as error:
             attempts.release(error)
             return _refuse_all(batches, error)
@@ -183,11 +183,14 @@ class Executor:
             await self._publish(batches, outcomes)
         return [outcome.replies for outcome in outcomes]
 
-    async def _commit_halves(self, first: CommandBatch, second: CommandBatch) -> list[Reply]:
+    async def _commit_halves(self, batch: CommandBatch) -> list[Reply]:
+        """After a streamed reply, the second half is left for later: it can replace the string."""
+        first, second = batch.halves()
         replies, room = (await self._commit([first]))[0], limits.PIPELINE_REPLY_BYTES
-        if len(replies) < len(first.calls) or reply_bytes(replies, room) > room:
-            return replies
-        return replies + (await self._commit([second]))[0]
+        if len(replies) == len(first.calls) and not first.is_streamed and reply_bytes(replies, room) <= room:
+            replies = replies + (await self._commit([second]))[0]
+        batch.is_streamed = first.is_streamed or second.is_streamed
+        return replies
 
     async def _publish(self, batches: Sequence[CommandBatch], outcomes: Sequence[_Outcome]) -> None:
         """Send the messages. If that fails, an error replaces the reply of each command that has published."""
@@ -271,7 +274,7 @@ class Executor:
     def _context(self, kind: type[C], view: View, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:
         c = kind(view, call.database, machine.random, self._subscribers, version=batch.version, rights=batch.rights)
         c.is_last_attempt, c.memory = batch.is_last_attempt, outcome.memory
-        c.may_stream = batch.may_stream
+        c.may_stream = batch.may_stream and not batch.writes and not batch.flags & RUNS_SCRIPT
         return c
 
     def _run(self, call: Call, context: Context, outcome: _Outcome) -> None:

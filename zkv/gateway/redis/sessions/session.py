@@ -260,8 +260,8 @@ class Session:
 
     async def execute(self, batch: CommandBatch) -> list[Reply]:
         """See Executor.execute. Large replies count for the process until they are encoded."""
-        if not batch.writes and not batch.flags & (RUNS_SCRIPT | PUBLISHES):  # no message may come amid a string
-            batch.may_stream = not any(self.subscriptions.values()) and self.number not in self.sessions.monitors
+        is_listening = any(self.subscriptions.values()) or self.number in self.sessions.monitors
+        batch.may_stream = not is_listening  # no message may come amid a string
         replies = await self.executor.execute(batch)
         self._is_streamed = batch.is_streamed
         if batch.reply_bytes > LARGE_BYTES:
@@ -275,7 +275,7 @@ class Session:
         try:
             await transfers.send(self, replies)
         except RedisError as error:
-            return [encode(error, self.version)] * len(replies)
+            return [encode(error if transfers.is_streamed(reply) else reply, self.version) for reply in replies]
         finally:
             self._replies.set(0)
         return [b""] * len(replies)

@@ -51,6 +51,11 @@ async def _upload(session: "Session", words: Sequence[bytes], incoming: Incoming
     return stored_string(address, row) if isinstance(row, LargeValue) else row[r.HEADER_BYTES :]
 
 
+def is_streamed(reply: Reply) -> bool:
+    """Whether a reply has a large string."""
+    return isinstance(reply, LargeString) or (type(reply) is list and any(map(is_streamed, reply)))
+
+
 async def send(session: "Session", replies: Sequence[Reply]) -> None:
     """Write replies with large strings, no faster than the client reads them. Raises RedisError before the first byte.
 

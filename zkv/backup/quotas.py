@@ -20,6 +20,12 @@ def archived_quotas(client: zkv.Client, tables: Container[str]) -> tuple[Quota, 
     return tuple([quota for quota, _ in found if quota.name in tables or is_redis_database(quota.name)])
 
 
+def restorable_quotas(client: zkv.Client, quotas: Iterable[Quota], restored: Container[str]) -> list[Quota]:
+    """Without those of Redis databases that have rows and are not restored: a quota could evict these rows."""
+    others = {info.name for info in client.shard_map().tables if info.name not in restored}
+    return [one for one in quotas if one.name not in others or next(client.scan(table=one.name, limit=1), None) is None]
+
+
 def restore_quotas(client: zkv.Client, quotas: Iterable[Quota], *, with_limits: bool) -> None:
     """Set the quotas, or first only remove the limits that they replace."""
     for quota in quotas:

@@ -21,7 +21,7 @@ from zkv.backup.format import (
     read_archive,
     rows_in,
 )
-from zkv.backup.quotas import archived_quotas, restore_quotas
+from zkv.backup.quotas import archived_quotas, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.saving import contents
 from zkv.backup.tables import archived_table, create_table, raise_versions, restored_version_floor
@@ -114,9 +114,12 @@ def restore(
             header, pieces = read_archive(file)
             total = sum(map(rows_in, _reported(pieces, report)))
         header = header if users else structs.replace(header, access=ArchivedAccess())
-        quotas = header.quotas if isinstance(header, HeaderWithQuotas) else ()
+        saved = header.quotas if isinstance(header, HeaderWithQuotas) else ()
         with o.connected(address, timeout) as client:
             present = _present_tables(client, header.tables, replace=replace)
+            quotas = restorable_quotas(client, saved, {table.name for table in header.tables})
+            for skipped in [one.name for one in saved if one not in quotas]:
+                note(f"zkv: the quota of {skipped} is not restored: the table has rows, and is not in the backup")
             restore_access(client, header.access, replace=replace)  # first: gateways then require a login for the rows
             _prepare_tables(client, header, present, timeout, replace=replace)
             with _incomplete_after_failure():

@@ -71,20 +71,35 @@ def test_a_full_table_refuses_writes_but_not_deletions(cluster: Cluster, client:
     wait_until(lambda: bool(client.put("k", "v", table="full")), "the table accepts writes")
 
 
-def test_locks_leases_and_queues_refuse_a_table_that_evicts(client: zkv.Client) -> None:
-    client.create_table("evicting", "range", delimiter="/")
-    used = client.queue("jobs", table="evicting")
-    used.put(1)
-    client.set_quota("evicting", 10**9, "evict")
-    with client.lease() as lease:
-        for call in (
-            client.lock("l", table="evicting").acquire,
-            lambda: lease.put("k", "v", table="evicting"),
-            lambda: used.put(2),
-            client.queue("jobs", table="evicting").counts,
-        ):
-            with pytest.raises(zkv.NotPossible, match="evicts rows"):
-                call()
+def test_locks_and_leases_are_not_evicted(client: zkv.Client) -> None:
+    client.create_table("evicting", shards=1)
+    renewed, later = (client.lock(name, ttl_s=60, table="evicting") for name in ("renewed", "later"))
+    with renewed, client.lease(ttl_s=60) as lease:
+        lease.put("leased", "v", table="evicting")
+        renewed.extend()
+        client.mput(dict.fromkeys("abcd", VALUE), table="evicting", ttl_s=3_600)
+        client.set_quota("evicting", 1_000, "evict")
+        assert later.acquire(wait_s=0)
+        wait_until(lambda: not any(client.mget(["a", "b", "c", "d"], table="evicting").values()), "rows are evicted")
+        assert {key for key, _ in client.scan(table="evicting")} == {b"renewed", b"later", b"leased"}
+
+
+def test_a_table_that_can_have_queues_cannot_evict(client: zkv.Client) -> None:
+    client.queue("mail", table="jobs").put(1)
+    with pytest.raises(zkv.InvalidRequest, match="work queues"):
+        client.set_quota("jobs", 1, "evict")
+    with pytest.raises(zkv.InvalidRequest, match="Redis database"):
+        client.queue("mail", table="redis-1")
+
+
+@pytest.mark.release
+def test_an_excess_of_one_value_does_not_evict_one_from_each_shard(client: zkv.Client) -> None:
+    client.create_table("spread", "range", splits=["b", "c", "d"])
+    client.mput(dict.fromkeys("abcd", bytes(100_000)), table="spread")
+    client.set_quota("spread", 350_000, "evict")
+    wait_until(lambda: len(list(client.scan(table="spread"))) < 4, "a value is evicted")
+    wait_until(lambda: client.quotas()["spread"].used_bytes <= 350_000, "the size is reported")
+    assert len(list(client.scan(table="spread"))) == 3
 
 
 @pytest.mark.release
@@ -155,3 +170,19 @@ def test_a_backup_has_the_quotas(cluster: Cluster, client: zkv.Client, tmp_path:
         assert run(["restore", file, "--address", other.address]) == 0
         assert restored.quotas()["saved"][:2] == (2_000, "evict-ttl")
         assert len(list(restored.scan(table="saved"))) == 4
+
+
+@pytest.mark.release
+def test_a_restore_keeps_the_quota_of_a_database_that_it_does_not_write(tmp_path: Path) -> None:
+    file = str(tmp_path / "backup")
+    with Cluster(nodes=1) as source, source.client() as saved:
+        saved.get("the default table exists")
+        for name in ("redis-5", "redis-6"):
+            saved.set_quota(name, 100, "evict")
+        assert run(["backup", file, "--address", source.address]) == 0
+    with Cluster(nodes=1) as other, other.client() as live:
+        live.get("the default table exists")
+        live.create_table("redis-5", "range", delimiter="/")
+        live.put("0000/hkey", VALUE, table="redis-5")
+        assert run(["restore", file, "--address", other.address]) == 0
+        assert list(live.quotas()) == ["redis-6"]

@@ -17,7 +17,7 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/shard/atomic_apply.py",
-                "overlay.add(RowChange(self._partition(operation.key), SAME_ROW, None, operation.ttl_ms))",
+                "overlay.extend_ttl(self._partition(operation.key), operation.ttl_ms)",
                 "pass",
             ),
         ),

@@ -22,6 +22,15 @@ FAULTS = (
         include=("quota", "quiet"),
     ),
     Mutant(
+        "rows of locks and leases are evicted",
+        "53",
+        "two clients hold one lock",
+        (Edit(_QUOTAS + "candidates.py", "(LARGE_PIECE | NEVER_EVICTED)", "LARGE_PIECE"),),
+        seeds=0,
+        tests=("tests/core/node/test_quotas.py",),
+        why="the simulated cache has no locks",
+    ),
+    Mutant(
         "eviction ignores locks",
         "53",
         "a row vanishes under a prepared transaction",

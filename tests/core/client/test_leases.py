@@ -77,7 +77,7 @@ def test_put_expires_with_the_lease_and_renewal_extends_all_rows() -> None:
     keys = lease_with(clock, "a")
     clock.ms += 4_000
     writing = put(keys, "b")
-    assert operations(next(writing)) == [PutWithTtl(b"b", b"v", 6_000)]
+    assert operations(next(writing)) == [PutWithTtl(b"b", b"v", 6_000), ExtendTtl(b"b", 6_000)]
     assert finish(writing, 2) == 2
     steps = keys.renew()
     assert operations(next(steps)) == [ExtendTtl(b"a", 10_000, 1), ExtendTtl(b"b", 10_000, 2)]
@@ -161,9 +161,9 @@ def test_puts_around_each_renewal_do_not_shorten_the_lease() -> None:
     for number in range(10):
         clock.ms += 2_000
         before, renewal, during = put(keys, "before"), keys.renew(), put(keys, "during")
-        assert operations(next(before)) == [PutWithTtl(b"before", b"v", 4_000)]
+        assert operations(next(before)) == [PutWithTtl(b"before", b"v", 4_000), ExtendTtl(b"before", 4_000)]
         renewed = next(renewal).requests
-        assert operations(next(during)) == [PutWithTtl(b"during", b"v", 6_000)]
+        assert operations(next(during)) == [PutWithTtl(b"during", b"v", 6_000), ExtendTtl(b"during", 6_000)]
         assert operations(before.send([2 * number + 2])) == [ExtendTtl(b"before", 6_000, 2 * number + 2)]
         finish(before, True)
         finish(during, 2 * number + 3)

@@ -9,7 +9,7 @@ from zkv.core.client.request import ReplyInfo
 from zkv.core.shard.atomic_batch import CheckVersion, ExtendTtl, PutWithTtl
 from zkv.errors import ConditionFailed, Timeout, Unavailable
 
-TAKE = PutWithTtl(b"job", b"me", 9_000, 0)
+TAKE = [PutWithTtl(b"job", b"me", 9_000, 0), ExtendTtl(b"job", 9_000)]
 
 
 def new_lock(clock: Clock, ttl_s: float = 9) -> LockState:
@@ -35,7 +35,7 @@ def lost_reply() -> Timeout:
 def test_acquire_with_a_lost_reply_finds_its_own_entry() -> None:
     lock = new_lock(Clock())
     steps = by_lists(lock.acquire(b"me", 0))
-    assert operations(next(steps)) == operations(steps.send([lost_reply()])) == [TAKE]
+    assert operations(next(steps)) == operations(steps.send([lost_reply()])) == TAKE
     assert operations(steps.send([taken(5)])) == [b"job"]
     assert operations(steps.send([VersionedValue(b"me", 5, ReplyInfo(1, "n1"))])) == [ExtendTtl(b"job", 9_000, 5)]
     assert (finish(steps, True), lock.token) == (True, 5)

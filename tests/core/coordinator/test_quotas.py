@@ -1,16 +1,15 @@
 """The coordinator stores quotas, and sums the sizes that leaders report."""
 
-import msgspec
 import pytest
 
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serving_cluster
 from zkv.core.access.rules import CLUSTER
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.quotas import Quota, SetQuota, ShardUse, UseReport, WhenFull
+from zkv.core.protocol.quotas import Quota, SetQuota, ShardUse, TableUse, UseReport, WhenFull
 from zkv.core.protocol.required_rights import table_of
 from zkv.core.shardmap.creation_options import with_options
 
-NONCE = with_options(9 << 20, replicas_grow=False, delimiter=b"/")
+NONCE = with_options(9 << 20, replicas_grow=False, delimiter=b":")
 
 
 def set_quota(cluster: FakeCluster, name: str, max_bytes: int | None, when_full: WhenFull | None = None):
@@ -27,27 +26,26 @@ def with_table(name: str = "shop") -> FakeCluster:
     return cluster
 
 
-def report(cluster: FakeCluster, node: str, info, size: int) -> int:
-    """The sum in the reply."""
+def reply_to(cluster: FakeCluster, node: str, info, size: int) -> TableUse:
     uses = (ShardUse(info.shard, info.range_version, size, True),)
     reply = cluster.coordinator.table_sizes.record(node.encode(), UseReport(1, cluster.state.quotas.version, uses))
-    return reply.tables[0].size
+    return reply.tables[0]
+
+
+def report(cluster: FakeCluster, node: str, info, size: int) -> int:
+    """The sum in the reply."""
+    return reply_to(cluster, node, info, size).size
 
 
 @pytest.mark.parametrize("name", ["shop", "default"])
-def test_a_quota_is_stored_and_the_map_shows_only_whether_the_table_evicts(name: str) -> None:
+def test_a_quota_is_stored(name: str) -> None:
     cluster = with_table()
-    before = cluster.state.map.table(name)
     assert isinstance(set_quota(cluster, name, None, WhenFull.EVICT), m.AdminOk)
-    assert not cluster.state.map.table(name).evicts
     set_quota(cluster, name, 5_000)
     cluster.start_coordinator()
     assert cluster.state.quotas.tables == (Quota(name, 5_000, WhenFull.EVICT),)
-    after = cluster.state.map.table(name)
-    assert (after.evicts, after.delimiter, after.replicas_grow) == (True, before.delimiter, before.replicas_grow)
-    assert msgspec.msgpack.decode(msgspec.msgpack.encode(after), type=type(after)) == after
     set_quota(cluster, name, 0, WhenFull.REFUSE)
-    assert (cluster.state.quotas.tables, cluster.state.map.table(name).evicts) == ((), False)
+    assert cluster.state.quotas.tables == ()
 
 
 @pytest.mark.parametrize(("name", "is_kept"), [("shop", False), ("redis-3", True)])
@@ -58,7 +56,7 @@ def test_only_the_quota_of_a_redis_database_outlasts_its_table(name: str, is_kep
     cluster.run_until(lambda: cluster.state.map.table(name) is None)
     cluster.ask(create(3, name, nonce=77))
     cluster.run_until(lambda: cluster.state.map.table(name) is not None)
-    assert cluster.state.map.table(name).evicts is is_kept is bool(cluster.state.quotas.tables)
+    assert is_kept is bool(cluster.state.quotas.tables)
 
 
 def test_what_cannot_have_a_quota_is_refused() -> None:
@@ -82,10 +80,12 @@ def test_no_row_counts_twice_after_a_change_of_leader_or_a_split() -> None:
     set_quota(cluster, "shop", 5_000, WhenFull.EVICT)
     (whole,) = cluster.shards_of("shop")
     assert [report(cluster, node, whole, 4_000) for node in ("n1", "n2")] == [4_000, 4_000]
-    cluster.ask(m.SplitTable(2, "shop", b"m/"))
+    cluster.ask(m.SplitTable(2, "shop", b"m:"))
     cluster.run_until(lambda: len(cluster.shards_of("shop")) == 2)
     left, right = cluster.shards_of("shop")
     assert report(cluster, "n1", right, 1_500) == 1_500
     assert report(cluster, "n2", whole, 4_000) == 1_500
     assert cluster.coordinator.table_sizes.quotas()[0][1] == 4_000
     assert report(cluster, "n1", left, 2_000) == cluster.coordinator.table_sizes.quotas()[0][1] == 3_500
+    assert reply_to(cluster, "n1", right, 1_900).largest == left.shard
+    assert reply_to(cluster, "n1", right, 2_100).largest == right.shard

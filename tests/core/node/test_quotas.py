@@ -12,9 +12,10 @@ from zkv.core.node.quotas.node_quotas import VALID_MS
 from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UseReply, UseReport, WhenFull
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard import eviction
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutLarge, PutPiece, PutWithTtl
 from zkv.core.shard.commands import ABOVE_QUOTA, MAJORITY, Delete, Increment, Put, PutIf, Reason, Rejected
 from zkv.core.shard.key_layout import SPACE_BYTES
+from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.space_map import scan
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap import known_tables
@@ -47,7 +48,7 @@ class Limited(Trio):
 
     def _reply(self, name: str, turn: Turn) -> None:
         for report in [one for one in turn.coordinator if isinstance(one, UseReport) and not self.is_silent]:
-            sums = tuple([TableUse(TableId(1), one.size, one.size * one.can_evict) for one in report.shards])
+            sums = tuple([TableUse(TableId(1), one.size, one.size * one.can_evict, SHARD) for one in report.shards])
             self.used = sums[0].size if sums else self.used
             self.machines[name].node.from_coordinator(UseReply(report.number, None, sums))
 
@@ -141,6 +142,16 @@ def test_a_table_without_rows_to_evict_refuses() -> None:
     assert b"003" not in trio.settled_keys()
 
 
+def test_a_row_that_its_batch_has_extended_stays_until_it_is_written_again() -> None:
+    trio = Limited(100, WhenFull.EVICT)
+    keys = (b"held", b"rewritten", b"persisted")
+    trio.write(*[PutWithTtl(key, VALUE, HOUR_MS) for key in keys], *[ExtendTtl(key, HOUR_MS) for key in keys])
+    assert len(trio.settled_keys()) == 3
+    trio.write(ExtendTtl(b"held", HOUR_MS), PutWithTtl(b"rewritten", VALUE, HOUR_MS), ExtendTtl(b"persisted", 0))
+    trio.settled_keys()
+    assert trio.settled_keys() == [b"held"]
+
+
 def test_an_entry_keeps_rows_that_have_changed_or_are_locked() -> None:
     trio = Limited(10**9, WhenFull.EVICT_TTL)
     keys = (b"same", b"written", b"persisted", b"locked")
@@ -171,6 +182,21 @@ def test_the_pages_of_a_redis_key_go_with_its_head_and_never_alone(monkeypatch: 
     monkeypatch.setattr(limits, "BATCH_OPERATIONS_MAX", 4)
     trio.write(*old, new[-1])
     assert trio.settled_keys() == sorted(one.key for one in new)
+
+
+def test_pages_stay_if_their_head_has_become_a_large_value() -> None:
+    trio = Limited(10**9, WhenFull.EVICT, "redis-0")
+    rows = redis_list(b"key", b"11111111", 3)
+    trio.write(*rows)
+    trio.settled_keys()
+    head, evictor = rows[-1], trio.machines[trio.first].node.quotas.tables[TableId(1)].shards[SHARD].evictor
+    evictor._owners.append((head.key, rows[0].key[:14]))  # as if the next write had preceded the eviction
+    trio.is_silent, evictor.step = True, lambda now_ms: False
+    trio.write(PutPiece(head.key, 7, 0, head.value))
+    size = len(head.value)
+    assert type(results(trio.write(PutLarge(head.key, LargeValue(7, size, size, head.value))))[0]) is int
+    del evictor.step
+    assert {one.key for one in rows} <= set(trio.settled_keys())
 
 
 def test_the_known_tables_are_those_of_the_gateways() -> None:

@@ -8,7 +8,7 @@ from typing import Final
 
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
-from zkv.core.client.quotas import kept
+from zkv.core.client.quotas import never_evicted
 from zkv.core.client.steps import Steps, TimeLimited, result_of
 from zkv.core.client.transactions.waiting import wait_for_row
 from zkv.errors import ConditionFailed, InvalidRequest, Timeout, ZkvError
@@ -149,9 +149,7 @@ class LockState(Renewable):
             raise lost_lock(self.name)
         self._expires_ms = min(self._expires_ms, began_ms + ttl_ms)  # it can take effect without a reply
         try:
-            yield from result_of(
-                kept(ops.expire(self.name, ttl_ms / 1_000, table=self._table, if_version=token), "a lock")
-            )
+            yield from result_of(ops.expire(self.name, ttl_ms / 1_000, table=self._table, if_version=token))
         except ConditionFailed as error:
             self._lost_token = token
             raise lost_lock(self.name, error.version) from error
@@ -178,7 +176,7 @@ class LockState(Renewable):
         began_ms, ttl_s = self._clock(), self.ttl_ms / 1_000
         try:
             put = ops.put(self.name, owner, table=self._table, if_absent=True, ttl_s=ttl_s)
-            token = yield from result_of(kept(put, "a lock"))
+            token = yield from result_of(never_evicted(put))
             is_recent = self._clock() - began_ms <= self.ttl_ms // 2
         except ConditionFailed as taken:
             if not may_hold:

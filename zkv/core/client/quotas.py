@@ -1,15 +1,16 @@
-"""Quotas as callers see them, and the refusal of evicting tables by locks, leases and queues."""
+"""Quotas as callers see them, and how locks and leases protect their rows."""
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, cast
 
 from zkv.core.client import admin
-from zkv.core.client.request import AdminRequest, AtomicRequest, Request
+from zkv.core.client.operations import item_bytes, operation_of
+from zkv.core.client.request import WRITE, AdminRequest, KeyRequest
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.protocol.quotas import WhenFull
-from zkv.errors import Effect, InvalidRequest, NotPossible
+from zkv.core.shard.atomic_batch import ExtendTtl, PutLarge, PutWithTtl
+from zkv.errors import InvalidRequest
 
-R = TypeVar("R", bound=Request[object])
 _WHEN_FULL: Final = {one.text: one for one in WhenFull}
 
 
@@ -36,14 +37,8 @@ def table_quotas() -> Steps[dict[str, TableQuota]]:
     return {one.name: TableQuota(one.max_bytes, one.when_full.text, size) for one, size in found if one.max_bytes}
 
 
-def kept(request: R, what: str) -> R:
-    """Let the atomic batch fail if its table evicts rows. `what`: such as "a lock"."""
-    assert isinstance(request, AtomicRequest)
-    request.kept = what
-    return request
-
-
-def evicting_table(table: str, what: str, effect: Effect = "none") -> NotPossible:
-    """The error for a lock, a lease or a queue in a table that evicts."""
-    advice = f"use another table, or run `zkv table set {table} --when-full refuse`"
-    return NotPossible(f"table {table} evicts rows, so it cannot have {what}", effect=effect, advice=advice)
+def never_evicted(put: KeyRequest[int]) -> KeyRequest[int]:
+    """Protect the row of a put with a TTL from eviction. Nodes of protocol 3 accept the batch too."""
+    write = cast(PutWithTtl | PutLarge, operation_of(put))
+    mark = ExtendTtl(write.key, write.ttl_ms)
+    return type(put)(WRITE, put.table, put.level, (write, mark), put.convert, put.size + item_bytes(mark))

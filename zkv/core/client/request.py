@@ -155,10 +155,9 @@ class AtomicRequest(KeyRequest[T_co]):
 
     `commit_shard` and `participants`: see AtomicBatch. They are set for the parts of a transaction over several shards.
     `is_unchanged`: it is a wait for which the leader had no change near the deadline (see `wait_probes`).
-    `kept`: what the batch writes that must not be evicted, such as "a lock"; "": any table will do.
     """
 
-    __slots__ = ("commit_shard", "is_unchanged", "kept", "participants")
+    __slots__ = ("commit_shard", "is_unchanged", "participants")
     is_atomic: ClassVar[bool] = True
     protocol: ClassVar[int] = TRANSACTIONS_SINCE
 
@@ -177,7 +176,6 @@ class AtomicRequest(KeyRequest[T_co]):
         self.commit_shard: CommitShard | None = None
         self.participants: tuple[Participant, ...] = ()
         self.is_unchanged = False
-        self.kept = ""
 
     @property
     def role(self) -> BatchRole:

@@ -11,8 +11,7 @@ from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangeWindow, needed_keys
 from zkv.core.client.map_cache import MapCache
 from zkv.core.client.operations import is_unconditional, item_bytes, key_of, keys_of
-from zkv.core.client.quotas import evicting_table
-from zkv.core.client.request import SCAN, WATCH, WRITE, AtomicRequest, InnerToken
+from zkv.core.client.request import SCAN, WATCH, WRITE, InnerToken
 from zkv.core.client.results import Results
 from zkv.core.client.retry_policy import effect_of
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds, owner
@@ -174,9 +173,6 @@ class ShardRouting:
 
     def _place_atomic(self, part: SubRequest, shard_map: ShardMap, table: TableInfo) -> None:
         """Queue an atomic batch for the shard that has all of its keys and ranges. It is never cut (rule 29)."""
-        if table.evicts and isinstance(part.request, AtomicRequest) and part.request.kept:
-            self._results.part_done(part, evicting_table(table.name, part.request.kept, effect_of(part)))
-            return
         if part.request.is_separate and len(part.items) > 1:
             part.done = True
             for item in part.items:

@@ -92,11 +92,12 @@ class UseReport(Message, tag=143, frozen=True, gc=False):
 
 
 class TableUse(Message, frozen=True, gc=False):
-    """The bytes of a table. `evictable`: of its shards that can evict."""
+    """The bytes of a table. `evictable`: of its shards that can evict. `largest`: of these; 0: there is none."""
 
     table: TableId
     size: int
     evictable: int
+    largest: ShardId
 
 
 class UseReply(Message, tag=144, frozen=True, gc=False):

@@ -39,7 +39,7 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.expiry.deletions import ExpiryDeletions
 from zkv.core.shard.expiry.expirations import Expirations
-from zkv.core.shard.key_layout import LARGE_HEADER, VERSION_BYTES, WriteBatch, pack_row
+from zkv.core.shard.key_layout import LARGE_HEADER, NEVER_EVICTED, VERSION_BYTES, WriteBatch, pack_row
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, decode_header, encode
 from zkv.core.shard.row_writes import ReadRow, WriteOutcome
 from zkv.core.shard.shard_rows import KEEP_TTL, SAME_ROW, RowChange, ShardRows
@@ -78,6 +78,10 @@ class Overlay:
         self.changes.append(change)
         if change.version != SAME_ROW:
             self.latest[change.key] = change
+
+    def extend_ttl(self, key: bytes, ttl_ms: int) -> None:
+        """Add the change of an ExtendTtl."""
+        self.add(RowChange(key, SAME_ROW, None, ttl_ms, NEVER_EVICTED if key in self.latest else 0))
 
 
 class AtomicApplier:
@@ -176,7 +180,7 @@ class AtomicApplier:
                 result = self._put_with_ttl(operation, overlay)
             elif isinstance(operation, ExtendTtl):
                 result = self._check_version(CheckVersion(operation.key, operation.version), overlay)
-                overlay.add(RowChange(self._partition(operation.key), SAME_ROW, None, operation.ttl_ms))
+                overlay.extend_ttl(self._partition(operation.key), operation.ttl_ms)
             elif isinstance(operation, IncrementWithTtl):
                 result = self._increment_with_ttl(operation, overlay)
             elif isinstance(operation, PutLarge | AppendLarge):

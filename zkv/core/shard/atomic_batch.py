@@ -58,6 +58,8 @@ class PutWithTtl(Message, tag=7, frozen=True, gc=False):
 class ExtendTtl(Message, tag=8, frozen=True, gc=False):
     """The row expires `ttl_ms` from now; 0: it has no TTL. It keeps its value and version.
 
+    If the same batch has written the row, it is not evicted while it has this version and a TTL (rule 53).
+
     Result: the version, or Failed if there is no row of this version.
     """
 

@@ -34,6 +34,7 @@ FLAGS_AT: Final = VERSION_BYTES
 HAS_EXPIRY: Final = 1  # an expiry time of TTL_BYTES follows the flags
 LARGE_HEADER: Final = 2  # the header of a large value
 LARGE_PIECE: Final = 4  # a piece of a large value
+NEVER_EVICTED: Final = 8  # a lock, or a key of a lease; only with HAS_EXPIRY
 _EXPIRY_END: Final = ROW_HEADER_BYTES + TTL_BYTES
 _FLAG_BYTES: Final = [bytes([flags]) for flags in range(256)]
 
@@ -60,14 +61,14 @@ def expiry_of(stored: bytes) -> int:
     return int.from_bytes(stored[ROW_HEADER_BYTES:_EXPIRY_END], "big", signed=True)
 
 
-def with_expiry(stored: bytes, time_ms: int | None) -> bytes:
+def with_expiry(stored: bytes, time_ms: int | None, more_flags: int = 0) -> bytes:
     """The row with this expiry time; None: without one. The reply to GetWithTtl has the remaining time there."""
-    flags = stored[FLAGS_AT]
+    flags = stored[FLAGS_AT] | more_flags
     if time_ms is None and not flags & HAS_EXPIRY:
         return stored
     value = stored[_EXPIRY_END if flags & HAS_EXPIRY else ROW_HEADER_BYTES :]
     if time_ms is None:
-        return stored[:FLAGS_AT] + _FLAG_BYTES[flags & ~HAS_EXPIRY] + value
+        return stored[:FLAGS_AT] + _FLAG_BYTES[flags & ~(HAS_EXPIRY | NEVER_EVICTED)] + value
     return stored[:FLAGS_AT] + _FLAG_BYTES[flags | HAS_EXPIRY] + time_ms.to_bytes(TTL_BYTES, "big", signed=True) + value
 
 

@@ -33,7 +33,7 @@ class RowChange(NamedTuple):
 
     - `key`: a partition key. `value` None: the row is deleted, unless `version` is SAME_ROW.
     - `ttl_ms` begins when the row changes. 0: the row has no TTL. KEEP_TTL: its expiry time stays.
-    - `flags`: those of `key_layout`, except HAS_EXPIRY, which follows from `ttl_ms`.
+    - `flags`: those of `key_layout`, except HAS_EXPIRY, which follows from `ttl_ms`. SAME_ROW adds them.
     """
 
     key: bytes
@@ -117,10 +117,12 @@ class ShardRows:
                 self.uploads.row_changed(key, header)
             if self._history.keep_ms and not flags & LARGE_PIECE:
                 self._history.add(turn, version, key, header or value, last=last)
-        elif not self._expirations.in_rows or (row := self.get(turn, key)) is None:
+        elif not self._expirations.in_rows or (row := self.stored(turn, key)) is None or self.is_gone(key, row):
             return
+        elif expires_at is None:
+            row = with_expiry(row, None)
         if row is not None and expires_at is not None:
-            row = with_expiry(row, expires_at)
+            row = with_expiry(row, expires_at, flags)
             self._expirations.stored(key, expires_at)
         turn[self.spaces.row_key(key)] = row
 

@@ -1,14 +1,12 @@
 """Options of a table that the nonce of its creation contains.
 
 Messages of the shard map get no new field before protocol version 4, and every process keeps the nonce. A nonce is
-random in its lowest 62 bits. If bit 62 is set, the lowest 10 bits are options instead. The coordinator sets bit 63
-while the table evicts rows.
+random in its lowest 62 bits. If bit 62 is set, the lowest 10 bits are options instead.
 """
 
 from typing import Final
 
 _HAS_OPTIONS: Final = 1 << 62
-_EVICTS: Final = 1 << 63
 _REPLICAS_GROW: Final = 1 << 9
 _DELIMITER: Final = (1 << 9) - 1  # the delimiter + 1; 0: none
 _OPTIONS: Final = (1 << 10) - 1
@@ -24,16 +22,6 @@ def with_options(nonce: int, *, replicas_grow: bool, delimiter: bytes = b"") -> 
         return nonce
     options = (_REPLICAS_GROW if replicas_grow else 0) | (delimiter[0] + 1 if delimiter else 0)
     return nonce & ~_OPTIONS | _HAS_OPTIONS | options
-
-
-def with_eviction(nonce: int, *, evicts: bool) -> int:
-    """Return the nonce of the same table that evicts rows, or does not. All other options stay."""
-    return (nonce or with_options(0, replicas_grow=True)) | _EVICTS if evicts else nonce & ~_EVICTS
-
-
-def evicts(nonce: int) -> bool:
-    """Whether the table evicts rows above its quota."""
-    return bool(nonce & _EVICTS)
 
 
 def replicas_grow(nonce: int) -> bool:

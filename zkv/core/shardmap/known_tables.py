@@ -7,7 +7,6 @@ _REDIS_DATABASE: Final = re.compile(r"redis-(\d|1[0-5])")
 _NEVER_EVICTED: Final = {
     "documents": "documents and their index entries",
     "http-requests": "the outcomes of requests with an Idempotency-Key",
-    "queues": "the jobs of work queues",
     "redis-16": "Redis's scripts and functions",
     "redis-channels": "the addresses of gateways",
 }
@@ -25,7 +24,10 @@ class Layout:
         return False
 
     def dependents(self, key: bytes, value: bytes) -> bytes:
-        """The prefix of the keys of this row's dependents; b"": it has none. No later value has the same prefix."""
+        """The prefix of the keys of this row's dependents; b"": it has none. No later value has the same prefix.
+
+        `value`: of a large value, only its first bytes.
+        """
         return b""
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
@@ -63,6 +65,7 @@ def is_redis_database(table: str) -> bool:
     return _REDIS_DATABASE.fullmatch(table) is not None
 
 
-def never_evicted(table: str) -> str:
-    """What the table has that must not be evicted, or ""."""
-    return _NEVER_EVICTED.get(table, "")
+def never_evicted(table: str, delimiter: bytes = b"") -> str:
+    """What the table with this delimiter has that must not be evicted, or ""."""
+    can_have_queues = delimiter == b"/" and not is_redis_database(table)
+    return _NEVER_EVICTED.get(table, 'the delimiter "/", and so can have work queues' if can_have_queues else "")

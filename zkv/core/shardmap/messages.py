@@ -57,11 +57,6 @@ class TableInfo(Message, frozen=True, gc=False):
         """Whether the table gets more replicas as nodes join."""
         return creation_options.replicas_grow(self.nonce)
 
-    @property
-    def evicts(self) -> bool:
-        """Whether the table evicts rows above its quota."""
-        return creation_options.evicts(self.nonce)
-
 
 class NodeInfo(Message, frozen=True, gc=False):
     """A node. `incarnation` names its data directory, `weight` its share of the data, `zone` its failure domain.

@@ -7,7 +7,6 @@ from zkv.core.client.large_values.uploads import Upload, append_operation, put_o
 from zkv.core.client.operations import keys_of
 from zkv.core.client.request import (
     WRITE,
-    AtomicRequest,
     CommitRequest,
     KeyRequest,
     Protocol4Batches,
@@ -74,11 +73,7 @@ def _with_items(request: Write, items: list[tuple[str, AtomicOperation]]) -> Req
         return CommitRequest(tuple(items), request.convert, size)
     kind = Protocol4Batches if _is_batch(request) else Protocol4Request
     operations = tuple([operation for _, operation in items])
-    changed: AtomicRequest[object] = kind(
-        WRITE, request.table, request.level, operations, request.convert, size, single=request.single
-    )
-    changed.kept = request.kept if isinstance(request, AtomicRequest) else ""
-    return changed
+    return kind(WRITE, request.table, request.level, operations, request.convert, size, single=request.single)
 
 
 def _is_batch(request: KeyRequest[object]) -> bool:

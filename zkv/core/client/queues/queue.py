@@ -14,7 +14,6 @@ from zkv.core.client.queues.claims import Claims
 from zkv.core.client.queues.held_job import HeldJob
 from zkv.core.client.queues.rows import DELIMITER, LEASE, QueueRows, Record, Span
 from zkv.core.client.queues.settings import Policy, Surroundings, delay_ms
-from zkv.core.client.quotas import evicting_table
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
@@ -168,8 +167,6 @@ class WorkQueue(Generic[T]):
             table = next((one for one in shard_map.tables if one.name == name), None)
             if table is None:
                 yield from self._create_table()
-            elif table.evicts:
-                raise evicting_table(name, "a queue")
             elif table.delimiter == DELIMITER:
                 self._has_table = True
             else:

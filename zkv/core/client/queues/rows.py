@@ -24,13 +24,13 @@ import msgspec
 
 from zkv import limits
 from zkv.core.client import operations as ops
-from zkv.core.client.quotas import kept
 from zkv.core.client.request import LINEARIZABLE, WAIT, WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import MAJORITY, Failed, Put
+from zkv.core.shardmap.known_tables import is_redis_database
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import CodecError, ConditionFailed, InvalidRequest
 
@@ -70,6 +70,8 @@ class QueueRows:
         most = limits.QUEUE_NAME_CHARACTERS_MAX
         if not isinstance(name, str) or not 0 < len(name) <= most or "/" in name:
             raise InvalidRequest(f'the name of a queue is a str of 1 to {most} characters without "/", not {name!r}')
+        if isinstance(table, str) and is_redis_database(table):
+            raise InvalidRequest(f"table {table} is a Redis database, which can evict rows", advice="use another table")
         self.table = table
         self.name = name
         self._prefix = ops.key_bytes(name) + DELIMITER
@@ -143,7 +145,7 @@ class QueueRows:
     def batch(self, *operations: AtomicOperation) -> AtomicRequest[Sequence[object] | None]:
         """The request for an atomic batch. Its result is that of each operation, or None if a condition fails."""
         size = sum(map(operation_bytes, operations))
-        return kept(AtomicRequest(WRITE, self.table, MAJORITY, operations, _results, size, single=False), "a queue")
+        return AtomicRequest(WRITE, self.table, MAJORITY, operations, _results, size, single=False)
 
     def change(self, conditions: Sequence[CheckVersion | CheckRange]) -> AtomicRequest[bool]:
         """The request that waits until one of the conditions does not hold."""

@@ -10,7 +10,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
 from zkv.core.client.lock_rules import Renewable
 from zkv.core.client.operations import Bytes, Value, VersionedValue, key_bytes
-from zkv.core.client.quotas import kept
+from zkv.core.client.quotas import never_evicted
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.transaction import RowKey, commit_request
@@ -63,7 +63,7 @@ class LeaseKeys(Renewable):
             raise TooLarge(f"the lease has {KEYS_MAX} keys, which is the maximum", advice="use several leases")
         self._adding += before is None
         try:
-            version = yield from result_of(kept(request, "a lease"))
+            version = yield from result_of(never_evicted(request))
         finally:
             self._adding -= before is None
         if self.is_revoked:
@@ -114,10 +114,7 @@ class LeaseKeys(Renewable):
         """Give these rows the whole TTL. Returns the errors of rows that need another attempt."""
         expires_ms, ttl_s = self._clock() + self.ttl_ms, self.ttl_ms / 1_000
         results = yield Together(
-            [
-                kept(ops.expire(key, ttl_s, table=table, if_version=row.version), "a lease")
-                for (table, key), row in rows.items()
-            ]
+            [ops.expire(key, ttl_s, table=table, if_version=row.version) for (table, key), row in rows.items()]
         )
         now_ms, errors = self._clock(), list[ZkvError]()
         for (place, row), result in zip(rows.items(), results, strict=True):

@@ -1,4 +1,4 @@
-"""Requests that change quotas. The map shows only whether a table evicts, so that clients need not ask."""
+"""Requests that change quotas."""
 
 from collections.abc import Callable, Mapping
 
@@ -13,7 +13,6 @@ from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.quotas import Quota, SetQuota, WhenFull
 from zkv.core.protocol.versions import QUOTAS_SINCE
 from zkv.core.shard.commands import EFFECT_NONE
-from zkv.core.shardmap.creation_options import with_eviction
 from zkv.core.shardmap.known_tables import is_redis_database, never_evicted
 
 
@@ -28,18 +27,13 @@ class QuotaRequests(PendingRequests[SetQuota]):
         self.protocols: Callable[[], Mapping[str, int]] = dict
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Follow the oldest request, forget the quotas of dropped tables, and mark the tables that evict."""
+        """Follow the oldest request, and forget the quotas of dropped tables, also if a new one gets the name now."""
         quotas = {quota.name: quota for quota in self._state.quotas.tables}
         request = next((pending.request for pending in self._pending.values()), None)
         if request is not None and self._is_supported() and self._refusal(request) is None:
             quotas = self._changed(request)
-        tables = changeset.tables()
-        names = {table.name for table in tables} if quotas else set()
+        names = {one.name for one in changeset.tables() if one.table in self._state.map.tables} if quotas else set()
         changeset.put_quotas([one for name, one in quotas.items() if name in names or is_redis_database(name)])
-        for table in tables:
-            evicts = table.name in quotas and quotas[table.name].evicts
-            if evicts != table.evicts:
-                changeset.put_table(structs.replace(table, nonce=with_eviction(table.nonce, evicts=evicts)))
 
     def _changed(self, request: SetQuota) -> dict[str, Quota]:
         """All quotas after the request."""
@@ -62,9 +56,11 @@ class QuotaRequests(PendingRequests[SetQuota]):
 
     def _refusal(self, request: SetQuota) -> AdminError | None:
         for name in request.names:
-            if self._state.map.table(name) is None and not is_redis_database(name):
+            table = self._state.map.table(name)
+            if table is None and not is_redis_database(name):
                 return AdminError(request.id, "NoSuchTable", f"there is no table {name!r}", EFFECT_NONE)
-            if request.when_full not in (None, WhenFull.REFUSE) and (rows := never_evicted(name)):
+            rows = never_evicted(name, table.delimiter if table is not None else b"")
+            if rows and request.when_full not in (None, WhenFull.REFUSE):
                 what = f"table {name} has {rows}, which must not be evicted: use `refuse`"
                 return AdminError(request.id, "InvalidRequest", what, EFFECT_NONE)
         if len(self._changed(request)) > limits.QUOTAS_MAX:

@@ -16,6 +16,7 @@ from zkv.core.shardmap.messages import MapDelta
 from zkv.ids import ShardId, TableId
 
 RESEND_MS: Final = 500
+_NO_SHARD: Final = ShardId(0)
 
 
 class _Counted(NamedTuple):
@@ -32,15 +33,17 @@ class TableSizes:
         self._shards: dict[ShardId, _Counted] = {}
         self._sizes = Counter[TableId]()
         self._evictable = Counter[TableId]()
+        self._largest: dict[TableId, ShardId] = {}
         self._recounts: dict[TableId, tuple[int, set[ShardId]]] = {}  # the sum before, and the shards not counted since
         self._confirmed: dict[bytes, int] = {}  # the version of the quotas at each connection
+        self._evicting = (0, set[str]())  # a version of the quotas, and the names of its tables that evict
         self._limited: set[str] = set()
         self._sent_version = 0
         self._send_at_ms = 0
 
     def clear(self) -> None:
         """Forget all reports."""
-        for known in (self._shards, self._sizes, self._evictable, self._recounts, self._confirmed):
+        for known in (self._shards, self._sizes, self._evictable, self._largest, self._recounts, self._confirmed):
             known.clear()
 
     def record(self, source: bytes, report: UseReport) -> UseReply:
@@ -54,6 +57,11 @@ class TableSizes:
             if info is not None:
                 tables[info.table] = None
                 self._count(use.shard, _Counted(info.table, use) if use.range_version == info.range_version else None)
+        for table, use in [self._shards[one.shard] for one in report.shards if one.shard in self._shards]:
+            if self._evictable_in(use.shard) > self._evictable_in(self._largest.get(table, _NO_SHARD)):
+                self._largest[table] = use.shard
+        if self._evicting[0] != quotas.version:
+            self._evicting = (quotas.version, {quota.name for quota in quotas.tables if quota.evicts})
         return UseReply(report.number, None, tuple(map(self._use, tables)))
 
     def map_changed(self, delta: MapDelta) -> None:
@@ -74,6 +82,7 @@ class TableSizes:
             missing.difference_update(delta.dropped_shards)
         for table in delta.dropped_tables:
             del self._sizes[table], self._evictable[table]
+            self._largest.pop(table, None)
         self._recounts = {table: one for table, one in self._recounts.items() if one[1]}
 
     def due(self) -> list[tuple[bytes, Message]]:
@@ -120,8 +129,12 @@ class TableSizes:
 
     def _use(self, table: TableId) -> TableUse:
         """Only counted bytes are evicted: the sum before a split would not fall."""
-        evicts = self._state.map.tables[table].evicts
-        return TableUse(table, self._sizes[table] if evicts else self._size(table), self._evictable[table])
+        size = self._sizes[table] if self._state.map.tables[table].name in self._evicting[1] else self._size(table)
+        return TableUse(table, size, self._evictable[table], self._largest.get(table, _NO_SHARD))
+
+    def _evictable_in(self, shard: ShardId) -> int:
+        counted = self._shards.get(shard)
+        return counted.use.size if counted is not None and counted.use.can_evict else 0
 
     def _count(self, shard: ShardId, new: _Counted | None) -> None:
         for sign, counted in ((-1, self._shards.pop(shard, None)), (1, new)):

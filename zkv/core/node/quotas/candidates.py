@@ -13,6 +13,7 @@ from zkv.core.shard.key_layout import (
     FLAGS_AT,
     HAS_EXPIRY,
     LARGE_PIECE,
+    NEVER_EVICTED,
     SPACE_BYTES,
     VERSION_BYTES,
     KvReader,
@@ -97,7 +98,7 @@ class Candidates:
             key, flags, size = engine_key[SPACE_BYTES:], stored[FLAGS_AT], row_bytes(engine_key, stored)
             self._bytes += size
             self._read_bytes += len(stored)
-            if flags & LARGE_PIECE or is_dependent(key):
+            if flags & (LARGE_PIECE | NEVER_EVICTED) or is_dependent(key):
                 continue
             version = int.from_bytes(stored[:VERSION_BYTES], "big")
             if flags & HAS_EXPIRY:

@@ -12,6 +12,7 @@ from zkv.core.node.quotas.candidates import Candidates
 from zkv.core.node.quotas.shard_size import ShardSize, row_bytes, value_of
 from zkv.core.shard.eviction import EvictRows
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES
+from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.space_map import read_slice, scan
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -34,6 +35,7 @@ class Evictor:
     ) -> None:
         self.debt = self.evicted = 0
         self.can_evict = True
+        self._rounds_up = False
         self._machine = machine
         self._size = size
         self._layout = layout
@@ -48,9 +50,9 @@ class Evictor:
         """The bytes that proposed entries are going to delete."""
         return sum([size for index, size in self._entries if index > self._machine.applied.index])
 
-    def owe(self, debt: int) -> None:
-        """Replace the debt."""
-        self.debt = debt
+    def owe(self, debt: int, *, rounds_up: bool = False) -> None:
+        """Replace the debt. `rounds_up`: also evict the value that exceeds it."""
+        self.debt, self._rounds_up = debt, rounds_up
         if debt <= 0 and self.can_evict:
             self._candidates.end_sample()
 
@@ -92,8 +94,15 @@ class Evictor:
             stored = self._machine.rows.stored({}, one.key)
             if stored is None or int.from_bytes(stored[:VERSION_BYTES], "big") != one.version or is_locked(one.key):
                 continue
+            prefix = self._prefix(one.key, stored)
+            value_bytes = one.size + self._dependent_bytes(prefix)
+            if size + value_bytes > self.debt and not self._rounds_up:
+                found.append(one)
+                self.debt = size
+                break
             rows.append((one.key, one.version))
-            size += one.size + self._add_dependents(one.key, stored)
+            self._owners += [(one.key, prefix)] if value_bytes > one.size else []
+            size += value_bytes
             key_bytes += len(one.key)
         is_proposed = self._add_entry(rows, size, needs_ttl=self._candidates.needs_ttl)
         if is_proposed:
@@ -101,13 +110,11 @@ class Evictor:
             self.evicted += size
         return is_proposed
 
-    def _add_dependents(self, key: bytes, stored: bytes) -> int:
-        """Remember the dependents of a row. Returns their bytes, or the whole debt if they are too many to count."""
-        prefix = self._prefix(key, stored)
+    def _dependent_bytes(self, prefix: bytes) -> int:
+        """At least the whole debt if the dependents are too many to count."""
         if not prefix:
             return 0
         rows, has_more = self._dependents(prefix)
-        self._owners += [(key, prefix)] if rows else []
         size = sum([row_bytes(*row) for row in rows])
         return max(size, self.debt) if has_more else size
 
@@ -126,7 +133,8 @@ class Evictor:
         return self._add_entry(versions, sum([row_bytes(*row) for row in rows]), needs_ttl=False)
 
     def _prefix(self, key: bytes, stored: bytes) -> bytes:
-        return b"" if has_header(stored) else self._layout.dependents(key, value_of(stored))
+        value = value_of(stored)
+        return self._layout.dependents(key, decode_header(value).first if has_header(stored) else value)
 
     def _dependents(
         self, prefix: bytes, most: int = limits.BATCH_OPERATIONS_MAX

@@ -69,12 +69,15 @@ class LimitedTable:
         ]
 
     def on_reply(self, use: TableUse) -> None:
-        """The sums after the last report. Each shard owes a part of the excess, by its size."""
+        """The sums after the last report. Each shard owes a part of the excess, by its size.
+
+        Only the largest one rounds its part up to whole values. Otherwise each would evict a value for one byte.
+        """
         self._use, owes = use, False
-        for led, size, evicted in self._reported.values():
+        for shard, (led, size, evicted) in self._reported.items():
             if led.evictor is not None and led.evictor.can_evict:
                 share = -(-self.excess * size // use.evictable) if use.evictable else 0
-                led.evictor.owe(min(share, size) - (led.evictor.evicted - evicted))
+                led.evictor.owe(min(share, size) - (led.evictor.evicted - evicted), rounds_up=shard == use.largest)
                 owes = owes or share > 0
         if not owes or use.size <= self.quota.max_bytes * _SLOWED_ABOVE:
             self._written = None

@@ -1,9 +1,11 @@
 """`zkv explain` for range tables that the balancer moves, on a fake cluster."""
 
 import msgspec
+import pytest
 
 from tests.core.coordinator.fake_cluster import status_of
 from tests.core.coordinator.test_range_balance_scheduler import RangeCluster, with_new_node
+from zkv import limits
 from zkv.core.coordinator.schedulers.range_balance import EVERY_MS, FIRST_MS
 from zkv.core.protocol import messages as m
 from zkv.core.shardmap.shard_map import ShardMap
@@ -25,7 +27,7 @@ def test_explain_shows_node_load_and_shard_cooldown() -> None:
     text = "\n".join(explanations(fake).node("n4"))
     assert "bytes in range tables: 0." in text
     assert "of its fair share, to be balanced" in text
-    assert "requests/s as leader of range tables" in text
+    assert "requests/s as leader: " in text
     moved = fake.plans[0].shard
     text = "\n".join(explanations(fake).shard(moved))
     assert "100 requests/s, long-term average 100; it splits after some time above 1000" in text
@@ -41,3 +43,11 @@ def test_explain_reports_disabled_balancer() -> None:
     fake.run(1_000)
     shard = fake.shards_of("ordered")[0].shard
     assert "; the balancer is off" in "\n".join(explanations(fake).shard(shard))
+
+
+def test_explain_states_the_present_split_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    fake = with_new_node()
+    shard = fake.shards_of("default")[0].shard
+    assert f"it splits above {limits.SPLIT_BYTES} bytes" in "\n".join(explanations(fake).shard(shard))
+    monkeypatch.setattr(limits, "SPLIT_DOUBLING_SHARDS_MAX", len(fake.map.shards))
+    assert f"it splits above {2 * limits.SPLIT_BYTES} bytes" in "\n".join(explanations(fake).shard(shard))

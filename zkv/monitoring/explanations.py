@@ -1,6 +1,8 @@
 """Sentences that explain where keys, shards and replicas are, and which changes are running."""
 
+from zkv.core.coordinator.schedulers.hash_borders import serving_nodes
 from zkv.core.coordinator.schedulers.merges import bytes_together_max
+from zkv.core.placement.shard_counts import spread_size
 from zkv.core.placement.table_placement import ring_of, shard_token
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.key_groups import key_text
@@ -124,7 +126,11 @@ class Explanations:
         if threshold is None:
             return []
         text = "size not counted yet" if size is None else f"size {size} bytes"
-        text += f"; it splits above {threshold} bytes" if threshold else "; automatic splits by size are off"
+        above = self._view.coordinator.split_above or threshold
+        if table.partitioner == Partitioner.RANGE and self._map.tuning.balance:
+            shards, nodes = self._map.shard_count(table.table), serving_nodes(self._map.nodes.values())
+            above, threshold = spread_size(above, shards, nodes), spread_size(threshold, shards - 1, nodes)
+        text += f"; it splits above {above} bytes" if above else "; automatic splits by size are off"
         merged_max = bytes_together_max(self._view.threshold("merge_bytes") or 0, threshold)
         cold_s = (self._view.threshold("cold_ms") or 0) / 1_000
         merge = f"it merges with a neighbour if both are cold for {cold_s:g} s and have at most {merged_max} bytes"

@@ -71,6 +71,7 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     tuning: dict[str, object] = {}
     node_loads: dict[str, NodeLoad] = msgspec.field(default_factory=dict, name="evenness")
     shard_loads: dict[str, ShardLoad] = msgspec.field(default_factory=dict, name="asked")
+    split_above: int = 0  # the split size, after its doublings in a large cluster
     hot_above: float = 0.0
     hot_keys: tuple[int, ...] = ()
     one_group: tuple[int, ...] = ()

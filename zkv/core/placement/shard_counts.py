@@ -1,8 +1,10 @@
-"""How many shards a hash table needs for the number of nodes.
+"""How many shards a table needs for the number of nodes.
 
 With SHARDS_PER_NODE shards for each node, every node can lead. With three replicas, a shard is then at most a sixth of
 a node's fair share, so whole shards come close to it. A table that was created with fewer than DEFAULT_SHARDS shards is
 meant to be small: only size and load split it.
+
+A range table can split only where it has rows, so it gets these shards as its data grows: see `spread_size`.
 """
 
 from math import ceil
@@ -13,6 +15,7 @@ from zkv.core.shardmap.partitioner import HASH_SLOTS
 DEFAULT_SHARDS: Final = 6  # even over 1, 2, 3 and 6 nodes; each further one costs CPU (docs/operate/performance.md)
 SHARDS_PER_NODE: Final = 2
 NODE_SHARDS_MAX: Final = 384  # each table costs so many shards in a large cluster; size and load split it further
+SPREAD_PARTS: Final = 8  # a range table with too few shards splits at this fraction of the split size
 
 
 def default_shards(nodes: int) -> int:
@@ -26,6 +29,15 @@ def default_shards(nodes: int) -> int:
 def slots_max(created: int, nodes: int) -> int:
     """Return the most slots that a shard may have in a table that was created with so many shards."""
     return ceil(HASH_SLOTS / _shards_min(nodes)) if created >= DEFAULT_SHARDS else HASH_SLOTS
+
+
+def spread_size(split_bytes: int, shards: int, nodes: int) -> int:
+    """Return the size above which a range table with so many shards splits one. 0: splits by size are off.
+
+    Up to three nodes, each has a replica of every shard, so smaller shards would spread no data.
+    """
+    wanted = _shards_min(nodes)
+    return split_bytes // SPREAD_PARTS if wanted > max(shards, DEFAULT_SHARDS) else split_bytes
 
 
 def _shards_min(nodes: int) -> int:

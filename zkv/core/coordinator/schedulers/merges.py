@@ -14,6 +14,7 @@ from zkv.core.coordinator.operators.merge import plan_merge
 from zkv.core.coordinator.schedulers.hash_borders import HashBorders, serving_nodes
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.placement.shard_counts import spread_size
 from zkv.core.placement.slices import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -80,22 +81,30 @@ class MergeScheduler:
 
 def _cold_pairs(state: CoordinatorState, sizes: Mapping[ShardId, ShardStats]) -> Steps[list[_Pair]]:
     """Return the small and idle neighbours, except those at a border that their table keeps."""
-    bytes_max = bytes_together_max(state.thresholds.merge_bytes, state.thresholds.split_bytes)
     requests_max = requests_together_max(state.thresholds.split_requests)
     nodes = serving_nodes(state.map.nodes.values())
 
-    def search(shards: Sequence[ShardDescriptor], keeps: _KeepsBorder, places: Sequence[int]) -> Iterator[_Pair]:
+    def search(
+        shards: Sequence[ShardDescriptor], keeps: _KeepsBorder, bytes_max: int, places: Sequence[int]
+    ) -> Iterator[_Pair]:
         for left, right in ((shards[place - 1], shards[place]) for place in places):
             if _is_cold(sizes, left, right, bytes_max, requests_max) and not keeps(left, right):
                 yield left.shard, right.shard, left.range_version, right.range_version
 
     found: list[_Pair] = []
-    for table in list(state.map.tables.values()) if bytes_max else ():
-        shards = state.map.shards_of(table.table)
-        found += yield from in_slices(
-            range(1, len(shards)), partial(search, shards, _kept_borders(state, table, nodes))
-        )
+    for table in list(state.map.tables.values()):
+        if bytes_max := _bytes_max(state, table, nodes):
+            shards, keeps = state.map.shards_of(table.table), _kept_borders(state, table, nodes)
+            found += yield from in_slices(range(1, len(shards)), partial(search, shards, keeps, bytes_max))
     return found
+
+
+def _bytes_max(state: CoordinatorState, table: TableInfo, nodes: int) -> int:
+    """Return the largest size of a merged shard of the table: far below the size at which it would split again."""
+    split_bytes = state.thresholds.split_bytes
+    if table.partitioner == Partitioner.RANGE and state.map.tuning.balance:
+        split_bytes = spread_size(split_bytes, state.map.shard_count(table.table) - 1, nodes)
+    return bytes_together_max(state.thresholds.merge_bytes, split_bytes)
 
 
 def _kept_borders(state: CoordinatorState, table: TableInfo, nodes: int) -> _KeepsBorder:

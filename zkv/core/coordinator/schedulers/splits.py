@@ -1,7 +1,8 @@
 """Splits shards that are too large or get too many requests.
 
 The split size doubles as the cluster gets more shards (`split_size`), so that the map stays small. A shard above the
-undoubled size is still split if it is written so fast that a copy of it could not catch up.
+undoubled size is still split if it is written so fast that a copy of it could not catch up. A range table with
+few shards for the nodes splits at a smaller size (`spread_size`), unless balancing is off.
 
 A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE of the average rate of a node. It must be
 hot in every report of its leader for `hot_ms`, so a short burst causes no split. An evenly loaded table is split until
@@ -22,12 +23,13 @@ from typing import Final
 from zkv import limits
 from zkv.core.coordinator.operators.split import plan_split
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.indexed_map import MapCursor
+from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.placement.shard_counts import spread_size
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.messages import NodeState
+from zkv.core.shardmap.messages import NodeState, Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import nearest_split_key
 from zkv.ids import ShardId, TableId
@@ -50,6 +52,7 @@ class SplitScheduler:
         self._large: set[ShardId] = set()  # the shards of `latest` above `_split_size`
         self._split_size = 0
         self._too_fast: set[ShardId] = set()
+        self._spreading: set[ShardId] = set()  # above the `spread_size` of their table at their last report
         self._cursor = MapCursor()
 
     def clear(self) -> None:
@@ -59,6 +62,7 @@ class SplitScheduler:
         self._asked.clear()
         self._large.clear()
         self._too_fast.clear()
+        self._spreading.clear()
         self._asked_sum = 0
 
     def record_stats(
@@ -80,6 +84,9 @@ class SplitScheduler:
         ]
         self._too_fast.difference_update(received)
         self._too_fast.update(fast)
+        spreading = [shard for shard, size in received.items() if self._spreads(size, state.map)]
+        self._spreading.difference_update(received)
+        self._spreading.update(spreading)
         for shard, size in received.items():
             if size.requests >= 0:
                 self._asked_sum += size.requests - self._asked.get(shard, 0)
@@ -91,7 +98,7 @@ class SplitScheduler:
                 first_ms = first_ms if version == size.range_version else now_ms
                 self._hot[shard] = (size.range_version, first_ms, now_ms)
                 is_hot = is_hot or self._is_hot(size, state.thresholds.hot_ms)
-        return bool(large or fast) or is_hot
+        return bool(large or fast or spreading) or is_hot
 
     def schedule(self, changeset: Changeset, is_excluded: Callable[[ShardId], bool]) -> None:
         """Plan splits by size, largest first, then by load, up to CONCURRENT_SPLITS_MAX."""
@@ -121,6 +128,9 @@ class SplitScheduler:
             yield size, size.size_split_key, f"its size is {size.bytes} bytes, above {self._split_size}"
         for shard in sorted(self._too_fast) if bounds.split_bytes else ():
             yield self.latest[shard], self.latest[shard].size_split_key, "it is written faster than it can be copied"
+        for size in sorted(map(self.latest.__getitem__, self._spreading), key=lambda size: (-size.bytes, size.shard)):
+            if self._spreads(size, committed, changeset):
+                yield size, size.size_split_key, "its table needs more shards, so that each node gets a part"
         if not bounds.split_requests or not changeset.tuning.balance:
             return
         hot = [self.latest[shard] for shard in self._hot if self._is_hot(self.latest[shard], bounds.hot_ms)]
@@ -162,6 +172,7 @@ class SplitScheduler:
                 self._hot.pop(shard, None)
                 self._large.discard(shard)
                 self._too_fast.discard(shard)
+                self._spreading.discard(shard)
                 self._asked_sum -= self._asked.pop(shard, 0)
         self._set_split_size(split_size(state.thresholds.split_bytes, state.map))
 
@@ -172,6 +183,15 @@ class SplitScheduler:
 
     def _is_large(self, size: ShardStats) -> bool:
         return 0 < self._split_size < size.bytes
+
+    def _spreads(self, size: ShardStats, shard_map: IndexedMap, planned: Changeset | None = None) -> bool:
+        """Whether the shard must split because its range table has too few shards, also with the `planned` splits."""
+        info = shard_map.shards.get(size.shard) if size.size_split_key and shard_map.tuning.balance else None
+        if info is None or info.partitioner != Partitioner.RANGE:
+            return False
+        shards = _planned_shard_count(planned, info.table) if planned else shard_map.shard_count(info.table)
+        above = spread_size(self._split_size, shards, shard_map.accepting_nodes)
+        return 0 < above < min(size.bytes, self._split_size)
 
     def _is_outdated(self, size: ShardStats) -> bool:
         """Whether a former leader sent the statistics before it applied a change of the range."""

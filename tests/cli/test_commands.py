@@ -90,7 +90,7 @@ def test_oversized_file_is_rejected_without_reading_all(zkv_command: Zkv, tmp_pa
     with (tmp_path / "disk.img").open("wb") as image:
         image.truncate(1 << 40)
     code, _, err = zkv_command("put", "image", "--file", str(tmp_path / "disk.img"))
-    assert (code, err.count("\n"), "more than 1048576 bytes" in err) == (1, 1, True)
+    assert (code, err.count("\n"), "the maximum is 536870912" in err) == (1, 1, True)
 
 
 def test_incr_adds_to_integer_and_rejects_text(zkv_command: Zkv) -> None:

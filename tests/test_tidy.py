@@ -205,6 +205,11 @@ def test_tests_do_not_sleep() -> None:
     assert [short(path) for path in TESTS if path != Path(__file__) and long_sleep.search(path.read_text())] == []
 
 
+def test_no_caller_changes_the_effect_of_an_error_that_others_can_share() -> None:
+    changed = re.compile(r'(error|errors\[\d\]|result)\.effect = "(none|done)"')
+    assert [short(path) for path in CODE if changed.search(path.read_text())] == [], "use `with_effect`"
+
+
 def test_every_module_is_imported() -> None:
     imported = {f"zkv.cli.{command.module}" for command in COMMANDS.values()}  # imported on demand
     imported |= {*map(module_of, PROTOCOLS)}  # as well

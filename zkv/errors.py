@@ -4,7 +4,7 @@ A `ZkvError` reports a fault of the caller, a peer or the environment. A failed 
 process.
 """
 
-from typing import Literal
+from typing import Literal, Self
 
 Effect = Literal["none", "done", "unknown"]
 
@@ -31,6 +31,12 @@ class ZkvError(Exception):
             self.advice = advice
         self.results: dict[bytes, object] = {}
         super().__init__(what)
+
+    def with_effect(self, effect: Effect) -> Self:
+        """A copy for an operation of which the failed request was one step. Other calls can have this same error."""
+        error = type(self).__new__(type(self), *self.args)
+        error.__dict__.update(self.__dict__, effect=effect)
+        return error
 
     def __str__(self) -> str:
         return f"{self.what}; {_EFFECT_WORDS[self.effect]}; {self.advice}"

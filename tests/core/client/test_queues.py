@@ -293,3 +293,12 @@ def test_put_that_fails_before_the_job_is_sent_has_no_effect(site: Site) -> None
 def test_table_without_the_delimiter_is_refused(site: Site, table: str) -> None:
     with pytest.raises(InvalidRequest, match="range table with the delimiter"):
         site.do(site.queue(table=table).claim(0))
+
+
+def test_failed_put_does_not_change_an_error_that_other_calls_have_too(site: Site) -> None:
+    shared = Timeout("no reply", effect="unknown", advice="wait")
+    put = site.queue().put(1, 5, None)
+    next(put)
+    with pytest.raises(Timeout, match="no reply; nothing was written; wait"):
+        put.throw(shared)
+    assert shared.effect == "unknown"

@@ -211,8 +211,7 @@ class Attempts(Generic[T]):
         try:
             await self._rows.delete(view.expired)
         except ZkvError as error:
-            error.effect = "none"  # of the commands
-            raise
+            raise error.with_effect("none") from None  # of the commands
 
     async def _holds(self, view: View) -> bool:
         try:

@@ -165,8 +165,7 @@ class ClusterRows:
             await self._create(absent)
             return False
         except ZkvError as error:
-            error.effect = "none"
-            raise
+            raise error.with_effect("none") from None
         return all(version_of(row) == versions[one] for one, row in (await self.load(present)).rows.items())
 
     async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:

@@ -138,8 +138,7 @@ class Peers:
             for part in parts:
                 await self._client.put(_MESSAGES, part, table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
         except ZkvError as error:
-            error.effect = "none"  # no gateway delivers a part
-            raise
+            raise error.with_effect("none") from None  # no gateway delivers a part
         return await self._client.put(_MESSAGES, last, table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
 
     def _is_known(self) -> bool:

@@ -24,8 +24,7 @@ async def create_table(client: AsyncClient, table: str) -> None:
     try:
         await client.create_table(table, "range", delimiter=b"/", if_not_exists=True, timeout_s=limits.REQUEST_S)
     except ZkvError as error:
-        error.effect = "none"  # of the command that needs the table
-        raise
+        raise error.with_effect("none") from None  # of the command that needs the table
 
 
 async def scan_pages(

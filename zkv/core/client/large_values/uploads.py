@@ -107,7 +107,7 @@ class Upload:
         self._sent, self._full = self._sent + len(pieces), []
         for result in (yield Together([self._request(one, len(one.value), self._copies) for one in pieces])):
             if isinstance(result, ZkvError):
-                result.effect = "none"  # no row names the pieces
+                raise result.with_effect("none")  # no row names the pieces
             if isinstance(result, BaseException):
                 raise result
 

@@ -199,8 +199,7 @@ class Claims:
 
 
 def _perhaps_claimed(error: ZkvError, *, is_claimed: bool) -> ZkvError:
-    if is_claimed:
-        error.effect = "done"
+    error = error.with_effect("done" if is_claimed else error.effect)
     if error.effect != "none":
         error.advice = "claim again; a job that this call has claimed is free when its lease expires"
     return error

@@ -76,8 +76,7 @@ class WorkQueue(Generic[T]):
                 return record.id
             entry = yield from rows.enqueue(record, wait_ms)
         except ZkvError as error:
-            error.effect = "none"  # no job was put
-            raise
+            raise error.with_effect("none") from None  # no job was put
         yield rows.batch(body, entry)
         return record.id
 

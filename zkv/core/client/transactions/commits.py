@@ -168,8 +168,7 @@ class Commits:
 
     def _after_probe(self, commit: Commit, part: Part, now_ms: int) -> None:
         if part.error is not None:
-            part.error.effect = "none"
-            self._complete(commit, part.error)
+            self._complete(commit, part.error.with_effect("none"))
         else:
             self._begin(commit, now_ms)
 
@@ -196,8 +195,7 @@ class Commits:
         elif all(part.must_restart for part in commit.parts if part.error is not None):
             self._begin(commit, now_ms)
         else:
-            errors[0].effect = "none"
-            self._complete(commit, errors[0])
+            self._complete(commit, errors[0].with_effect("none"))
 
     def _release(self, part: Part, now_ms: int) -> None:
         """End the locks of one shard. If this is lost, the shard asks the commit shard after a second."""

@@ -219,8 +219,7 @@ class LargeCommits:
             self._results.complete(request.token, request.convert(attempt.results, attempt.commit.reply))
         elif not attempt.must_restart:
             assert attempt.error is not None
-            attempt.error.effect = "none"
-            self._results.complete(request.token, attempt.error)
+            self._results.complete(request.token, attempt.error.with_effect("none"))
         self._after_releases(attempt, now_ms)
 
     def _after_releases(self, attempt: _Attempt, now_ms: int) -> None:

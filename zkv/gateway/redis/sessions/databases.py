@@ -55,8 +55,7 @@ class Databases:
                 versions |= await self._versions(database, addresses[start : start + _MARKERS_MAX])
                 self._rights.require_read(database)
         except ZkvError as error:
-            error.effect = "none"  # a marker changes no key
-            raise error_reply(error) from error
+            raise error_reply(error.with_effect("none")) from error  # a marker changes no key
         return versions
 
     async def _versions(self, database: int, addresses: Sequence[RowAddress]) -> dict[RowAddress, int]:

@@ -16,7 +16,7 @@ from zkv.cli.render import data_input, data_output, note, print_bytes, print_jso
 from zkv.core.client import operations
 from zkv.core.client.scan import VersionedRow
 from zkv.core.shard.key_layout import VERSION_BYTES
-from zkv.errors import InvalidRequest
+from zkv.errors import ConditionFailed, InvalidRequest
 from zkv.files.formats import Format, json_field, write_row, write_tsv
 
 KeyArgument = Annotated[str, typer.Argument(metavar="KEY", help="Key.")]
@@ -301,7 +301,7 @@ def _get_file(client: zkv.Client, key: bytes, file: Path, table: str, r: str) ->
     """Copy the value piece by piece."""
     try:
         source = client.open(key, "rb", table=table, r=r)
-    except KeyError:
+    except ConditionFailed:  # there is no row
         raise _no_such_key([key]) from None
     with source, nullcontext(data_output()) if str(file) == "-" else file.open("wb") as target:
         copyfileobj(source, target, limits.PIECE_BYTES)

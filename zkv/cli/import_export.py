@@ -19,7 +19,7 @@ from zkv.cli.render import data_input, data_output, note, print_json
 from zkv.client.callback_client import CallbackClient
 from zkv.core.client.scan import Scan
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
-from zkv.errors import InvalidRequest
+from zkv.errors import ConditionFailed, InvalidRequest
 from zkv.files.documents import read_documents
 from zkv.files.formats import Format, Reading, format_of, read_lines, write_long_row, write_row, write_tsv
 from zkv.files.loader import Loader
@@ -187,7 +187,7 @@ def _lines(client: zkv.Client, table: str, form: Format, rows: Iterable[tuple[by
             continue
         try:  # the page can be old by now
             source = client.open(key, "rb", table=table)
-        except KeyError:
+        except ConditionFailed:  # there is no row
             continue
         with source:
             yield from write_long_row(form, key, iter(partial(source.read, limits.PIECE_BYTES), b""))

@@ -39,6 +39,9 @@ class MemoryLargeRows(LargeRows):
         self.uploads[address, self.uploaded_bytes] = row
         return LargeValue(self.uploaded_bytes, len(row), limits.PIECE_BYTES, row[:FIRST_BYTES])
 
+    async def discard(self, address, row):
+        del self.uploads[address, row.upload]
+
 
 class MemoryRows:
     """Implements `zkv.gateway.redis.data.store.Rows`. `now_ms`, the clock of the shards, moves on by hand.

@@ -54,6 +54,14 @@ def test_two_gateways_take_each_job_of_a_long_queue(redis, remote):
     assert taken == jobs
 
 
+@pytest.mark.timeout(30)
+def test_a_cached_page_with_fewer_items_than_its_directory_says_is_loaded_again(redis, remote):
+    redis("RPUSH", "jobs", *["x" * 1_000] * 5)
+    remote("RPUSH", "jobs", "y")
+    redis("LPUSH", "jobs", "z")  # loads the new head row, but not the last page
+    assert redis("EVAL", "return #redis.call('LRANGE', KEYS[1], 0, -1)", 1, "jobs") == 7
+
+
 def test_an_error_does_not_rest_on_a_cached_row(redis, remote, monkeypatch):
     monkeypatch.setattr(limits, "CACHED_ROW_BYTES_MAX", 2_000_000)
     redis("SETRANGE", "text", 999_999, "x")

@@ -15,6 +15,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 from zkv.core.client.large_values.uploads import put_operation
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put
+from zkv.core.shard.large_values.messages import StoredValue
 from zkv.documents.meter import NotBrief
 from zkv.errors import NotPossible, TooLarge, ValueReplaced, ZkvError
 from zkv.gateway import client_log
@@ -221,13 +222,16 @@ class Attempts(Generic[T]):
             return False
 
     async def _commit(self, view: View, writes: Sequence[Placed]) -> bool:
-        if view.large_writes:
-            try:
-                writes = [*writes, *[await self._uploaded(one) for one in view.large_writes]]
-            except ValueReplaced:
-                return False
-        versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts)
+        copies: list[tuple[RowAddress, StoredValue]] = []
+        try:
+            if view.large_writes:
+                writes = [*writes, *[await self._uploaded(one, copies) for one in view.large_writes]]
+            versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts)
+        except ValueReplaced:
+            versions = None
         if versions is None:
+            for address, row in copies:  # the next attempt uploads its own
+                await self._rows.large.discard(address, row)
             return False
         if view.left_pages:
             self._rows.sweep_at(view.left_pages)
@@ -248,8 +252,10 @@ class Attempts(Generic[T]):
             self._recent.written({one.address: StoredRow(b"", 0) for one in view.large_writes})
         return True
 
-    async def _uploaded(self, write: LargeWrite) -> Placed:
+    async def _uploaded(self, write: LargeWrite, copies: list[tuple[RowAddress, StoredValue]]) -> Placed:
         row = await self._rows.large.row(write.address, write.header, write.string)
+        if write.string.own_row(write.address) is None:
+            copies.append((write.address, row))
         return write.address.database, put_operation(write.address.key, row, ttl_ms=write.ttl_ms)
 
     def _count_conflict(self) -> None:

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.core.client.large_values.reads import read_range
-from zkv.core.client.large_values.uploads import Upload
-from zkv.core.shard.large_values.messages import StoredValue
+from zkv.core.client.large_values.uploads import Upload, end_upload
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.gateway.connections.incoming import upload_parts
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.large_strings import LargeString, Span
@@ -40,6 +40,12 @@ class LargeRows:
             await create_table(self._client, table)
         upload = Upload(address.key, table=table, piece_bytes=limits.PIECE_BYTES)
         return await upload_parts(self._client.ask, upload, _after(header, parts), limits.REQUEST_S)
+
+    async def discard(self, address: RowAddress, row: StoredValue) -> None:
+        """Let the cluster delete an upload that no commit has named."""
+        if isinstance(row, LargeValue):
+            steps = end_upload(address.key, row.upload, table_name(address.database))
+            await run_async(self._client.ask, steps, limits.REQUEST_S)
 
     async def row(self, address: RowAddress, header: bytes, string: LargeString) -> StoredValue:
         """The row of a key with this string. The content is copied, unless the key has its pieces already."""

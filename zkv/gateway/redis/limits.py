@@ -104,9 +104,12 @@ COMPUTED_STRING_BYTES_MAX = 8 * 1024 * 1024
 # The strings above 1 MiB that one command or transaction appends to, changes, renames or copies. Above it, it is
 # refused and writes nothing.
 COPIED_STRINGS_BYTES_MAX = 1024 * 1024 * 1024
-PIECE_BYTES = _core.PIECE_BYTES  # a string with a longer row is stored in pieces of this size
+PIECE_BYTES = _core.PIECE_BYTES  # a string or page with a longer row is stored in pieces of this size
 LOADED_STRINGS_BYTES = 16 * 1024 * 1024  # of large strings in a reply; commands that only read stream the further ones
-# An element, a stored script, or the consumer groups of a stream. A command that would make a larger one is refused.
+# An element of a list, a field of a hash with its value, or an entry of a stream. A larger one is refused.
+ELEMENT_BYTES_MAX = 8_000_000
+# A member of a set or sorted set, the name of a field of a hash, a stored script, or the consumer groups of a stream. A
+# command that would make a larger one is refused.
 VALUE_BYTES_MAX = 1_000_000
 # The name of a consumer group. A longer one is refused.
 GROUP_NAME_BYTES_MAX = 4_096

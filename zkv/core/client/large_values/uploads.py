@@ -89,8 +89,7 @@ class Upload:
         """Let the shard delete the pieces soon, unless a row names them. If this fails, it does that later."""
         self._is_open, self._full, self._rest = False, [], bytearray()
         if self._id:
-            with suppress(ZkvError):
-                yield self._request(EndUpload(self._key, self._id), 0, MAJORITY)
+            yield from end_upload(self._key, self._id, self._table)
 
     def _begin_call(self) -> None:
         if not self._is_open:
@@ -105,15 +104,21 @@ class Upload:
         self._id = self._id or (yield NewUploadId())
         pieces = [PutPiece(self._key, self._id, place, one) for place, one in enumerate(self._full, self._sent)]
         self._sent, self._full = self._sent + len(pieces), []
-        for result in (yield Together([self._request(one, len(one.value), self._copies) for one in pieces])):
+        for result in (yield Together([_request(self._table, one, len(one.value), self._copies) for one in pieces])):
             if isinstance(result, ZkvError):
                 raise result.with_effect("none")  # no row names the pieces
             if isinstance(result, BaseException):
                 raise result
 
-    def _request(self, operation: PutPiece | EndUpload, size: int, copies: int) -> KeyRequest[None]:
-        size += len(self._key) + OPERATION_BYTES
-        return Protocol4Request(WRITE, self._table, copies, (operation,), _stored, size)
+
+def end_upload(key: bytes, upload: int, table: str) -> Steps[None]:
+    """See `Upload.discard`."""
+    with suppress(ZkvError):
+        yield _request(table, EndUpload(key, upload), 0, MAJORITY)
+
+
+def _request(table: str, operation: PutPiece | EndUpload, size: int, copies: int) -> KeyRequest[None]:
+    return Protocol4Request(WRITE, table, copies, (operation,), _stored, size + len(operation.key) + OPERATION_BYTES)
 
 
 def put_operation(key: bytes, value: StoredValue, *, version: int = ANY_VERSION, ttl_ms: int = 0) -> AtomicOperation:

@@ -17,6 +17,10 @@ _COUNT: Final = attrgetter("count")
 _FIRST: Final = attrgetter("first")
 
 
+class OutdatedPage(Exception):
+    """A page does not fit the directory, because one of them is from a cache. The execution must be repeated."""
+
+
 class Page(Generic[T]):
     """Some neighbouring items. `items` None: not in memory. `first` is the key of the first one in a sorted list."""
 
@@ -69,7 +73,10 @@ class PagedList(Generic[T]):
         """The items of a page, loaded if necessary. Each use of items comes here, so a long command can pause."""
         tick()
         if page.items is None:
-            page.items = self.fetch(page.number)
+            items = self.fetch(page.number)
+            if len(items) != page.count:
+                raise OutdatedPage(f"page {page.number} has {len(items)} items in place of {page.count}")
+            page.items = items
         return page.items
 
     def slice(self, start: int, stop: int) -> list[T]:
@@ -87,6 +94,9 @@ class PagedList(Generic[T]):
             self.pages.append(self.new_page([]))
         at, offset = self._locate(index, is_insert=True)
         page = self.pages[at]
+        if page.size > limits.PIECE_BYTES and offset in (0, page.count):  # a page in pieces is not written again
+            at, offset, page = at + bool(offset), 0, self.new_page([])
+            self.pages.insert(at, page)
         self.items(page).insert(offset, item)
         self._changed(page, 1, item_bytes(item))
         if page.size > limits.PAGE_BYTES and page.count > 1:
@@ -218,15 +228,21 @@ class PagedList(Generic[T]):
 
     def _split(self, at: int, offset: int) -> None:
         """Split a page whose item `offset` has changed. At an end of the list, only that item moves, so pages fill."""
+        items = self.items(self.pages[at])
+        if item_bytes(items[offset]) > limits.VALUE_BYTES_MAX:  # it gets a page of its own
+            for start in [one for one in (offset + 1, offset) if 0 < one < len(items)]:
+                self._cut(at, start)
+        elif at == len(self.pages) - 1 and offset == len(items) - 1:
+            self._cut(at, offset)
+        else:
+            self._cut(at, 1 if at == 0 and offset == 0 else len(items) // 2)
+
+    def _cut(self, at: int, start: int) -> None:
+        """Move the items of a page from `start` on into a new one."""
         page = self.pages[at]
         items = self.items(page)
-        half = len(items) // 2
-        if at == len(self.pages) - 1 and offset == len(items) - 1:
-            half = offset
-        elif at == 0 and offset == 0:
-            half = 1
-        rest = self.new_page(items[half:])
-        del items[half:]
+        rest = self.new_page(items[start:])
+        del items[start:]
         page.count, page.size = len(items), sum(map(item_bytes, items))
         page.is_changed = True
         self.pages.insert(at + 1, rest)

@@ -5,7 +5,7 @@ for each page. All rows of a key begin with the hash slot of its name, as in Red
 table. So they are in one shard, together with the rows of all keys that have the same hash tag.
 
 A string above the size of a row is a large value of zkv. Its type and time of expiry are read from the first bytes,
-which its header has. A new time of expiry changes only these.
+which its header has. A new time of expiry changes only these. A page with a large element is a large value too.
 
 A watched key that does not exist has a marker in place of its head row. Each write of the key replaces or deletes the
 marker, so its version shows that the key has not existed since. The marker's time of expiry is for the sweeper only.

@@ -23,7 +23,7 @@ class RowAddress(NamedTuple):
 class StoredRow(NamedTuple):
     """A row as it was read. The cluster never gives a row the same version twice.
 
-    `large`: the header of a large string. Then `value` has only the first bytes of the row.
+    `large`: the header of a large string or page. Then `value` has only the first bytes of the row.
     """
 
     value: bytes

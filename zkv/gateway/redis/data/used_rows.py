@@ -35,7 +35,7 @@ class UsedRows:
         self.loaded: dict[RowAddress, StoredRow | None] = {}
         self.assumed: dict[RowAddress, StoredRow | None] = {}
         self.names: dict[int, Mapping[bytes, str]] = {}
-        self.content: dict[Span, bytes] = {}  # of large strings, which never changes
+        self.content: dict[Span, bytes] = {}  # of large strings and pages, which never changes
         self.is_one_moment = True
         self.charge = Charge()
         self._row_bytes = 0
@@ -56,6 +56,18 @@ class UsedRows:
         """These parts of large strings are loaded next. Raises Overloaded."""
         self.content |= dict.fromkeys(spans, b"")
         self._measure()
+
+    def pages_ahead(self, needed: RowAddress) -> list[Span]:
+        """Further large pages to load, with as many bytes as were loaded before. So a command needs few executions."""
+        room = min(sum(map(len, self.content.values())), limits.LOADED_STRINGS_BYTES)
+        spans: list[Span] = []
+        for address, row in self.loaded.items():
+            if row is None or row.large is None or row.large.size > room or is_head(address.key) or address == needed:
+                continue
+            missing = [one for one in Span(address, row.large, 0, row.large.size).pieces() if one not in self.content]
+            spans += missing
+            room -= row.large.size if missing else 0
+        return spans
 
     def add_names(self, database: int, names: Mapping[bytes, str]) -> None:
         """The names of all keys of a database were loaded. Raises Overloaded."""

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple, Protocol, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Delete, Put
+from zkv.core.shard.large_values.messages import LargeValue
 from zkv.documents.meter import each
 from zkv.errors import Overloaded
 from zkv.gateway.redis import limits
@@ -26,7 +27,6 @@ from zkv.limits import (
     SMALL_WORK_BYTES,
     TRANSACTION_BYTES_MAX,
     TRANSACTION_OPERATIONS_MAX,
-    VALUE_BYTES_MAX,
 )
 
 _ENTRY_BYTES: Final = 512  # the memory of a key in a view, besides its value
@@ -43,7 +43,7 @@ class Missing(Exception):
 
 
 class MissingContent(Missing):
-    """These parts of large strings must be loaded."""
+    """These parts of large strings or pages must be loaded."""
 
     def __init__(self, spans: list[Span]) -> None:
         super().__init__(())
@@ -51,7 +51,7 @@ class MissingContent(Missing):
 
 
 class LargeWrite(NamedTuple):
-    """The write of a string in pieces. `header`: the first bytes of its row. `ttl_ms` 0: no TTL."""
+    """The write of a string or a page in pieces. `header`: the first bytes of its row. `ttl_ms` 0: no TTL."""
 
     address: RowAddress
     header: bytes
@@ -351,9 +351,16 @@ class View:
             self.required[address] = version_of(row)
         if row is None:
             raise MissingPage(key)
-        items = r.decode_page(row.value)
+        items = r.decode_page(row.value if row.large is None else self._large_page(address, row.large))
         self._count(len(row.value) + _ITEM_BYTES * len(items))
         return items
+
+    def _large_page(self, address: RowAddress, row: LargeValue) -> bytes:
+        try:
+            return self.content(LargeString([Span(address, row, 0, row.size)]))
+        except MissingContent as missing:
+            missing.spans += self._used.pages_ahead(address)
+            raise
 
     def _pages_after(self, key: bytes, entry: Entry, part: int, number: int) -> list[RowAddress]:
         """A command that reads one page often reads more. Their number doubles, so that it needs few executions."""
@@ -390,9 +397,18 @@ class View:
                     one.items(page)
                     operations.append(Delete(page_key))
                 elif not is_inline:
-                    operations.append(Put(page_key, _page_row(one.items(page))))
+                    operations += self._put_page(RowAddress(entry.address.database, page_key), one.items(page))
             operations += [Delete(r.page_key(key, generation, part, number)) for number in one.removed]
         return [*operations, self._put(entry, r.encode_collection(value, entry.expires_ms, generation))]
+
+    def _put_page(self, address: RowAddress, items: list[Any]) -> list[AtomicOperation]:
+        row = r.encode_page(items)
+        if len(row) <= limits.PIECE_BYTES:
+            return [Put(address.key, row)]
+        if max(map(_text_bytes, items)) > limits.ELEMENT_BYTES_MAX:
+            raise above_limit("the value", limits.ELEMENT_BYTES_MAX)
+        self.large_writes.append(LargeWrite(address, b"", LargeString([row]), 0))
+        return []
 
     def _put(self, entry: Entry, row: bytes) -> AtomicOperation:
         if len(row) > limits.VALUE_BYTES_MAX + r.HEADER_BYTES and not _is_users_string(entry):
@@ -414,12 +430,11 @@ def _is_large(database: int, string: bytes) -> bool:
     return len(string) + r.HEADER_BYTES > limits.PIECE_BYTES and database != SYSTEM_DATABASE
 
 
-def _page_row(items: list[Any]) -> bytes:
-    """Only strings are large values."""
-    row = r.encode_page(items)
-    if len(row) > VALUE_BYTES_MAX:
-        raise above_limit("the value", limits.VALUE_BYTES_MAX)
-    return row
+def _text_bytes(item: object) -> int:
+    """The size of the strings in an item of a page."""
+    if isinstance(item, tuple | list):
+        return sum(map(_text_bytes, item))
+    return len(item) if isinstance(item, bytes) else 0
 
 
 def _stored_pages(key: bytes, generation: bytes, value: Collection) -> list[bytes]:

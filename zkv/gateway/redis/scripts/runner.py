@@ -12,6 +12,7 @@ from zkv.gateway.redis.attempts import Abandoned
 from zkv.gateway.redis.commands.flags import NOT_IN_SCRIPTS, PUBLISHES, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, find_command
 from zkv.gateway.redis.data.known_scripts import Scripts
+from zkv.gateway.redis.data.paged_list import OutdatedPage
 from zkv.gateway.redis.data.sized_cache import SizedCache
 from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage
 from zkv.gateway.redis.replies import RedisError, Reply
@@ -204,7 +205,7 @@ class _Calls:
         try:
             if self.interruption is None:
                 return m.Answer(LuaValues(question.version).value(self._reply(question)))
-        except (Missing, MissingNames, MissingPage, ScriptEnded) as interruption:
+        except (Missing, MissingNames, MissingPage, OutdatedPage, ScriptEnded) as interruption:
             self.interruption = interruption
         except TooLargeForLua:
             self.interruption = ScriptEnded(f": {_REASONS['message']}", self._c.runner)

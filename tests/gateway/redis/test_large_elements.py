@@ -1,0 +1,85 @@
+"""Pages with large elements are stored in pieces."""
+
+import random
+
+import pytest
+
+from tests.gateway.redis.conftest import RedisClient
+from tests.gateway.redis.memory_rows import MemoryRows
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.pubsub import Channels
+from zkv.gateway.redis.service import RedisServer
+
+JOB = "j" * 3_000_000
+
+
+def client_of(rows, loop):
+    return RedisClient(RedisServer(rows, lambda *_: None, 6379, Channels()), loop)
+
+
+def random_command(rng, number):
+    value, field, index = f"{number}:" * rng.choice([1, 1, 1, 200, 400]), rng.randrange(12), rng.randrange(-6, 6)
+    return rng.choice(
+        [
+            *[(name, "l", value, field) for name in ("LPUSH", "RPUSH")],
+            *[(name, "l") for name in ("LPOP", "RPOP")],
+            ("LSET", "l", index, value),
+            ("LINSERT", "l", rng.choice(["BEFORE", "AFTER"]), field, value),
+            ("LMOVE", "l", rng.choice("lm"), "LEFT", "RIGHT"),
+            ("LRANGE", rng.choice("lm"), 0, -1),
+            ("LTRIM", "m", 0, 3),
+            ("HSET", "h", field, value),
+            ("HDEL", "h", field),
+            ("HGETALL", rng.choice("hg")),
+            ("COPY", "h", "g", "REPLACE"),
+            ("XADD", "x", "MAXLEN", 5, number + 1, field, value),
+            ("XRANGE", "x", "-", "+"),
+            ("EVAL", "return redis.call('LRANGE', KEYS[1], 0, 3)", 1, "l"),
+        ]
+    )
+
+
+@pytest.mark.usefixtures("clock")
+def test_commands_reply_alike_with_and_without_pieces(loop, monkeypatch):
+    rng = random.Random(1)
+    commands = [random_command(rng, number) for number in range(500)]
+
+    def replies(rows):
+        clients = [client_of(rows, loop) for _ in range(2)]
+        return [repr(clients[place // 7 % 2](*words)) for place, words in enumerate(commands)]
+
+    expected, rows = replies(MemoryRows()), MemoryRows()
+    for name, size in (("PAGE_BYTES", 64), ("PIECE_BYTES", 256), ("VALUE_BYTES_MAX", 1_000)):
+        monkeypatch.setattr(limits, name, size)
+    assert replies(rows) == expected
+    assert len(rows.large.uploads) == sum(row.large is not None for row in rows.rows.values()) > 0
+
+
+def test_a_large_job_is_written_once_and_read_once(loop):
+    rows = MemoryRows()
+    redis = client_of(rows, loop)
+    for job in ("a", JOB, JOB, "b"):
+        redis("LPUSH", "jobs", job)
+    assert rows.large.read_bytes == 0
+    assert [len(redis("RPOP", "jobs")) for _ in range(4)] == [1, len(JOB), len(JOB), 1]
+    assert rows.large.read_bytes == rows.large.uploaded_bytes < 2 * len(JOB) + 100
+    assert not rows.large.uploads
+
+
+@pytest.mark.parametrize("words", [("RPUSH", "k"), ("HSET", "k", ""), ("XADD", "k", "*", "")])
+def test_an_element_has_a_limit(loop, words):
+    rows = MemoryRows()
+    redis = client_of(rows, loop)
+    assert "larger than 8000000 bytes" in str(redis(*words, "x" * (limits.ELEMENT_BYTES_MAX + 1)))
+    assert not rows.rows
+    redis(*words, "x" * limits.ELEMENT_BYTES_MAX)
+    assert redis("EXISTS", "k") == 1
+
+
+@pytest.mark.parametrize(
+    "words", [("SADD", "k", JOB), ("ZADD", "k", 1, JOB), ("HSET", "k", JOB, 1)], ids=lambda w: w[0]
+)
+def test_a_large_member_is_refused_before_its_upload(loop, words):
+    rows = MemoryRows()
+    assert "larger than 1000000 bytes" in str(client_of(rows, loop)(*words))
+    assert not rows.large.uploaded_bytes

@@ -46,7 +46,7 @@ class IndexedMap(ShardMap):
         self._on_disk: dict[NodeId, dict[int, set[ShardId]]] = {}  # by the node and incarnation of a member
         self._journal: deque[list[Change]] = deque(maxlen=_JOURNAL_DELTAS)
         for info in self.shards.values():
-            self._add_to_indexes(info)
+            self._update_indexes(None, info)
 
     def shards_on(self, node: NodeId) -> list[ShardDescriptor]:
         """Return the shards with a voter or learner on the node, in the order of their ids."""
@@ -96,14 +96,11 @@ class IndexedMap(ShardMap):
         before = {table: self.tables[table] for table in touched if table in self.tables}
         changed = {info.shard for info in delta.shards}.union(delta.dropped_shards)
         changed.update(info.shard for table in delta.dropped_tables for info in self.shards_of(table))
-        replaced = self.descriptors(changed)
         changes = [(shard, self.shards.get(shard)) for shard in sorted(changed)]
         super().apply(delta)
         self._journal.append(changes)
-        for info in replaced:
-            self._remove_from_indexes(info)
-        for info in self.descriptors(changed):
-            self._add_to_indexes(info)
+        for shard, old in changes:
+            self._update_indexes(old, self.shards.get(shard))
         self.bytes -= sum(map(encoded_bytes, before.values()))
         for table in touched & self.tables.keys():
             self._add_table(self.tables[table], before.get(table))
@@ -121,23 +118,37 @@ class IndexedMap(ShardMap):
         table = self.tables.get(info.table)
         return bool(info.membership.learners) or table is None or len(info.membership.voters) != table.replicas
 
-    def _add_to_indexes(self, info: ShardDescriptor) -> None:
-        self._count(info, 1)
-        if info.state != ShardState.ACTIVE:
-            self.inactive.add(info.shard)
+    def _update_indexes(self, old: ShardDescriptor | None, new: ShardDescriptor | None) -> None:
+        """Replace one descriptor in the indexes. Most changes, such as of the leader or the state, keep the members."""
+        keeps_members = old is not None and new is not None and old.membership == new.membership
+        if old is not None:
+            self._count(old, -1)
+            self.inactive.discard(old.shard)
+            if not keeps_members:
+                self._remove_members(old)
+        if new is not None:
+            self._count(new, 1)
+            if new.state != ShardState.ACTIVE:
+                self.inactive.add(new.shard)
+            if not keeps_members:
+                self._add_members(new)
+
+    def _add_members(self, info: ShardDescriptor) -> None:
         if self._is_irregular(info):
             self.irregular.add(info.shard)
+        for voter in info.membership.voters:
+            self.voter_counts[voter.node] += 1
         for member in members_of(info):
             self.members[member.replica] = info.shard
             self._on_disk.setdefault(member.node, {}).setdefault(member.incarnation, set()).add(info.shard)
 
-    def _remove_from_indexes(self, info: ShardDescriptor) -> None:
-        self._count(info, -1)
-        self.inactive.discard(info.shard)
+    def _remove_members(self, info: ShardDescriptor) -> None:
         self.irregular.discard(info.shard)
+        for voter in info.membership.voters:
+            self.voter_counts[voter.node] -= 1
         for member in members_of(info):
             self.members.pop(member.replica, None)
-        for node, incarnation in dict.fromkeys((member.node, member.incarnation) for member in members_of(info)):
+        for node, incarnation in {(member.node, member.incarnation): None for member in members_of(info)}:
             disks = self._on_disk[node]
             disks[incarnation].remove(info.shard)
             if not disks[incarnation]:
@@ -147,8 +158,6 @@ class IndexedMap(ShardMap):
 
     def _count(self, info: ShardDescriptor, step: int) -> None:
         self.bytes += step * encoded_bytes(info)
-        for voter in info.membership.voters:
-            self.voter_counts[voter.node] += step
         if leader := leader_of(info):
             self.leader_counts[leader] += step
 

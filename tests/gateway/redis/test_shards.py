@@ -14,7 +14,9 @@ from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.service import RedisService
 from zkv.gateway.redis.sweeper import Sweeper
 from zkv.gateway.redis.table_drops import TableDrops
+from zkv.gateway.redis.write_groups import WriteGroups
 from zkv.gateway.service import Listener
+from zkv.net import machine
 
 pytestmark = pytest.mark.cluster
 
@@ -252,3 +254,40 @@ def test_a_gateway_deletes_the_pages_that_its_writes_leave_without_a_pass(on_sha
         assert left == kept
 
     loop.run_until_complete(run())
+
+
+def test_pipelined_sets_with_a_ttl_equal_single_ones(on_shards, loop, monkeypatch):
+    one, other, client, table = on_shards
+    now_s, plain, write = int(machine.wall_s()), [], WriteGroups.write
+    now_ms = now_s * 1_000
+    monkeypatch.setattr(machine, "wall_s", lambda: now_s)
+    monkeypatch.setattr(WriteGroups, "write", lambda self, rows, size: plain.append(rows) or write(self, rows, size))
+    keys = ["a", "b", "list", "kept", "removed", "added", "past"]
+    commands = [
+        ("SET", "a", 1, "EX", 100),
+        ("SET", "b", 2, "px", 200_500),
+        ("SET", "list", 3, "PXAT", now_ms + 300_000),
+        ("SET", "kept", 4, "EX", 400),
+        ("SET", "removed", 5, "EX", 500),
+        ("GET", "removed"),
+        ("SET", "removed", 6),
+        ("SET", "added", 7),
+        ("SET", "added", 8, "EX", 600),
+        ("SET", "past", 9, "EX", 700),
+        ("SET", "kept", 10, "KEEPTTL"),
+        ("SET", "past", 11, "PXAT", now_ms - 1),
+        ("SET", "a", 12, "EX", 0),
+    ]
+
+    async def outcome(*pipelines):
+        await one.pipeline(("DEL", *keys), ("RPUSH", "list", *LONG), ("EXPIRE", "list", 5))
+        replies = [reply for pipeline in pipelines for reply in await one.pipeline(*pipeline)]
+        asked = [(name, key) for key in keys for name in ("GET", "TYPE", "TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")]
+        entries = [await client.get_entry(r.head_key(key.encode()), table=table) for key in keys[:-1]]
+        ttls = [entry.ttl_s and round(entry.ttl_s, -2) for entry in entries]
+        return replies, await other.pipeline(*asked), await one.pipeline(*asked), ttls
+
+    single = loop.run_until_complete(outcome(*[[command] for command in commands]))
+    assert (plain, single[3]) == ([], [100, 200, 300, 400, None, 600])
+    assert loop.run_until_complete(outcome(commands)) == single
+    assert [len(rows) for rows in plain] == [len(keys)]

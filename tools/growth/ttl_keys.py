@@ -2,6 +2,9 @@
 
 Each size gets a new cluster. The larger one must reach 0.75 of the rate of writes, with at most 1.5 times the memory of
 a node. DBSIZE must count its keys, and all replicas must delete them after they expire.
+
+All keys of the larger size expire at one time, which is fixed before the first write. The writes stop shortly before
+it. So a slow machine reports the figures of fewer keys, within the same time.
 """
 
 import argparse
@@ -15,86 +18,114 @@ from urllib.parse import urlsplit
 import msgspec
 
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
+from zkv.gateway.redis.tables import table_name
 from zkv.net.direct_request import ask_directly
 from zkv.testing import Cluster
 
 _RATE_MIN = 0.75
+_RATE_ALLOWED = 0.4  # the keys expire late enough for this part of the rate of the smaller size
 _MEMORY_MAX = 1.5
 _CONNECTIONS = 4
 _PIPELINE = 1_000
-_ATTEMPTS = 5
 _OK = b"+OK\r\n"
-_WAIT_S = 600.0  # for one reply
+_MARGIN_S = 10.0  # from the start of the last pipeline to the expiry; DBSIZE must start in between
+_REPORT_S = 30.0
 
 
 class Filled(NamedTuple):
     """The figures of one size. `memory_bytes`: the most that a node had."""
 
+    keys: int
     rate: float
     memory_bytes: int
-    counted: bytes
-    count_s: float
 
 
-def connect(cluster: Cluster) -> socket.socket:
+def connect(cluster: Cluster, timeout_s: float) -> socket.socket:
     """A connection to the Redis gateway."""
-    return socket.create_connection(("127.0.0.1", urlsplit(cluster.redis_url).port or 0), timeout=_WAIT_S)
+    return socket.create_connection(("127.0.0.1", urlsplit(cluster.redis_url).port or 0), timeout=timeout_s)
 
 
-def write(cluster: Cluster, starts: range, keys: int, value: bytes, expires_ms: int) -> None:
-    """Write one pipeline for each start. Raises RuntimeError if one fails again and again."""
-    rest = b"\r\n$%d\r\n%b\r\n$4\r\nPXAT\r\n$%d\r\n%d\r\n" % (len(value), value, len(str(expires_ms)), expires_ms)
+def write(cluster: Cluster, pipelines: list[range], value: bytes, expires_s: float, written: list[int]) -> None:
+    """Write the keys with these numbers, and append the size of each pipeline to `written`."""
+    expiry = b"%d" % (expires_s * 1_000)
+    rest = b"\r\n$%d\r\n%b\r\n$4\r\nPXAT\r\n$%d\r\n%b\r\n" % (len(value), value, len(expiry), expiry)
     command = b"*5\r\n$3\r\nSET\r\n$18\r\nsession:%010d" + rest
-    with connect(cluster) as connection, connection.makefile("rb") as replies:
-        for start in starts:
-            numbers = range(start, min(start + _PIPELINE, keys))
+    with connect(cluster, 60) as connection, connection.makefile("rb") as replies:
+        for numbers in pipelines:
             pipeline = b"".join([command % number for number in numbers])
-            for _ in range(_ATTEMPTS):
+            while time.time() < expires_s - _MARGIN_S:
                 connection.sendall(pipeline)
                 errors = {replies.readline() for _ in numbers} - {_OK}
                 if not errors:
+                    written.append(len(numbers))
                     break
-                print(f"a pipeline is repeated after {min(errors).decode().strip()}")
+                print(f"a pipeline is repeated after {min(errors).decode().strip()}", flush=True)
             else:
-                raise RuntimeError(f"a pipeline has failed {_ATTEMPTS} times")
+                return
 
 
-def node_figures(cluster: Cluster) -> list[dict[str, Any]]:
-    """The statistics of each node."""
+def node_figures(cluster: Cluster) -> list[dict[str, Any] | None]:
+    """The statistics of each node; None: it has not replied."""
     nodes = [name for name in cluster.names if name.startswith("node")]
     answers = [ask_directly(cluster.address_of(name), StatsRequest(1), 10.0) for name in nodes]
-    return [msgspec.msgpack.decode(one.metrics) for one in answers if isinstance(one, StatusAnswer)]
+    return [msgspec.msgpack.decode(one.metrics) if isinstance(one, StatusAnswer) else None for one in answers]
 
 
 def fill(cluster: Cluster, keys: int, value: bytes, expires_s: float) -> Filled:
-    """Write the keys, which all expire at that time of day, and count them."""
-    began_s, memory = time.monotonic(), 0
-    step = _CONNECTIONS * _PIPELINE
+    """Write the keys, which all expire at that time of day."""
+    pipelines = [range(start, min(start + _PIPELINE, keys)) for start in range(0, keys, _PIPELINE)]
+    began_s = reported_s = time.monotonic()
+    written, memory, is_done = list[int](), 0, False
     with ThreadPoolExecutor(_CONNECTIONS) as pool:
         writers = [
-            pool.submit(write, cluster, range(first, keys, step), keys, value, int(expires_s * 1_000))
-            for first in range(0, step, _PIPELINE)
+            pool.submit(write, cluster, pipelines[first::_CONNECTIONS], value, expires_s, written)
+            for first in range(_CONNECTIONS)
         ]
-        while wait(writers, timeout=1).not_done:
-            memory = max(memory, *[one["memory_bytes"] for one in node_figures(cluster)])
+        while not is_done:
+            is_done, now_s, count = not wait(writers, timeout=1).not_done, time.monotonic(), sum(written)
+            memory = max([memory, *[one["memory_bytes"] for one in node_figures(cluster) if one]])
+            filled = Filled(count, count / (now_s - began_s), memory)
+            if is_done or now_s >= reported_s + _REPORT_S:
+                reported_s = now_s
+                print(
+                    f"{count:,} of {keys:,} keys: {filled.rate:,.0f} writes/s, {memory / 1e6:.0f} MB a node", flush=True
+                )
         for writer in writers:
             writer.result()
-    written_s = time.monotonic()
-    memory = max(memory, *[one["memory_bytes"] for one in node_figures(cluster)])
-    with connect(cluster) as connection, connection.makefile("rb") as replies:
-        connection.sendall(b"DBSIZE\r\n")
-        counted = replies.readline().strip()
-    filled = Filled(keys / (written_s - began_s), memory, counted, time.monotonic() - written_s)
-    print(f"{keys:,} keys: {filled.rate:,.0f} writes/s, {memory / 1e6:.0f} MB a node, DBSIZE in {filled.count_s:.1f} s")
     return filled
 
 
-def rows_left(cluster: Cluster, until_s: float) -> int:
-    """The stored rows of all replicas, by their own counts: when there are none, or at that time of day."""
+def dbsize(cluster: Cluster, until_s: float) -> str:
+    """The reply of DBSIZE, if it arrives before that time of day."""
+    began_s = time.time()
+    with connect(cluster, max(until_s - began_s, 1)) as connection, connection.makefile("rb") as replies:
+        connection.sendall(b"DBSIZE\r\n")
+        try:
+            reply = replies.readline().strip().decode()
+        except TimeoutError:
+            reply = "nothing"
+    print(f"DBSIZE replies {reply} after {time.time() - began_s:.0f} s", flush=True)
+    return reply
+
+
+def rows_left(cluster: Cluster, until_s: float) -> int | None:
+    """The rows of the database in all replicas, by their own counts: when there are none, or at that time of day.
+
+    None: a node has not replied. The gateway's own rows in other tables stay.
+    """
+    with cluster.client(timeout_s=30) as client:
+        shard_map = client.shard_map()
+    table = next(one.table for one in shard_map.tables if one.name == table_name(0))
+    others, reported_s = {str(info.shard) for info in shard_map.shards if info.table != table}, time.time()
     while True:
-        left = sum(abs(shard["rows"]) for node in node_figures(cluster) for shard in node["shards"].values())
-        if not left or time.time() >= until_s:
+        nodes = node_figures(cluster)
+        shards = [shard for node in nodes if node for name, shard in node["shards"].items() if name not in others]
+        left = None if None in nodes else sum([abs(shard["rows"]) for shard in shards])  # -1: not counted yet
+        if left == 0 or time.time() >= until_s:
             return left
+        if time.time() >= reported_s + _REPORT_S:
+            reported_s = time.time()
+            print(f"{left} rows are left in {len(shards)} replicas", flush=True)
         time.sleep(1)
 
 
@@ -104,23 +135,31 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=5_000_000)
     parser.add_argument("--value-bytes", type=int, default=100)
     parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--write-s", type=float, default=900, help="the most time for the writes of the larger size")
+    parser.add_argument(
+        "--delete-s", type=float, default=300, help="the most time from the expiry to the last deletion"
+    )
     options = parser.parse_args()
     keys, value = options.keys, b"x" * options.value_bytes
     with Cluster(nodes=options.nodes, gateways=1) as cluster:
-        few = fill(cluster, keys // 10, value, time.time() + 86_400)
-    with Cluster(nodes=options.nodes, gateways=1) as cluster:
-        ttl_s = keys / (few.rate * _RATE_MIN) + 12 * few.count_s  # all keys exist at once, if the rate is met
+        few = fill(cluster, keys // 10, value, time.time() + options.write_s + _MARGIN_S)
+    with Cluster(nodes=options.nodes, gateways=1) as cluster, ThreadPoolExecutor(1) as pool:
+        ttl_s = min(keys / (few.rate * _RATE_ALLOWED), options.write_s) + _MARGIN_S
+        print(f"the next keys expire in {ttl_s:.0f} s", flush=True)
         expires_s = time.time() + ttl_s
         many = fill(cluster, keys, value, expires_s)
+        counted = pool.submit(dbsize, cluster, expires_s + options.delete_s)
         time.sleep(max(0.0, expires_s - time.time()))
-        left = rows_left(cluster, expires_s + 60 + ttl_s)
+        left = rows_left(cluster, expires_s + options.delete_s)
         deleted_s = time.time() - expires_s
+        reply = counted.result()
     rate, memory = many.rate / few.rate, many.memory_bytes / few.memory_bytes
     targets = {
+        f"{many.keys:,} of {keys:,} keys are written before their expiry": many.keys == keys,
         f"rate of writes {rate:.2f}, at least {_RATE_MIN}": rate >= _RATE_MIN,
         f"memory of a node {memory:.2f}, at most {_MEMORY_MAX}": memory <= _MEMORY_MAX,
-        f"DBSIZE replies {many.counted.decode()}": many.counted == b":%d" % keys,
-        f"{left:,} rows are left {deleted_s:.0f} s after the expiry": not left,
+        f"DBSIZE replies {reply}": reply == f":{many.keys}",
+        f"{left} rows are left {deleted_s:.0f} s after the expiry": left == 0,
     }
     for text, is_met in targets.items():
         print(f"{'met' if is_met else 'MISSED':7}{text}")

@@ -172,6 +172,21 @@ def test_gone_row_does_not_return_under_a_lock(shard: Shard, operation: AtomicOp
     assert scanned(shard) == {}
 
 
+def test_prepared_puts_get_the_ttl_of_the_last_one_at_the_commit(shard: Shard) -> None:
+    puts = (PutWithTtl(b"d", b"2", 50), Put(b"d", b"3"), Put(b"e", b"4"), PutWithTtl(b"e", b"5", 70))
+    assert batch(shard, 1, *puts, home=HOME) == [0] * 4
+    expire(shard, 1_200)
+    resolve(shard, ResolveTransactions(outcomes=((MINE, True),)))
+    assert stored(shard) == {b"d": (b"3", None), b"e": (b"5", 1_270)}
+    assert batch(shard, 5, PutWithTtl(b"d", b"6", 50, 0), home=HOME) == [Failed(ConditionError.VERSION, 2)]
+
+
+def test_prepared_put_with_a_ttl_takes_a_version_while_a_member_may_have_protocol_3() -> None:
+    shard = Shard(LEFT)
+    assert batch(shard, 1, PutWithTtl(b"d", b"1", 50), home=HOME) == [0]
+    assert shard.machine.counter == 1
+
+
 def test_old_records_are_converted_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EXPIRE_KEYS_MAX", 1)
     shard = Shard(LEFT)

@@ -117,8 +117,9 @@ class AtomicApplier:
         if holders:
             return [_LOCKED] * len(operations), []
         record_key = b"" if commit is None else prepared_key(transaction, batch.first, part_count)
-        if commit is not None and has_only_puts(operations):
-            self._prepare(turn, record_key, self._prepared_puts(commit, cast(tuple[Put, ...], operations)))
+        if commit is not None and self._cannot_fail(operations):
+            puts = cast(tuple[Put | PutWithTtl, ...], operations)
+            self._prepare(turn, record_key, self._prepared_puts(commit, puts))
             return [0] * len(operations), []
         overlay = Overlay(self._rows, turn)
         results = self._apply_all(operations, overlay)
@@ -137,10 +138,20 @@ class AtomicApplier:
         self._deletions.before_locks(turn, held)
         self._transactions.prepare(record_key, held)
 
-    def _prepared_puts(self, commit: CommitShard, puts: tuple[Put, ...]) -> PreparedWrites:
-        """As `_prepared`. Puts cannot fail, so they need not be tried first."""
+    def _cannot_fail(self, operations: tuple[AtomicOperation, ...]) -> bool:
+        """Whether all are puts without a condition. Protocol 3 tries those with a TTL, and that takes versions."""
+        return has_only_puts(operations) or (
+            self._expirations.in_rows
+            and all(type(one) is Put or (type(one) is PutWithTtl and one.version == ANY_VERSION) for one in operations)
+        )
+
+    def _prepared_puts(self, commit: CommitShard, puts: tuple[Put | PutWithTtl, ...]) -> PreparedWrites:
+        """As `_prepared`. These puts cannot fail, so they need not be tried first."""
         writes = {self._partition(put.key): put.value for put in puts}
-        ttls = self._changed_ttls(dict.fromkeys(writes, 0)) if self._expirations.has_ttls else ()
+        ttls: tuple[tuple[bytes, int], ...] = ()
+        if self._expirations.has_ttls:
+            given = {self._partition(put.key): put.ttl_ms if isinstance(put, PutWithTtl) else 0 for put in puts}
+            ttls = self._changed_ttls(given)
         return PreparedWrites(commit.table, commit.key, (), tuple(writes.items()), commit.map_version, ttls)
 
     def _prepared(self, batch: AtomicBatch, commit: CommitShard, overlay: Overlay) -> PreparedWrites:

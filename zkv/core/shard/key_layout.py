@@ -74,10 +74,9 @@ def with_expiry(stored: bytes, time_ms: int | None, more_flags: int = 0) -> byte
 
 def unpack_row_with_ttl(raw: bytes) -> tuple[Row, int | None]:
     """Decode a row of the reply to GetWithTtl. Returns the row and its remaining time in ms; None: it has no TTL."""
-    row = unpack_row(raw)
     if not raw[FLAGS_AT] & HAS_EXPIRY:
-        return row, None
-    return row._replace(value=row.value[TTL_BYTES:]), expiry_of(raw)
+        return unpack_row(raw), None
+    return Row(int.from_bytes(raw[:VERSION_BYTES], "big"), raw[_EXPIRY_END:]), expiry_of(raw)
 
 
 class KvReader(Protocol):

@@ -18,6 +18,7 @@ PART_BYTES_MAX = 1024 * 1024  # of one part, unless the operations on one key ha
 PART_MS = 50  # each part extends the time after which the locks of its transaction count as abandoned
 TIMED_PART_BYTES = 128 * 1024  # so many bytes extend it as much as a further part
 PARTS_MS_MAX = 30_000  # the most time that all parts add
+TIMEOUT_EXTENSION_MS_MAX = 300_000  # after each part, a commit has its timeout again, up to so much more in all
 SPLIT_PREPARED_BYTES = 8 * 1024 * 1024  # a shard with more prepared writes is split after their transactions
 PREPARED_BYTES_PER_NODE_MAX = 256 * 1024 * 1024  # of prepared writes; above this, further parts get Overloaded
 PREPARED_PER_SHARD_MAX = 4_096  # transactions with locks; above this: Overloaded

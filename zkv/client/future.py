@@ -36,7 +36,7 @@ class WakeupChain:
         self._finished: deque[ResultFuture[object]] = deque()
         self._on_empty = on_empty
         self.withdraw = withdraw
-        self.extended_ms = 0  # the deadline of the latest piece of a large value, whose call outlasts its own
+        self.extended_ms = 0  # see Router.extended_ms
         self.process = guards.current_process()
 
     def __bool__(self) -> bool:

@@ -131,7 +131,7 @@ class IoThread:
         now = sockets.receive(ready)
         self._submit_inbox()
         sockets.send(now)
-        self.wakeups.extended_ms = sockets.router.transfers.until_ms
+        self.wakeups.extended_ms = sockets.router.extended_ms
         for token, outcome in sockets.finished():
             cast(ResultFuture[object], token).set_result(outcome)
         if self.wakeups:

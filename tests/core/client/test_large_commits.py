@@ -14,11 +14,13 @@ from zkv.core.client.scan import Scan
 from zkv.core.client.transactions.part_plan import participants_of, plan_parts
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest, TableReader
 from zkv.core.client.transactions.transaction import commit_request
+from zkv.core.node.read_views.pinned_shard import PinnedShard
+from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.transactions.locks import TransactionTable
-from zkv.errors import ConditionFailed, Conflict, Overloaded, TooLarge, ZkvError
+from zkv.errors import ConditionFailed, Conflict, Overloaded, Timeout, TooLarge, ZkvError
 from zkv.sim.environment.world import MS, SECOND
 from zkv.sim.faults.swarm import FAULT_KINDS, small_limits
 from zkv.sim.plan import Plan
@@ -172,6 +174,19 @@ def test_snapshot_has_the_parts_that_are_not_applied_yet(site: Site) -> None:
     assert rows == ROWS
 
 
+def test_snapshot_has_all_parts_without_their_commit_record(site: Site) -> None:
+    """That is so after the table of the commit shard was dropped."""
+    site.begin()
+    site.until_amid("applying")
+    hosts = [node.node.host for node in site.cluster.alive()]
+    host, machine = next(
+        (host, one.machine) for host in hosts for one in host.hosted.values() if one.machine.transactions.decided
+    )
+    pinned = PinnedShard(machine, host.rows, EntryId(0, 0))
+    pinned.open(committed=())
+    assert [key for key, _ in pinned.page(1)[0]] == sorted(filter(machine.descriptor.owns, ROWS))
+
+
 def changed_keys(site: Site, feed: Changefeed) -> list[bytes]:
     site.rows()
     site.ask(ops.put(b"a-end", b"", table=TABLE))
@@ -205,6 +220,44 @@ def test_reads_alone_are_validated_in_slices(site: Site) -> None:
     assert site.commit([], reads=checks) is None
     site.ask(ops.delete(checks[-1].key, table=TABLE))
     assert isinstance(site.commit([], reads=checks), Conflict)
+
+
+def test_each_part_has_the_whole_timeout(site: Site) -> None:
+    def ask(request: object) -> tuple[object, int]:
+        began_us = site.world.now_us
+        return site.ask(request, timeout_ms), (site.world.now_us - began_us) // MS
+
+    writes, timeout_ms = [(TABLE, one) for one in PUTS], 10_000
+    timeout_ms = ask(commit_request((), writes))[1] // 3
+    site.rows()
+    result, taken_ms = ask(commit_request((), writes))
+    assert (result, taken_ms > timeout_ms) == (None, True)
+    limited = commit_request((), [(TABLE, Delete(key)) for key in ROWS])
+    limited.extension_ms = timeout_ms // 2
+    site.rows()
+    error, _ = ask(limited)
+    assert isinstance(error, Timeout)
+    assert (error.effect, site.rows()) == ("none", ROWS)
+
+
+@pytest.mark.parametrize("event", EVENTS)
+def test_parts_have_large_values(site: Site, event: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "PART_MS", 50)
+    with small_limits({"VALUE_BYTES_MAX": 100, "PIECE_BYTES": 100, "REPLACED_PIECES_MS": 1}):
+        large = {key: key * 80 for key in (b"a000", b"a030", b"b059", b"t000", b"t059")}
+        writes = [(TABLE, Put(key, value)) for key, value in (ROWS | large).items()]
+        failing = commit_request((), [*writes, (TABLE, PutIf(b"b999", b"", 7))])
+        assert isinstance(site.ask(failing), ConditionFailed)
+        assert site.rows() == {}
+        results: list[object] = []
+        site.writer.send_admin(commit_request((), writes), 10_000, results.append)
+        site.until_amid("applying")
+        EVENTS[event](site)
+        site.until(lambda: results)
+        assert (results, site.rows()) == ([None], ROWS | large)
+        hosted = [one for node in site.cluster.alive() for one in node.node.host.hosted.values()]
+        site.until(lambda: not any(one.machine.uploads.unnamed for one in hosted if one.machine is not None))
+        assert site.rows() == ROWS | large
 
 
 def test_node_refuses_parts_above_its_memory(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from enum import IntEnum
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
+from zkv import limits
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
@@ -233,16 +234,25 @@ class CommitRequest(Request[T_co]):
     """A transaction: operations on any tables, with the conditions on what it has read first.
 
     `items`: (table, operation). `convert` gets all results in the order of the items.
+    `extension_ms`: by how much `extend` can still postpone the deadline.
     """
 
-    __slots__ = ("convert", "items", "size", "submitted_ms")
+    __slots__ = ("convert", "extension_ms", "items", "size", "submitted_ms", "timeout_ms")
 
     def __init__(self, items: tuple[tuple[str, AtomicOperation], ...], convert: Convert, size: int) -> None:
         super().__init__()
         self.items = items
         self.convert = convert
         self.size = size
-        self.submitted_ms = 0
+        self.submitted_ms = self.timeout_ms = 0
+        self.extension_ms = limits.TIMEOUT_EXTENSION_MS_MAX
+
+    def extend(self, now_ms: int) -> None:
+        """A part has succeeded, so the next one has the whole timeout again."""
+        if now_ms < self.deadline_ms:
+            added_ms = max(0, min(now_ms + self.timeout_ms - self.deadline_ms, self.extension_ms))
+            self.deadline_ms += added_ms
+            self.extension_ms -= added_ms
 
 
 class AdminRequest(Request[T_co]):

@@ -82,7 +82,7 @@ class Router:
     # Requests -------------------------------------------------------------------------------------------------------
 
     def submit(self, request: Request[object], token: object, deadline_ms: int, now_ms: int) -> None:
-        """Start a request. By its deadline, `finished` returns (token, result or error)."""
+        """Start a request. By its deadline, or that of its last step, `finished` returns (token, result or error)."""
         self._results.awaited += 1
         if request.deadline_ms:
             self._results.complete(token, InvalidRequest("this request was submitted before: create a new one"))
@@ -104,6 +104,11 @@ class Router:
             self._routing.place(SubRequest(request, request.items, request.size), now_ms)
         else:
             self._results.complete(token, {})
+
+    @property
+    def extended_ms(self) -> int:
+        """The latest deadline of a step. A call with pieces or parts can outlast its own."""
+        return max(self.transfers.until_ms, self._commits.until_ms)
 
     def _submit_other(self, request: Request[object], now_ms: int) -> None:
         if isinstance(request, NewUploadId):

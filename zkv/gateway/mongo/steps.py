@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from zkv.client.aio import AsyncClient
 from zkv.client.async_metering import run_metered
 from zkv.client.runners import submit
-from zkv.core.client.request import Request
+from zkv.core.client.request import CommitRequest, Request
 from zkv.core.client.steps import TimeLimited
 from zkv.documents.store.requests import Steps
 from zkv.errors import Timeout, Unavailable
@@ -57,6 +57,8 @@ def run_steps(client: AsyncClient, steps: Steps[T], allowance: Allowance) -> Cor
         left_s = allowance.next_timeout_s()
         if isinstance(request, TimeLimited):
             return client.ask(request.request, timeout_s=min(request.timeout_s, left_s))
+        if isinstance(request, CommitRequest):
+            request.extension_ms = int(min(request.extension_ms, max(0, left_s - limits.REQUEST_S) * 1_000))
         return submit(client.ask, request, min(left_s, limits.REQUEST_S))
 
     return run_metered(steps, ask, allowance.next_timeout_s)

@@ -70,7 +70,9 @@ def _uploaded(write: Put | PutIf | PutWithTtl | Append, upload: Upload) -> Steps
 def _with_items(request: Write, items: list[tuple[str, AtomicOperation]]) -> Request[Any]:
     size = sum([operation_bytes(operation) for _, operation in items])
     if isinstance(request, CommitRequest):
-        return CommitRequest(tuple(items), request.convert, size)
+        commit = CommitRequest[object](tuple(items), request.convert, size)
+        commit.extension_ms = request.extension_ms
+        return commit
     kind = Protocol4Batches if _is_batch(request) else Protocol4Request
     operations = tuple([operation for _, operation in items])
     return kind(WRITE, request.table, request.level, operations, request.convert, size, single=request.single)

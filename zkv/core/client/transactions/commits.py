@@ -26,17 +26,18 @@ _SHARDS_MAX = 64  # nodes of protocol 3 accept no more participants
 
 
 class Commits:
-    """The transactions that one client commits."""
+    """The transactions that one client commits. `until_ms`: the latest deadline of one with parts."""
 
     def __init__(self, state: ClientState) -> None:
         self._map_cache, self._routing = state.map_cache, state.routing
         self._results, self._sessions = state.results, state.sessions
+        self.until_ms = 0
         self._waiting: list[Commit] = []  # for sequence numbers
         self._large = LargeCommits(state, self._begin, self._probe)
 
     def submit(self, request: CommitRequest[object], now_ms: int) -> None:
         """Start a commit. `request.token` gets the result."""
-        request.submitted_ms = now_ms
+        request.submitted_ms, request.timeout_ms = now_ms, request.deadline_ms - now_ms
         if request.items and can_validate(request.items):
             self._read(Validation(request), now_ms)
         elif request.items:
@@ -60,12 +61,19 @@ class Commits:
                 if isinstance(token, Part):
                     self._ended(token, result, now_ms)
                 elif isinstance(token, LargePart):
+                    self._extend(token.attempt.commit.request, result, now_ms)
                     self._large.ended(token, result, now_ms)
                 elif isinstance(token, VersionRead):
+                    self._extend(token.validation.request, result, now_ms)
                     self._was_read(token, result, now_ms)
         waiting, self._waiting = self._waiting, []
         for commit in waiting:
             self._begin(commit, now_ms)
+
+    def _extend(self, request: CommitRequest[object], result: object, now_ms: int) -> None:
+        if not isinstance(result, ZkvError):
+            request.extend(now_ms)
+            self.until_ms = max(self.until_ms, request.deadline_ms)
 
     def _read(self, validation: Validation, now_ms: int) -> None:
         for read in validation.reads(now_ms):

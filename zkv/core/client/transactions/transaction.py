@@ -86,14 +86,16 @@ class TransactionBuffer:
         return self.value(table, key)
 
     def mget(self, table: str, keys: Iterable[Bytes], *, check: bool) -> Steps[dict[bytes, bytes | None]]:
-        """As `get`, for several rows at once."""
+        """As `get`, for several rows at once. Each batch of them has the whole timeout."""
         wanted = dict.fromkeys([key_bytes(key) for key in ops.all_of(keys, "keys")])
         unread = [key for key in wanted if self.needs_read(table, key)]
-        entries = (yield Together([ops.get_entry(key, table=table) for key in unread])) if unread else []
-        for key, entry in zip(unread, entries, strict=True):
-            if isinstance(entry, BaseException):
-                raise entry
-            self.row_read(table, key, _read_value(entry), check=check)
+        for first in range(0, len(unread), limits.BATCH_OPERATIONS_MAX):
+            some = unread[first : first + limits.BATCH_OPERATIONS_MAX]
+            entries = yield Together([ops.get_entry(key, table=table) for key in some])
+            for key, entry in zip(some, entries, strict=True):
+                if isinstance(entry, BaseException):
+                    raise entry
+                self.row_read(table, key, _read_value(entry), check=check)
         for key in wanted if check else ():
             self.rely_on(table, key)
         return {key: self.value(table, key) for key in wanted}

@@ -38,6 +38,7 @@ class PinnedShard:
         self.counter = machine.counter
         self.prepared = {one: [*machine.transactions.parts_of(one)] for one in machine.transactions.prepared}
         self.commits = tuple(machine.transactions.commits)
+        self._applying = [one for one, is_committed in machine.transactions.decided.items() if is_committed]
         self._user = machine.user
         self._clock_ms = machine.expirations.clock_ms
         self._view: ExpiryView | None = None
@@ -52,8 +53,10 @@ class PinnedShard:
         self._page: tuple[tuple[tuple[bytes, bytes], ...], bool] = ((), True)
 
     def open(self, committed: Iterable[TransactionId]) -> None:
-        """Begin to read the rows, with the prepared writes of these transactions."""
-        held = [part.held for one in committed for part in self.prepared.get(one, ())]
+        """Begin to read the rows, with the prepared writes of these transactions and of those partly applied."""
+        held = [
+            part.held for one in dict.fromkeys([*committed, *self._applying]) for part in self.prepared.get(one, ())
+        ]
         writes = {key: value for one in held for key, value in one.writes}
         self._ttls = {key: ttl_ms for one in held for key, ttl_ms in one.ttls}
         stored = ((key[SPACE_BYTES:], row) for scan in self._scans for key, row in scan)

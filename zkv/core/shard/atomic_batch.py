@@ -158,6 +158,9 @@ AtomicOperation = (
 )
 
 
+WITH_VALUE: Final = (Put, PutIf, PutWithTtl, Append, PutPiece)  # a union in a call would be built each time
+
+
 class AtomicBatch(Message, frozen=True, gc=False):
     """Operations that all take effect, or none of them. `first`: the sequence number of the first one.
 
@@ -267,7 +270,7 @@ def head_bytes(commit_shard: CommitShard | None, participants: tuple[Participant
 
 def value_bytes_in(operation: object) -> int:
     """The bytes of the value or header that an operation carries."""
-    if isinstance(operation, Put | PutIf | PutWithTtl | Append | PutPiece):
+    if isinstance(operation, WITH_VALUE):
         return len(operation.value)
     return HEADER_BYTES if isinstance(operation, PutLarge) else 0
 

@@ -26,6 +26,7 @@ from zkv.gateway.http.problems import KeyReused
 from zkv.limits import BATCH_OPERATIONS_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX
 
 REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key
+_HASHED_BYTES: Final = 1024 * 1024  # between two pauses
 _OPERATION_BYTES: Final = 16 * 1024  # take as long to encode as an operation can: it applies earlier writes again
 
 
@@ -65,17 +66,37 @@ class Once(NamedTuple):
 _stored = msgspec.msgpack.Decoder(Stored)
 
 
-def once_of(request: Request) -> Once | None:
-    """What the header `Idempotency-Key` asks for. Raises InvalidRequest."""
-    headers = request.headers
-    key = headers.get(b"idempotency-key")
-    if key is None:
+def once_of(request: Request, body: bytes | bytearray | None = None) -> Once | None:
+    """What the header `Idempotency-Key` asks for. `body`: in place of that of the request. Raises InvalidRequest."""
+    if (key := _key_of(request)) is None:
         return None
-    if not 0 < len(key) <= limits.IDEMPOTENCY_KEY_BYTES_MAX:
-        raise InvalidRequest(f"an Idempotency-Key has 1 to {limits.IDEMPOTENCY_KEY_BYTES_MAX} characters")
-    tags = [b"%b: %b" % (name, headers[name]) for name in sorted(TAG_HEADERS) if name in headers]
-    digest = blake2b(b" ".join([request.target, *tags]) + b"\n" + request.body, digest_size=16)
+    digest = _digest_of_head(request)
+    digest.update(request.body if body is None else body)
     return Once(key, digest.digest())
+
+
+async def once_of_large(request: Request, body: bytes | bytearray) -> Once | None:
+    """As `once_of`, while other clients are served."""
+    if (key := _key_of(request)) is None:
+        return None
+    digest = _digest_of_head(request)
+    for start in range(0, len(body), _HASHED_BYTES):
+        digest.update(body[start : start + _HASHED_BYTES])
+        await asyncio.sleep(0)
+    return Once(key, digest.digest())
+
+
+def _key_of(request: Request) -> bytes | None:
+    key = request.headers.get(b"idempotency-key")
+    if key is not None and not 0 < len(key) <= limits.IDEMPOTENCY_KEY_BYTES_MAX:
+        raise InvalidRequest(f"an Idempotency-Key has 1 to {limits.IDEMPOTENCY_KEY_BYTES_MAX} characters")
+    return key
+
+
+def _digest_of_head(request: Request) -> blake2b:
+    headers = request.headers
+    tags = [b"%b: %b" % (name, headers[name]) for name in sorted(TAG_HEADERS) if name in headers]
+    return blake2b(b" ".join([request.target, *tags]) + b"\n", digest_size=16)
 
 
 def open_tables(call: Call, what: str, most: int, *lists: Sequence[rows.Operation | rows.Condition]) -> AsyncClient:
@@ -87,11 +108,11 @@ def open_tables(call: Call, what: str, most: int, *lists: Sequence[rows.Operatio
     return call.open_all([(Right.READ if issubclass(kind, reads) else Right.WRITE, table) for kind, table in kinds])
 
 
-async def run(call: Call, body: TransactionBody, once: Once | None) -> Result:
+async def run(call: Call, body: TransactionBody, once: Once | None, body_bytes: int = 0) -> Result:
     """Execute the transaction; after a conflict with another write, again. Raises Conflict after the timeout."""
     parts: tuple[Sequence[rows.Operation | rows.Condition], ...] = (body.conditions, body.then, body.otherwise)
     client = open_tables(call, "transaction", TRANSACTION_OPERATIONS_MAX, *parts)
-    timeout_s = limits.TRANSACTION_S_MAX + parts_s(sum([len(some) for some in parts]), len(call.request.body))
+    timeout_s = limits.TRANSACTION_S_MAX + parts_s(sum([len(some) for some in parts]), body_bytes)
     if once is not None and not any(call.may(Right.WRITE, table) for table in {one.table for one in chain(*parts)}):
         once = None  # the request changes nothing, and a reader must not fill the table of responses
     if once is not None:
@@ -122,11 +143,11 @@ class _Attempts:
         if isinstance(place, Result):
             txn.cancel()
             return place
-        values = await _read(txn, body.conditions)
-        succeeded = all(
-            one.holds(txn.version_read(one.name(), table=one.table), value)
-            for one, value in zip(body.conditions, values, strict=True)
-        )
+        values, succeeded = await _read(txn, body.conditions), True
+        for number, (one, value) in enumerate(zip(body.conditions, values, strict=True), 1):
+            if number % BATCH_OPERATIONS_MAX == 0:
+                await asyncio.sleep(0)
+            succeeded = succeeded and one.holds(txn.version_read(one.name(), table=one.table), value)
         operations = body.then if succeeded else body.otherwise
         await _read(txn, [one for one in operations if not isinstance(one, rows.Put)])
         result = Result(succeeded, [])

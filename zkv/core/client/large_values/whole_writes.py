@@ -1,5 +1,6 @@
 """Writes whose values are too large for a row: uploads them, and then sends the write with their headers."""
 
+from collections.abc import Sequence
 from typing import Any, cast
 
 from zkv import limits
@@ -16,7 +17,7 @@ from zkv.core.client.request import (
 from zkv.core.client.retry_policy import batch_error
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import operation_bytes
-from zkv.core.shard.atomic_batch import ANY_VERSION, Append, AtomicOperation, PutWithTtl, pieces_bytes
+from zkv.core.shard.atomic_batch import ANY_VERSION, WITH_VALUE, Append, AtomicOperation, PutWithTtl, pieces_bytes
 from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import ZkvError
@@ -26,7 +27,10 @@ Write = KeyRequest[object] | CommitRequest[object]
 
 def needs_pieces(request: Write) -> bool:
     """Whether the request writes a value that is too large for a row."""
-    return any(pieces_bytes(operation) for _, operation in _operations(request))
+    most = limits.VALUE_BYTES_MAX
+    return any(
+        pieces_bytes(one) for _, one in _operations(request) if isinstance(one, WITH_VALUE) and len(one.value) > most
+    )
 
 
 def write_in_pieces(request: Write, unfinished: list[Upload]) -> Steps[object]:
@@ -51,9 +55,9 @@ def write_in_pieces(request: Write, unfinished: list[Upload]) -> Steps[object]:
     return result
 
 
-def _operations(request: Write) -> list[tuple[str, AtomicOperation]]:
+def _operations(request: Write) -> Sequence[tuple[str, AtomicOperation]]:
     if isinstance(request, CommitRequest):
-        return [*request.items]
+        return request.items
     return [(request.table, cast(AtomicOperation, item)) for item in request.items] if request.kind == WRITE else []
 
 

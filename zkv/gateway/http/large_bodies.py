@@ -1,0 +1,160 @@
+"""Receives and decodes the large body of a transaction in slices, so that other clients are served meanwhile.
+
+One call of the JSON decoder would hold the event loop. So this finds the end of each item, and decodes only that.
+"""
+
+import asyncio
+import re
+import sys
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+from zkv.budget import Charge
+from zkv.core.client.transactions.transaction import require_transaction_size
+from zkv.errors import InvalidRequest, TooLarge
+from zkv.gateway.connections.incoming import Incoming
+from zkv.gateway.http import arguments as a
+from zkv.gateway.http import limits, rows
+from zkv.gateway.http.transactions import TransactionBody
+
+SLICE_BYTES: Final = 256 * 1024
+_ITEM_BYTES: Final = 500  # the memory of an item with its result, beside its key and value; also its share of a slice
+_CHARACTER_BYTES_MAX: Final = 4  # in a str
+_SPACES: Final = re.compile(rb"[ \t\r\n]*+")
+_IN_STRING: Final = re.compile(rb'(?:[^"\\]++|\\.)*+', re.DOTALL)
+_IN_OBJECT: Final = re.compile(rb'(?:[^"{}]++|"%b")*+' % _IN_STRING.pattern, re.DOTALL)
+_NAME_BYTES_MAX: Final = 32  # `else` with four escapes
+_name: Final = a.decoder(str)
+_operation: Final[msgspec.json.Decoder[rows.Operation]] = msgspec.json.Decoder(rows.Operation)
+_LISTS: Final[Mapping[str, msgspec.json.Decoder[Any]]] = {
+    "if": a.decoder(rows.Condition),
+    "then": _operation,
+    "else": _operation,
+}
+
+
+async def received(incoming: Incoming, charge: Charge) -> bytearray:
+    """The whole body. Raises TooLarge and Overloaded."""
+    text = bytearray()
+    async for part in incoming.parts():
+        if len(text) + len(part) > limits.TRANSACTION_BODY_BYTES_MAX:
+            raise TooLarge(f"the body has more than {limits.TRANSACTION_BODY_BYTES_MAX} bytes")
+        charge.require(len(text) + len(part))
+        text += part
+    return text
+
+
+async def decoded(text: bytes | bytearray, charge: Charge) -> TransactionBody:
+    """`charge` counts the text, the items, and their bytes in the transaction. Raises ZkvError."""
+    charge.require(len(text))
+    reader, lists = _Reader(text, charge), dict[str, list[Any]]()
+    await reader.take(b"{")
+    has_more = not await reader.skips(b"}")
+    while has_more:
+        name = await reader.name()
+        await reader.take(b":")
+        lists[name] = await reader.items(_LISTS[name])
+        has_more = await reader.take(b",}") == b","
+    if await reader.peek():
+        raise reader.invalid("the end")
+    return TransactionBody(*[lists.get(name, []) for name in _LISTS])
+
+
+class _Reader:
+    """A position in a JSON text. The methods raise InvalidRequest."""
+
+    def __init__(self, text: bytes | bytearray, charge: Charge) -> None:
+        self._text = text
+        self._charge = charge
+        self._at = 0
+        self._pause_at = SLICE_BYTES
+
+    async def peek(self) -> bytes:
+        """The next byte that is no space; b"": there is none."""
+        while (found := await self._after(_SPACES)) and found in b" \t\r\n":
+            pass
+        return found
+
+    async def take(self, allowed: bytes) -> bytes:
+        """Read one of these bytes."""
+        found = await self.peek()
+        if not found or found not in allowed:
+            raise self.invalid(" or ".join([f"`{chr(one)}`" for one in allowed]))
+        self._at += 1
+        return found
+
+    async def skips(self, token: bytes) -> bool:
+        """Read this byte, if it is the next one."""
+        is_next = await self.peek() == token
+        self._at += is_next
+        return is_next
+
+    async def name(self) -> str:
+        """Read the name of a list."""
+        await self.take(b'"')
+        self._pause_at -= _ITEM_BYTES
+        end = self._text.find(b'"', self._at, self._at + _NAME_BYTES_MAX) + 1
+        name = a.from_json(bytes(self._text[self._at - 1 : end]), _name) if end else ""
+        if name not in _LISTS:
+            raise self.invalid("`if`, `then` or `else`")
+        self._at = end
+        return name
+
+    async def items(self, decoder: msgspec.json.Decoder[Any]) -> list[Any]:
+        """Read a list. Raises TooLarge and Overloaded too."""
+        await self.take(b"[")
+        found: list[Any] = []
+        has_more = not await self.skips(b"]")
+        while has_more:
+            require_transaction_size(len(found) + 1, 0)
+            await self.take(b"{")
+            start = self._at - 1
+            await self._skip_object()
+            found.append(self._item(start, decoder))
+            has_more = await self.take(b",]") == b","
+        return found
+
+    def invalid(self, expected: str) -> InvalidRequest:
+        """The error for the present position."""
+        return InvalidRequest(f"the body is not the expected JSON: expected {expected} (byte {self._at})")
+
+    def _item(self, start: int, decoder: msgspec.json.Decoder[Any]) -> object:
+        """A str with one wide character has four bytes for each of the others too."""
+        counted = self._charge.size + _ITEM_BYTES + self._at - start
+        self._charge.require(counted)
+        text = bytes(memoryview(self._text)[start : self._at])
+        is_narrow = text.isascii() and b"\\u" not in text
+        self._charge.require(counted + len(text) * (1 if is_narrow else _CHARACTER_BYTES_MAX))
+        item = a.from_json(text, decoder)
+        if not is_narrow:
+            self._charge.set(counted + sum(map(sys.getsizeof, filter(None, msgspec.structs.astuple(item)))))
+        self._pause_at -= _ITEM_BYTES
+        return item
+
+    async def _skip_object(self) -> None:
+        """Go past the end of an object that has no other one in it."""
+        while (found := await self._after(_IN_OBJECT)) != b"}":
+            if found in (b"", b"{"):
+                raise self.invalid("`}`")
+            if found == b'"':
+                await self._skip_string()
+        self._at += 1
+
+    async def _skip_string(self) -> None:
+        self._at += 1
+        while (found := await self._after(_IN_STRING)) != b'"':
+            if self._at + len(found) >= len(self._text):
+                raise self.invalid('`"`')
+        self._at += 1
+
+    async def _after(self, pattern: re.Pattern[bytes]) -> bytes:
+        """Skip what matches, but at most one slice. Returns the next byte."""
+        if self._at >= self._pause_at:
+            await asyncio.sleep(0)
+            self._pause_at = self._at + SLICE_BYTES
+        match = pattern.match(self._text, self._at, self._at + SLICE_BYTES)
+        assert match is not None
+        self._at = match.end()
+        return bytes(self._text[self._at : self._at + 1])

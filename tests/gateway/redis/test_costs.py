@@ -4,6 +4,7 @@ import asyncio
 import re
 import sys
 import tracemalloc
+from collections import Counter
 from contextlib import contextmanager
 from itertools import count, product
 from random import Random
@@ -17,7 +18,10 @@ from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.commands.flags import BLOCKS, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import COMMANDS
+from zkv.gateway.redis.data.recent_rows import RecentRows
+from zkv.gateway.redis.data.rows import is_head
 from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.data.view import View
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import RedisError, encode
@@ -371,6 +375,27 @@ def test_a_write_of_too_many_keys_is_refused_at_the_first_one_above_the_limit(re
     monkeypatch.setattr(View, "set", lambda *arguments: (next(written), set_(*arguments)))
     assert "the maximum is 1000" in redis(*words)
     assert (next(written), rows.commits) == (1_001, 0)
+
+
+def test_other_clients_are_served_while_many_rows_are_chosen_and_kept(redis, loop, monkeypatch):
+    turn, calls = [0], Counter()
+
+    def counted(method):
+        return lambda *arguments: (calls.update([(method, turn[0])]), method(*arguments))[1]
+
+    def tick():
+        turn[0] += 1
+        handle[0] = loop.call_soon(tick)
+
+    monkeypatch.setattr("zkv.documents.limits.SLICE_STEPS", 10)
+    monkeypatch.setattr("zkv.gateway.redis.data.used_rows.is_head", counted(is_head))
+    monkeypatch.setattr(UsedRows, "_is_new", counted(UsedRows._is_new))
+    monkeypatch.setattr(RecentRows, "_drop", counted(RecentRows._drop))
+    handle = [loop.call_soon(tick)]
+    assert redis("DEL", *range(3_000)) == 0
+    handle[0].cancel()
+    assert calls.total() >= 6_000
+    assert max(calls.values()) < 1_000
 
 
 # Odd arguments -------------------------------------------------------------------------------------------------------

@@ -248,7 +248,7 @@ class CommitRequest(Request[T_co]):
         self.extension_ms = limits.TIMEOUT_EXTENSION_MS_MAX
 
     def extend(self, now_ms: int) -> None:
-        """A part has succeeded, so the next one has the whole timeout again."""
+        """A step has succeeded, so the next one has the whole timeout again."""
         if now_ms < self.deadline_ms:
             added_ms = max(0, min(now_ms + self.timeout_ms - self.deadline_ms, self.extension_ms))
             self.deadline_ms += added_ms

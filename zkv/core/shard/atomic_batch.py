@@ -5,7 +5,7 @@ take effect alone (rule 29). Its n operations take n sequence numbers, and all n
 """
 
 from itertools import chain
-from typing import Annotated, Final
+from typing import Annotated, Final, cast
 
 import msgspec
 from msgspec import Meta
@@ -158,7 +158,7 @@ AtomicOperation = (
 )
 
 
-WITH_VALUE: Final = (Put, PutIf, PutWithTtl, Append, PutPiece)  # a union in a call would be built each time
+WITH_VALUE: Final = frozenset({Put, PutIf, PutWithTtl, Append, AppendLarge, PutPiece})  # faster than `isinstance`
 
 
 class AtomicBatch(Message, frozen=True, gc=False):
@@ -270,9 +270,9 @@ def head_bytes(commit_shard: CommitShard | None, participants: tuple[Participant
 
 def value_bytes_in(operation: object) -> int:
     """The bytes of the value or header that an operation carries."""
-    if isinstance(operation, WITH_VALUE):
-        return len(operation.value)
-    return HEADER_BYTES if isinstance(operation, PutLarge) else 0
+    if type(operation) in WITH_VALUE:
+        return len(cast(Put, operation).value)
+    return HEADER_BYTES if type(operation) is PutLarge else 0
 
 
 def pieces_bytes(operation: object) -> int:

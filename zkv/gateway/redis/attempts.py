@@ -9,6 +9,7 @@ keeps each row as it first saw it, and the commit requires the versions of all r
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from types import CoroutineType
 from typing import Any, Final, Generic, TypeVar, cast
 
@@ -27,7 +28,7 @@ from zkv.gateway.redis.data.store import Placed, RowAddress, Rows, StoredRow, ve
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.data.view import LargeWrite, Missing, MissingContent, MissingNames, MissingPage, View
 from zkv.gateway.redis.replies import RedisError
-from zkv.gateway.redis.turns import briefly, in_slices, slices_of
+from zkv.gateway.redis.turns import briefly, in_slices, on_rows, slices_of
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
@@ -151,14 +152,15 @@ class Attempts(Generic[T]):
     async def _load(self) -> None:
         used, self._snapshot_ms = self._used, 0
         if self._has_writes or self._conflicts < limits.READ_CONFLICTS_MAX:
-            if not used.add(await self._rows.load(used.next_load())):
+            load = await self._rows.load(used.next_load())
+            if not await on_rows(len(load.rows) + len(used.loaded), used.add, load):
                 self._count_conflict()
             return
         self._count_conflict()  # a script can name other keys in each snapshot
         began_ms = now_ms()
         rows = await self._rows.snapshot(used.all_heads())
         if rows is not None:
-            used.replace(rows)
+            await on_rows(len(rows), used.replace, rows)
             self._snapshot_ms = began_ms
 
     async def _want(self, view: View, missing: Missing | MissingNames) -> None:
@@ -187,24 +189,24 @@ class Attempts(Generic[T]):
     async def _finish(self, view: View, writes: Sequence[Placed] | None) -> bool:
         """Commit the writes, or without writes check what was read. False: execute the commands again."""
         used, self._has_writes = self._used, writes is not None
-        if not used.accept(view.guessed, has_writes=self._has_writes):
+        if not await on_rows(len(view.guessed), partial(used.accept, has_writes=self._has_writes), view.guessed):
             return False
         if used.assumed and (writes is None or view.expired):
             seen = used.loaded | used.assumed
             used.restart()
             await self._load()
-            if view.expired or not used.has_loaded(seen):
+            if view.expired or not await on_rows(len(seen), used.has_loaded, seen):
                 return False
         if view.expired and not self._snapshot_ms:
             await self._delete_expired(view)
         elif await (self._holds(view) if writes is None else self._commit(view, writes)):
             return True
         if used.assumed:
-            used.conflict()
+            await on_rows(len(used.assumed), UsedRows.conflict, used)
         else:
             self._count_conflict()
             await asyncio.sleep(machine.random() * _PAUSE_S)
-        used.restart()
+        await on_rows(len(used.loaded) + len(used.assumed), UsedRows.restart, used)
         return False
 
     async def _delete_expired(self, view: View) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from zkv.budget import Charge, no_memory
@@ -20,6 +21,7 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersio
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.large_values.rows import value_of
+from zkv.documents.meter import each
 from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.absent_rows import AbsentRows
@@ -40,7 +42,7 @@ from zkv.gateway.redis.data.view import too_much_data
 from zkv.gateway.redis.large_rows import LargeRows
 from zkv.gateway.redis.table_drops import TableDrops
 from zkv.gateway.redis.tables import DATABASES, create_table, first_bytes, has_table, scan_pages, table_name
-from zkv.gateway.redis.turns import slices_of
+from zkv.gateway.redis.turns import on_rows, slices_of
 from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, SMALL_WORK_BYTES
 from zkv.net import machine
 
@@ -118,7 +120,8 @@ class ClusterRows:
 
     async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
         """See Rows.load."""
-        reader, parts = _LimitedReader(), _parts(addresses, limits.LOAD_ROWS_MAX)
+        parts = await on_rows(len(addresses), partial(_parts, keys_max=limits.LOAD_ROWS_MAX), addresses)
+        reader = _LimitedReader()
         rows: dict[RowAddress, StoredRow | None] = {}
         try:
             if len(parts) == 1:
@@ -166,7 +169,7 @@ class ClusterRows:
             return False
         except ZkvError as error:
             raise error.with_effect("none") from None
-        return all(version_of(row) == versions[one] for one, row in (await self.load(present)).rows.items())
+        return await on_rows(len(present), partial(_have_versions, versions), (await self.load(present)).rows)
 
     async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
         """See Rows.snapshot. It reads the shards with these keys, each up to its last key."""
@@ -272,7 +275,9 @@ class ClusterRows:
         self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = (), in_parts: bool = False
     ) -> Sequence[int] | None:
         """See Rows.commit."""
-        before = [*_checks(required), *await self._emptying(flushed)] if flushed else _checks(required)
+        before = await on_rows(len(required), _checks, required)
+        if flushed:
+            before += await self._emptying(flushed)
         try:
             return await self._commit(before, writes, in_parts=in_parts)
         except Conflict:
@@ -400,14 +405,18 @@ async def _large_request(before: Sequence[Placed], writes: Sequence[Placed]) -> 
     return commit_request(named[0], named[1], size=size)
 
 
+def _have_versions(versions: Versions, rows: RowsByAddress) -> bool:
+    return all(version_of(row) == versions[one] for one, row in each(rows.items()))
+
+
 def _checks(versions: Versions) -> list[Placed]:
-    return [(address.database, CheckVersion(address.key, version)) for address, version in versions.items()]
+    return [(address.database, CheckVersion(address.key, version)) for address, version in each(versions.items())]
 
 
-def _parts(addresses: Iterable[RowAddress], keys_max: int) -> list[tuple[int, Sequence[bytes]]]:
+def _parts(addresses: Sequence[RowAddress], keys_max: int) -> list[tuple[int, Sequence[bytes]]]:
     """The keys of each request, with their database."""
     by_database: dict[int, list[bytes]] = {}
-    for database, key in addresses:
+    for database, key in each(addresses):
         by_database.setdefault(database, []).append(key)
     return [(database, some) for database, keys in by_database.items() for some in _chunks(keys, keys_max)]
 

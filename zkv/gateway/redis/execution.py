@@ -32,7 +32,7 @@ from zkv.gateway.redis.replies import NULL_ARRAY, RedisError, Reply, reply_bytes
 from zkv.gateway.redis.scripts.memory import ViewMemory
 from zkv.gateway.redis.scripts.runner import Lua, Runner, ScriptContext, ScriptEnded
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
-from zkv.gateway.redis.turns import Turn, in_slices
+from zkv.gateway.redis.turns import Turn, in_slices, on_rows
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
@@ -142,7 +142,7 @@ class Executor:
         """
         run = partial(self._outcomes, batches) if locks is None else partial(self._script_outcomes, batches, locks)
         is_divisible = len(batches) == 1 and batches[0].is_divisible
-        used = self._used_rows(batches)
+        used = await self._used_rows(batches)
         attempts = Attempts[list[_Outcome]](
             self.rows,
             self.recent,
@@ -208,7 +208,7 @@ class Executor:
                 for place in outcome.messages:
                     outcome.replies[place] = reply
 
-    def _used_rows(self, batches: Sequence[CommandBatch]) -> UsedRows:
+    async def _used_rows(self, batches: Sequence[CommandBatch]) -> UsedRows:
         calls = batches[0].calls if len(batches) == 1 else [call for batch in batches for call in batch.calls]
         if not batches[0].writes:  # only batches that write share a commit
             used = UsedRows(None, self._new_keys, ("", 0))
@@ -221,7 +221,7 @@ class Executor:
             for batch in batches:
                 wanted |= batch.keys
                 wanted |= batch.watched
-            used.want(wanted)
+            await on_rows(len(wanted), used.want, wanted)
         return used
 
     def _outcomes(self, batches: Sequence[CommandBatch], view: View) -> list[_Outcome]:

@@ -84,6 +84,11 @@ async def in_slices(compute: Callable[[Any], T], argument: object) -> T:
     return await run_metered(steps(), lambda request: asyncio.sleep(0))  # there is no request
 
 
+async def on_rows(count: int, compute: Callable[[Any], T], argument: object) -> T:
+    """Do work on so many rows once: in slices if they are many."""
+    return await in_slices(compute, argument) if count > _SLICE_ROWS else compute(argument)
+
+
 async def computed(compute: Callable[[Any], T], argument: object) -> T:
     """Compute briefly, or else again in slices."""
     with suppress(NotBrief):

@@ -54,6 +54,8 @@ class Commits:
     def advance(self, now_ms: int) -> None:
         """Continue the transactions whose batches have ended, or that can get sequence numbers now."""
         if self._large.planning:
+            for planned, _ in self._large.planning:
+                self._extend(planned.request, None, now_ms)
             self._large.plan(now_ms)
         while self._results.inner:
             ended, self._results.inner = self._results.inner, []
@@ -61,14 +63,18 @@ class Commits:
                 if isinstance(token, Part):
                     self._ended(token, result, now_ms)
                 elif isinstance(token, LargePart):
-                    self._extend(token.attempt.commit.request, result, now_ms)
-                    self._large.ended(token, result, now_ms)
+                    self._part_ended(token, result, now_ms)
                 elif isinstance(token, VersionRead):
                     self._extend(token.validation.request, result, now_ms)
                     self._was_read(token, result, now_ms)
         waiting, self._waiting = self._waiting, []
         for commit in waiting:
             self._begin(commit, now_ms)
+
+    def _part_ended(self, part: LargePart, result: object, now_ms: int) -> None:
+        if not part.is_release:
+            self._extend(part.attempt.commit.request, result, now_ms)
+        self._large.ended(part, result, now_ms)
 
     def _extend(self, request: CommitRequest[object], result: object, now_ms: int) -> None:
         if not isinstance(result, ZkvError):

@@ -22,7 +22,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Conflict, InvalidRequest, TooLarge
 from zkv.ids import ShardId
 
-_SLICE_OPERATIONS: Final = 2_000  # between two pauses: about 3 ms
+_SLICE_OPERATIONS: Final = 1_000  # between two pauses
 _BOUNDS_BYTES_MAX: Final = 512 * 1024  # of the participants in the entry that commits
 _UNPREPARED: Final = (Append, ExtendTtl, RaiseVersion)  # a record of prepared writes cannot hold these
 
@@ -94,7 +94,8 @@ def plan_parts(items: Items, shard_map: ShardMap | None) -> Generator[None, None
     firsts, later = yield from _by_key(items)
     tables: dict[str, TableInfo] = {}
     by_shard: dict[ShardId, list[PlannedPart]] = {}
-    for number, place in enumerate(firsts, 1):
+    since_pause = 0
+    for place in firsts:
         name, operation = items[place]
         table = tables.get(name) or (shard_map.tables_by_name.get(name) if shard_map is not None else None)
         if table is None or shard_map is None:
@@ -114,7 +115,9 @@ def plan_parts(items: Items, shard_map: ShardMap | None) -> Generator[None, None
         if last is None or last.work + work > limits.PART_OPERATIONS_MAX or last.size + size > limits.PART_BYTES_MAX:
             parts.append(PlannedPart(table, unit))
         parts[-1].add(unit, work, size)
-        if number % _SLICE_OPERATIONS == 0:
+        since_pause += len(operations)
+        if since_pause >= _SLICE_OPERATIONS:
+            since_pause = 0
             yield
     if len(by_shard) > limits.TRANSACTION_SHARDS_MAX:
         what = f"the transaction has keys in {len(by_shard)} shards; the maximum is {limits.TRANSACTION_SHARDS_MAX}"

@@ -8,6 +8,7 @@ from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from zkv.documents.meter import each
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.store import RowAddress, StoredRow
 
@@ -57,7 +58,7 @@ class RecentRows:
 
     def loaded(self, rows: Mapping[RowAddress, StoredRow | None]) -> None:
         """These rows were read from the cluster."""
-        for address, row in rows.items():
+        for address, row in each(rows.items()):
             entry = self._entries.get(address)
             is_changed = entry is not None and entry.version != (0 if row is None else row.version)
             self._keep(address, row, is_changed_elsewhere=is_changed)

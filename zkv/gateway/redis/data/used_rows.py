@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from zkv.budget import Charge
+from zkv.documents.meter import each
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.large_strings import Span
 from zkv.gateway.redis.data.recent_rows import CommandKind, NewKeys, RecentRows
@@ -46,7 +47,7 @@ class UsedRows:
         self.charge.require(self._row_bytes + view_bytes)
 
     def _measure(self) -> None:
-        self._row_bytes = sum([ROW_BYTES + (len(row.value) if row else 0) for row in self.loaded.values()])
+        self._row_bytes = sum([ROW_BYTES + (len(row.value) if row else 0) for row in each(self.loaded.values())])
         self._row_bytes += sum([NAME_BYTES * len(names) + sum(map(len, names)) for names in self.names.values()])
         self._row_bytes += sum([span.end - span.start for span in self.content])
         self._unmeasured = 0
@@ -74,14 +75,16 @@ class UsedRows:
         self.names[database] = names
         self._measure()
 
-    def want(self, addresses: Iterable[RowAddress]) -> None:
+    def want(self, addresses: Collection[RowAddress]) -> None:
         """The execution needs these rows. Sets `wanted` to those that must be loaded."""
         recent = self.recent
-        self.wanted = [one for one in addresses if recent is None or (one not in recent and not self._is_new(one))]
+        self.wanted = [
+            one for one in each(addresses) if recent is None or (one not in recent and not self._is_new(one))
+        ]
 
     def accept(self, guessed: Collection[RowAddress], *, has_writes: bool) -> bool:
         """Whether the result of an execution can be used that took these rows as absent. If not, they are wanted."""
-        if guessed and has_writes and all(map(self._is_new, guessed)):
+        if guessed and has_writes and all(map(self._is_new, each(guessed))):
             self.assumed |= dict.fromkeys(guessed)
             return True
         self.wanted = list(guessed)
@@ -110,11 +113,11 @@ class UsedRows:
     def add(self, load: Loaded) -> bool:
         """These rows were loaded. Returns False if a head row has changed, so that earlier loads are of no use."""
         rows, known = load.rows, _heads(self.loaded)
-        has_changed = any(one in rows and version_of(rows[one]) != version_of(self.loaded[one]) for one in known)
+        has_changed = any(one in rows and version_of(rows[one]) != version_of(self.loaded[one]) for one in each(known))
         if has_changed:
             self.loaded, self._has_changed = {}, True
         if not load.is_one_moment and not self.loaded and not self.assumed:  # a page can be older than its head row
-            rows = {one: rows[one] for one in _heads(rows)}
+            rows = {one: rows[one] for one in each(_heads(rows))}
         self.loaded.update(rows)
         self._unmeasured += load.size
         if self._unmeasured > SMALL_WORK_BYTES:
@@ -129,7 +132,7 @@ class UsedRows:
     def has_loaded(self, rows: RowsByAddress) -> bool:
         """Whether all these rows were loaded, with the same versions."""
         loaded = self.loaded
-        return all(one in loaded and version_of(loaded[one]) == version_of(row) for one, row in rows.items())
+        return all(one in loaded and version_of(loaded[one]) == version_of(row) for one, row in each(rows.items()))
 
     def replace(self, snapshot: RowsByAddress) -> None:
         """Use the rows of a snapshot, and no others."""
@@ -140,7 +143,7 @@ class UsedRows:
     def conflict(self) -> None:
         """The commit has failed, perhaps because a row was not as assumed."""
         if self.recent is not None:
-            self.recent.outdated(self.assumed)
+            self.recent.outdated(each(self.assumed))
             self._new_keys.found(self._command, is_new=False)
 
     def restart(self) -> None:
@@ -151,5 +154,5 @@ class UsedRows:
         self.content, self._row_bytes = {}, 0
 
 
-def _heads(addresses: Iterable[RowAddress]) -> list[RowAddress]:
-    return [one for one in addresses if is_head(one.key)]
+def _heads(addresses: Collection[RowAddress]) -> list[RowAddress]:
+    return [one for one in each(addresses) if is_head(one.key)]

@@ -1,7 +1,7 @@
 """The rows of the Redis databases in zkv: a range table for each database, split by hash slots."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -413,7 +413,7 @@ def _checks(versions: Versions) -> list[Placed]:
     return [(address.database, CheckVersion(address.key, version)) for address, version in each(versions.items())]
 
 
-def _parts(addresses: Sequence[RowAddress], keys_max: int) -> list[tuple[int, Sequence[bytes]]]:
+def _parts(addresses: Collection[RowAddress], keys_max: int) -> list[tuple[int, Sequence[bytes]]]:
     """The keys of each request, with their database."""
     by_database: dict[int, list[bytes]] = {}
     for database, key in each(addresses):

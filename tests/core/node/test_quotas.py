@@ -8,6 +8,7 @@ from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import as_part, atomic_group
 from zkv import limits
 from zkv.core.node.conditions import Turn
+from zkv.core.node.quotas import node_quotas
 from zkv.core.node.quotas.node_quotas import VALID_MS
 from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UseReply, UseReport, WhenFull
 from zkv.core.raft.messages import Entry, EntryKind
@@ -182,6 +183,14 @@ def test_the_pages_of_a_redis_key_go_with_its_head_and_never_alone(monkeypatch: 
     monkeypatch.setattr(limits, "BATCH_OPERATIONS_MAX", 4)
     trio.write(*old, new[-1])
     assert trio.settled_keys() == sorted(one.key for one in new)
+
+
+def test_pages_that_wait_for_their_eviction_are_not_owed_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node_quotas, "FAST_REPORT_MS", 0)
+    trio = Limited(12_000, WhenFull.EVICT, "redis-0")
+    old, *others = [redis_list(b"%d" % number, b"%08d" % number, 10) for number in range(3)]
+    trio.write(*old, *others[0], *others[1])
+    assert trio.settled_keys() == sorted(one.key for rows in others for one in rows)
 
 
 def test_pages_stay_if_their_head_has_become_a_large_value() -> None:

@@ -43,12 +43,13 @@ class Evictor:
         self._candidates = Candidates(machine, layout, needs_ttl=needs_ttl)
         self._entries: list[tuple[int, int]] = []  # the index and the bytes of each one that is not applied
         self._owners: list[tuple[bytes, bytes]] = []  # evicted keys, with the prefixes of their dependents
+        self._owned_bytes = 0  # of these dependents, until their entries are proposed
         self._found_ms = self._began_ms = self._search_at_ms = self._searched_index = 0
 
     @property
     def pending_bytes(self) -> int:
-        """The bytes that proposed entries are going to delete."""
-        return sum([size for index, size in self._entries if index > self._machine.applied.index])
+        """The bytes that proposed entries, and those for their dependents, are going to delete."""
+        return self._owned_bytes + sum([size for index, size in self._entries if index > self._machine.applied.index])
 
     def owe(self, debt: int, *, rounds_up: bool = False) -> None:
         """Replace the debt. `rounds_up`: also evict the value that exceeds it."""
@@ -88,7 +89,7 @@ class Evictor:
     def _evict(self) -> bool:
         found, is_locked = self._candidates.found, self._machine.transactions.is_locked
         rows: list[tuple[bytes, int]] = []
-        size = key_bytes = 0
+        size = owned = key_bytes = 0
         while found and size < self.debt and len(rows) < limits.BATCH_OPERATIONS_MAX and key_bytes < _ENTRY_KEY_BYTES:
             one = found.pop()
             stored = self._machine.rows.stored({}, one.key)
@@ -103,11 +104,13 @@ class Evictor:
             rows.append((one.key, one.version))
             self._owners += [(one.key, prefix)] if value_bytes > one.size else []
             size += value_bytes
+            owned += value_bytes - one.size
             key_bytes += len(one.key)
-        is_proposed = self._add_entry(rows, size, needs_ttl=self._candidates.needs_ttl)
+        is_proposed = self._add_entry(rows, size - owned, needs_ttl=self._candidates.needs_ttl)
         if is_proposed:
             self.debt -= size
             self.evicted += size
+            self._owned_bytes = owned
         return is_proposed
 
     def _dependent_bytes(self, prefix: bytes) -> int:
@@ -130,7 +133,9 @@ class Evictor:
             if not has_more:
                 self._owners.pop()
         versions = [(key[SPACE_BYTES:], int.from_bytes(stored[:VERSION_BYTES], "big")) for key, stored in rows]
-        return self._add_entry(versions, sum([row_bytes(*row) for row in rows]), needs_ttl=False)
+        size = sum([row_bytes(*row) for row in rows])
+        self._owned_bytes = max(self._owned_bytes - size, 0) if self._owners else 0
+        return self._add_entry(versions, size, needs_ttl=False)
 
     def _prefix(self, key: bytes, stored: bytes) -> bytes:
         value = value_of(stored)

@@ -67,8 +67,11 @@ def test_error_of_a_cached_document_is_not_the_answer() -> None:
     assert shop.run(shop.client.update(USERS, [setting(1, b=[3, 4])])) == {"n": 1, "nModified": 1}
 
 
-@pytest.mark.parametrize("document", [{"a": [1, 2], "b": [3, 4]}, {"a": list(range(2_000))}, {"refused": True}])
-def test_insert_is_not_refused_by_a_dropped_index_or_validator(document: dict[str, Any]) -> None:
+@pytest.mark.parametrize("document", [{"a": [1, 2], "b": [3, 4]}, {"a": list(range(11))}, {"refused": True}])
+def test_insert_is_not_refused_by_a_dropped_index_or_validator(
+    document: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.documents.store.limits.INDEX_ENTRIES_MAX", 10)
     shop = Shop()
     shop.run(shop.client.create_collection(USERS, {"validator": {"refused": None}}))
     shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1, "b": 1}}]))

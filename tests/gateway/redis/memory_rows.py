@@ -40,7 +40,9 @@ class MemoryLargeRows(LargeRows):
         return LargeValue(self.uploaded_bytes, len(row), limits.PIECE_BYTES, row[:FIRST_BYTES])
 
     async def discard(self, address, row):
-        del self.uploads[address, row.upload]
+        stored = self._rows.rows.get(address)
+        if not (stored and stored.large and stored.large.upload == row.upload):
+            self.uploads.pop((address, row.upload), None)
 
 
 class MemoryRows:

@@ -146,6 +146,15 @@ def test_values_above_the_limit_of_a_command_pass_through_in_order(port, rows, m
     assert "larger than" in str(exchange(port, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\n", count=1))
 
 
+def test_an_argument_that_no_key_keeps_is_deleted_after_its_command(port, rows, monkeypatch):
+    monkeypatch.setattr(limits, "PIECE_BYTES", 20_000)
+    value = b"x" * 300_000
+    commands = [("SET", "a", value), ("SETNX", "a", value), ("MULTI",), ("APPEND", "a", value), ("EXEC",)]
+    replies = exchange(port, b"".join(map(hiredis.pack_command, commands)), count=5)
+    assert replies == [b"OK", 0, b"OK", b"QUEUED", [600_000]]
+    assert len(rows.large.uploads) == 1
+
+
 @pytest.mark.usefixtures("tiny")
 def test_pipeline_with_writes_gets_a_string_above_the_limit_of_a_reply(port, monkeypatch):
     monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 300)

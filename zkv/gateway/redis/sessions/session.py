@@ -112,6 +112,7 @@ class Session:
         self.command = "NULL"  # the last one that was executed, as CLIENT LIST shows it
         self.library: dict[str, bytes] = {}
         self.is_closing = False
+        self.has_uploaded = False  # since then, executed commands are searched for a `Received`
         self.has_refused_value = False  # since then, commands are searched for a `Received` without a string
         self._is_streamed = False  # the replies of the last execution have a LargeString
         self.input_ended = asyncio.Event()  # the client has closed its side of the connection
@@ -264,6 +265,8 @@ class Session:
         batch.may_stream = not is_listening  # no message may come amid a string
         replies = await self.executor.execute(batch)
         self._is_streamed = batch.is_streamed
+        if self.has_uploaded and batch.outage is None:
+            await transfers.end_uploads(self, batch.calls)
         if batch.reply_bytes > LARGE_BYTES:
             self._replies.set(2 * batch.reply_bytes)  # it has taken effect, so it cannot be refused
             await self.executor.large_replies.turn(batch.reply_bytes)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import ZkvError
 from zkv.gateway.connections.incoming import Incoming, transfer_charge
+from zkv.gateway.redis.command_batch import Call
 from zkv.gateway.redis.commands.registry import find_command
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.large_strings import LargeString, Received, Span, String, stored_string
@@ -35,6 +36,7 @@ async def receive(session: "Session", words: Sequence[bytes], length: int, incom
         word.refusal = str(error)
     except ZkvError as error:
         word.refusal = str(error_reply(error))
+    session.has_uploaded = True
     session.has_refused_value |= bool(word.refusal)
     async for _ in incoming.parts():  # what a refused command still sends
         pass
@@ -49,6 +51,13 @@ async def _upload(session: "Session", words: Sequence[bytes], incoming: Incoming
     address = RowAddress(session.database, r.head_key(key))
     row = await session.executor.rows.large.upload(address, r.encode_string(b""), incoming.parts())
     return stored_string(address, row) if isinstance(row, LargeValue) else row[r.HEADER_BYTES :]
+
+
+async def end_uploads(session: "Session", calls: Sequence[Call]) -> None:
+    """These commands have ended. An upload that no key has kept would count for a quota for ten more minutes."""
+    for word in [word for call in calls for word in call.arguments if type(word) is Received]:
+        if isinstance(word.string, LargeString) and isinstance(span := word.string.parts[0], Span):
+            await session.executor.rows.large.discard(span.address, span.row)
 
 
 def is_streamed(reply: Reply) -> bool:

@@ -31,7 +31,8 @@ class MemoryLargeRows(LargeRows):
         if (span.address, span.row.upload) not in self.uploads:
             raise ValueReplaced("the pieces are gone")
         self.read_bytes += span.end - span.start
-        return self.uploads[span.address, span.row.upload][span.start : span.end]
+        first, row = span.row.first, self.uploads[span.address, span.row.upload]
+        return (first + row[len(first) :])[span.start : span.end]
 
     async def upload(self, address, header, parts):
         row = header + b"".join([part async for part in parts])

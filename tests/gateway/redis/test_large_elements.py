@@ -6,6 +6,7 @@ import pytest
 
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
+from zkv.core.shard.atomic_batch import PutLarge
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
@@ -83,3 +84,31 @@ def test_a_large_member_is_refused_before_its_upload(loop, words):
     rows = MemoryRows()
     assert "larger than 1000000 bytes" in str(client_of(rows, loop)(*words))
     assert not rows.large.uploaded_bytes
+
+
+@pytest.mark.parametrize("length", [0, 20], ids=["mostly empty", "long"])
+@pytest.mark.parametrize("is_stream", [False, True])
+def test_a_large_job_is_not_uploaded_again_when_another_gateway_changes_the_queue(loop, length, is_stream):
+    rows = MemoryRows()
+    redis, remote = client_of(rows, loop), client_of(rows, loop)
+    push = ("XADD", "jobs", "*", "f") if is_stream else ("LPUSH", "jobs")
+    for _ in range(length):
+        remote(*push, "x" * 1_000)
+    upload, commit, conflicts = rows.large.upload, rows.commit, [1, 2, 3]
+
+    async def slow_upload(*arguments):
+        await remote.ask(*push, "y" * 3_000)
+        return await upload(*arguments)
+
+    async def late_commit(required, writes, *options):
+        if conflicts and any(isinstance(write, PutLarge) for _, write in writes):
+            await (remote.ask("DEL", "jobs") if conflicts.pop() == 2 and not length else remote.ask(*push, "z"))
+        return await commit(required, writes, *options)
+
+    rows.large.upload, rows.commit = slow_upload, late_commit
+    reply = redis(*push, JOB)
+    assert rows.large.uploaded_bytes < len(JOB) + 100
+    if is_stream:
+        assert remote("XREVRANGE", "jobs", "+", "-", "COUNT", 1) == [[reply, [b"f", JOB.encode()]]]
+    else:
+        assert remote("LPOP", "jobs") == JOB.encode()

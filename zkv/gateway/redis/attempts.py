@@ -13,10 +13,12 @@ from functools import partial
 from types import CoroutineType
 from typing import Any, Final, Generic, TypeVar, cast
 
+from msgspec.structs import replace
+
 from zkv.core.client.large_values.uploads import put_operation
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put
-from zkv.core.shard.large_values.messages import StoredValue
+from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
 from zkv.documents.meter import NotBrief
 from zkv.errors import NotPossible, TooLarge, ValueReplaced, ZkvError
 from zkv.gateway import client_log
@@ -71,6 +73,7 @@ class Attempts(Generic[T]):
         self._has_writes = False  # the last execution that has ended
         self._snapshot_ms = 0  # when the snapshot began that has the loaded rows; 0: they are not of a snapshot
         self._view: View | None = None
+        self._copies: dict[RowAddress, tuple[LargeWrite, LargeValue]] = {}  # uploads that no commit has named
         self.written: dict[RowAddress, StoredRow | None] = {}
 
     async def result(self) -> T:
@@ -78,14 +81,14 @@ class Attempts(Generic[T]):
 
         Raises RedisError if the commands cannot take effect together, and nothing was written. Raises ZkvError.
         """
-        used = self._used
+        used, generation = self._used, machine.token_bytes(8)
         while True:
             if used.charge.size:
                 self._close_view()
             view = self._view = result = writes = None  # their memory is not counted any more
             while used.wanted:
                 await self._load()
-            view = self._view = View(used, self._snapshot_ms or now_ms(), machine.token_bytes(8))
+            view = self._view = View(used, self._snapshot_ms or now_ms(), generation)
             try:
                 result = await self._run_long(view) if self._is_long else briefly(self._run, view)
                 if type(result) is CoroutineType:
@@ -224,16 +227,13 @@ class Attempts(Generic[T]):
             return False
 
     async def _commit(self, view: View, writes: Sequence[Placed]) -> bool:
-        copies: list[tuple[RowAddress, StoredValue]] = []
-        try:
-            if view.large_writes:
-                writes = [*writes, *[await self._uploaded(one, copies) for one in view.large_writes]]
-            versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts)
-        except ValueReplaced:
-            versions = None
+        if view.large_writes or self._copies:
+            try:
+                writes = [*writes, *await self._uploaded(view.large_writes)]
+            except ValueReplaced:
+                return False
+        versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts)
         if versions is None:
-            for address, row in copies:  # the next attempt uploads its own
-                await self._rows.large.discard(address, row)
             return False
         if view.left_pages:
             self._rows.sweep_at(view.left_pages)
@@ -254,17 +254,36 @@ class Attempts(Generic[T]):
             self._recent.written({one.address: StoredRow(b"", 0) for one in view.large_writes})
         return True
 
-    async def _uploaded(self, write: LargeWrite, copies: list[tuple[RowAddress, StoredValue]]) -> Placed:
-        row = await self._rows.large.row(write.address, write.header, write.string)
-        if write.string.own_row(write.address) is None:
-            copies.append((write.address, row))
-        return write.address.database, put_operation(write.address.key, row, ttl_ms=write.ttl_ms)
+    async def _uploaded(self, writes: Sequence[LargeWrite]) -> list[Placed]:
+        """Uploads of an earlier attempt are used again. Otherwise a busy key would change during each of them."""
+        large, copies = self._rows.large, self._copies
+        reused = {one.address: _reused(one, *copies[one.address]) for one in writes if one.address in copies}
+        for address in [one for one in copies if reused.get(one) is None]:
+            await large.discard(address, copies.pop(address)[1])
+        placed: list[Placed] = []
+        for write in writes:
+            row = reused.get(write.address) or await large.row(write.address, write.header, write.string)
+            if isinstance(row, LargeValue) and write.string.own_row(write.address) is None:
+                copies[write.address] = write, row
+            placed.append((write.address.database, put_operation(write.address.key, row, ttl_ms=write.ttl_ms)))
+        return placed
 
     def _count_conflict(self) -> None:
         self._conflicts += 1
         is_late = self._conflicts >= limits.CONFLICTS_MAX and machine.monotonic_s() - self._began_s >= limits.REQUEST_S
         if is_late or (self._is_divisible and self._conflicts >= limits.PIPELINE_CONFLICTS_MAX):
             raise RedisError(f"LOADING zkv: other clients changed the keys during each of {self._conflicts} attempts")
+
+
+def _reused(write: LargeWrite, before: LargeWrite, row: LargeValue) -> LargeValue | None:
+    """The row of a write, if it differs from an upload only in its first bytes: an expiry time, or an id."""
+    new, old = write.string.parts, before.string.parts
+    if new == old:
+        return replace(row, first=write.header + row.first[len(write.header) :])
+    if write.header or not isinstance(new[0], bytes) or not isinstance(old[0], bytes):  # a page is one part
+        return None
+    is_alike = len(new[0]) == len(old[0]) and new[0].endswith(memoryview(old[0])[FIRST_BYTES:])
+    return replace(row, first=new[0][:FIRST_BYTES]) if is_alike else None
 
 
 def _refusal(error: Exception) -> RedisError:

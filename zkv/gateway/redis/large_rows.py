@@ -41,11 +41,10 @@ class LargeRows:
         upload = Upload(address.key, table=table, piece_bytes=limits.PIECE_BYTES)
         return await upload_parts(self._client.ask, upload, _after(header, parts), limits.REQUEST_S)
 
-    async def discard(self, address: RowAddress, row: StoredValue) -> None:
+    async def discard(self, address: RowAddress, row: LargeValue) -> None:
         """Let the cluster delete an upload that no commit has named."""
-        if isinstance(row, LargeValue):
-            steps = end_upload(address.key, row.upload, table_name(address.database))
-            await run_async(self._client.ask, steps, limits.REQUEST_S)
+        steps = end_upload(address.key, row.upload, table_name(address.database))
+        await run_async(self._client.ask, steps, limits.REQUEST_S)
 
     async def row(self, address: RowAddress, header: bytes, string: LargeString) -> StoredValue:
         """The row of a key with this string. The content is copied, unless the key has its pieces already."""

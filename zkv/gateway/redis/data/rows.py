@@ -65,7 +65,12 @@ def head_key(key: bytes) -> bytes:
 
 def page_key(key: bytes, generation: bytes, part: int, number: int) -> bytes:
     """Return the row key of a page. `part`: which of the paged lists of the value."""
-    return b"%04x/p%b%c%b" % (slot_of(key), generation, part, number.to_bytes(4, "big"))
+    return b"%04x/p%b%c%b" % (slot_of(key), generation, part, number.to_bytes(8 if number >> 32 else 4, "big"))
+
+
+def large_page_number(secret: bytes, place: int) -> int:
+    """Return the number of a large page, which is above all counted ones. `secret`: 8 random bytes."""
+    return 1 << 62 | (int.from_bytes(secret, "big") + place) % (1 << 62)
 
 
 def heads_prefix(slot: bytes) -> bytes:

@@ -101,7 +101,7 @@ class Entry:
 
 
 class View:
-    """The keys of one execution. `generation`: 8 random bytes.
+    """The keys of one execution. `generation`: 8 random bytes, the same in all attempts.
 
     Rows that were not loaded are taken from `used.recent`, and added to `used.assumed`.
     """
@@ -384,7 +384,10 @@ class View:
         # before the pages are encoded: they can repeat one large value
         self._count(sum([page.size for one in value.lists for page in one.pages if page.is_changed]))
         generation = entry.generation
-        if value is not entry.stored or not generation:
+        large = [
+            page for one in value.lists for page in one.pages if page.is_changed and page.size > limits.PIECE_BYTES
+        ]
+        if value is not entry.stored or not generation or (large and not _stored_pages(key, generation, value)):
             generation = blake2b(entry.address.key, key=self._generation, digest_size=8).digest()
         if entry.expires_ms and not all(map(r.is_inline, value.lists)):
             self.left_pages[PagesOfKey(entry.address, generation)] = entry.expires_ms
@@ -392,12 +395,14 @@ class View:
         for part, one in enumerate(value.lists):
             is_inline = r.is_inline(one)
             for page in each([page for page in one.pages if is_inline or page.is_changed or not page.is_stored]):
-                page_key = r.page_key(key, generation, part, page.number)
-                if is_inline and page.is_stored:
-                    one.items(page)
-                    operations.append(Delete(page_key))
-                elif not is_inline:
-                    operations += self._put_page(RowAddress(entry.address.database, page_key), one.items(page))
+                items, is_large = one.items(page), page in large
+                if page.is_stored and (is_inline or is_large):
+                    operations.append(Delete(r.page_key(key, generation, part, page.number)))
+                if is_large:  # its row key is the same in each attempt, so that it is uploaded once
+                    page.number = r.large_page_number(self._generation, large.index(page))
+                if not is_inline:
+                    page_key = r.page_key(key, generation, part, page.number)
+                    operations += self._put_page(RowAddress(entry.address.database, page_key), items)
             operations += [Delete(r.page_key(key, generation, part, number)) for number in one.removed]
         return [*operations, self._put(entry, r.encode_collection(value, entry.expires_ms, generation))]
 

@@ -112,3 +112,18 @@ def test_a_large_job_is_not_uploaded_again_when_another_gateway_changes_the_queu
         assert remote("XREVRANGE", "jobs", "+", "-", "COUNT", 1) == [[reply, [b"f", JOB.encode()]]]
     else:
         assert remote("LPOP", "jobs") == JOB.encode()
+
+
+def test_a_large_job_is_not_read_again_when_another_gateway_changes_the_queue(loop):
+    rows = MemoryRows()
+    redis, remote = client_of(rows, loop), client_of(rows, loop)
+    remote("LPUSH", "jobs", JOB)
+    read = rows.large.read
+
+    async def slow_read(span):
+        await remote.ask("LPUSH", "jobs", "small")
+        return await read(span)
+
+    rows.large.read = slow_read
+    assert redis("RPOP", "jobs") == JOB.encode()
+    assert rows.large.read_bytes < len(JOB) + 100

@@ -209,7 +209,7 @@ class Attempts(Generic[T]):
         else:
             self._count_conflict()
             await asyncio.sleep(machine.random() * _PAUSE_S)
-        await on_rows(len(used.loaded) + len(used.assumed), UsedRows.restart, used)
+        await on_rows(len(used.loaded) + len(used.assumed), partial(UsedRows.restart, keeps_content=True), used)
         return False
 
     async def _delete_expired(self, view: View) -> None:

@@ -146,12 +146,16 @@ class UsedRows:
             self.recent.outdated(each(self.assumed))
             self._new_keys.found(self._command, is_new=False)
 
-    def restart(self) -> None:
-        """Load all rows again."""
+    def restart(self, *, keeps_content: bool = False) -> None:
+        """Load all rows again. `keeps_content`: except the pieces of these rows, so that the next attempt is short."""
+        rows = self.loaded | self.assumed if keeps_content and self.content else {}
+        kept = {
+            one: data for one, data in self.content.items() if (row := rows.get(one.address)) and row.large == one.row
+        }
         used = [*dict.fromkeys((*self.loaded, *self.assumed, *self.wanted))]
         self.wanted = used if len(used) <= limits.LOAD_ROWS_MAX else _heads(used)
         self.loaded, self.assumed, self.names, self.recent = {}, {}, {}, None
-        self.content, self._row_bytes = {}, 0
+        self.content, self._row_bytes = kept, sum(map(len, kept.values()))
 
 
 def _heads(addresses: Collection[RowAddress]) -> list[RowAddress]:

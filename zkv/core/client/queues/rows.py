@@ -13,7 +13,7 @@ below `ready/`, `timed/`, `held/` or `dead/`. One atomic batch moves a record, a
     version          is written to get a version for the key of a job in a transaction
     waiter/NUMBER    the place of an idle worker in the line; `waiters` counts them
 
-Only leases, places and the clock have a TTL, so the limit on such rows does not limit the length of a queue.
+Only leases, places and the clock have a TTL.
 """
 
 from collections.abc import Sequence

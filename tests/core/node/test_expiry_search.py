@@ -1,5 +1,7 @@
 """The leader deletes expired rows with bounded memory, and stores expiry times as its members can read them."""
 
+from collections.abc import Iterator
+
 import pytest
 from msgspec import structs
 
@@ -8,7 +10,9 @@ from tests.core.node.test_request_service import read, rows, write
 from tests.core.node.test_shard_clocks import batch, transfer_to
 from tests.core.node.three_nodes import RIGHT, SHARD, Trio
 from zkv import limits
+from zkv.core.node.expiry.due_rows import DueRows
 from zkv.core.node.expiry.expiry_heap import ExpiryHeap
+from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Put, Reason, Rejected, Written
 from zkv.core.shard.key_layout import Row
@@ -162,3 +166,27 @@ def test_merge_of_expiry_times_waits_for_the_upgrade_of_the_target() -> None:
     begin_merge(trio, leader)
     trio.run(lambda: info_of(trio, leader, SHARD).range_version == 3)
     assert (info_of(trio, leader, SHARD).end, machine_of(trio, leader).expirations.in_rows) == (b"m", False)
+
+
+def test_scans_pass_deleted_rows_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    """RocksDB passes all tombstones before the next row in one call."""
+    monkeypatch.setattr(limits, "SCAN_TOMBSTONES", 10)
+    trio = Trio()
+    leader = trio.leader()
+    keys = [b"%03d" % number for number in range(100)]
+    trio.answer(leader, batch(1, *[PutWithTtl(key, b"", 100) for key in keys], Put(b"050 kept", b"")))
+    trio.run(lambda: stored_keys(trio) == {b"050 kept"})
+    machine, node = machine_of(trio, leader), trio.machines[leader].node
+    deleted, scan, passed = [*map(machine.spaces.row_key, keys)], machine.rows.engine.scan, list[int]()
+
+    def counting_scan(start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        passed.append(sum([start <= key < end for key in deleted]))
+        return scan(start, end)
+
+    monkeypatch.setattr(machine.rows.engine, "scan", counting_scan)
+    counter, due = RowCounter(machine.rows.engine), DueRows(machine, 1, 10)
+    while counter.go_on(node.host.hosted, trio.now_ms, busy=False):
+        pass
+    while due.scan_at_ms() < 0:
+        due.scan(0)
+    assert (counter.counted, sum(passed), max(passed)) == ({SHARD: 1}, 200, 10)

@@ -16,9 +16,12 @@ from zkv.core.node.stats.shard_stats import ShardStatsCollector
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.commands import MAJORITY, Delete, Increment, Operation, Put, PutIf, WriteGroup
 from zkv.core.shard.key_layout import row_key, row_range
+from zkv.core.shard.resumable_scan import Tombstones
 from zkv.core.shard.space_map import SLICE_BYTES
 from zkv.ids import ShardId
 from zkv.storage.memory import MemoryEngine
+
+UNTOUCHED = SimpleNamespace(tombstones=Tombstones())  # the rows of a state machine without deletions
 
 
 @pytest.mark.parametrize(
@@ -80,7 +83,9 @@ def test_one_scan_finds_all_due_shards() -> None:
 
     shards = [ShardId(number) for number in range(1, 51)]
     info, pieces = SimpleNamespace(range_version=1), SimpleNamespace(space=1)
-    machine = SimpleNamespace(counter=1, spaces=pieces, descriptor=info, row_ranges=lambda: [(b"r", b"s")])
+    machine = SimpleNamespace(
+        counter=1, spaces=pieces, descriptor=info, rows=UNTOUCHED, row_ranges=lambda: [(b"r", b"s")]
+    )
     hosted = Hosted((shard, SimpleNamespace(machine=machine)) for shard in shards)
     census = RowCounter(MemoryEngine())
     while census.go_on(hosted, 10_000, busy=False):
@@ -236,6 +241,7 @@ def test_shards_are_counted_in_turn_under_load() -> None:
             counter=0,
             spaces=SimpleNamespace(space=shard),
             descriptor=SimpleNamespace(range_version=1),
+            rows=UNTOUCHED,
             row_ranges=lambda shard=shard: ((b"r%d" % shard, b"r%d" % (shard + 1)),),
         )
         for shard in shards
@@ -269,6 +275,7 @@ def test_slice_of_large_rows_is_bounded_in_bytes(what: str) -> None:
         spaces=SimpleNamespace(space=1),
         session_space=1,
         descriptor=SimpleNamespace(range_version=1),
+        rows=UNTOUCHED,
         row_ranges=lambda: [(b"r", b"s")],
         kept_changes=lambda: iter(()),
     )
@@ -294,6 +301,7 @@ def large_and_small() -> tuple[Read, Any, Any]:
                 counter=0,
                 spaces=SimpleNamespace(space=shard),
                 descriptor=SimpleNamespace(range_version=1),
+                rows=UNTOUCHED,
                 row_ranges=lambda shard=shard: [row_range(shard, b"", b"")],
             )
         )

@@ -2,16 +2,44 @@
 
 from collections import deque
 from collections.abc import Iterable, Iterator
+from typing import Final
 
+from zkv import limits
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader
 from zkv.core.shard.space_map import read_slice
+
+_SAMPLES_MAX: Final = 512  # the tombstones of older deletions are probably compacted
+
+
+class Tombstones:
+    """A sample of the engine keys that a replica has deleted. It is a hint, and not stored.
+
+    RocksDB passes all tombstones before the next row in one call: half a second for a shard whose rows have expired.
+    So a scan ends each slice at the next key of the sample.
+    """
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._keys: deque[bytes] = deque(maxlen=_SAMPLES_MAX)
+
+    def add(self, engine_key: bytes) -> None:
+        """The row was deleted."""
+        self._count += 1
+        if not self._count % limits.SCAN_TOMBSTONES:
+            self._keys.append(engine_key)
+
+    def next_stop(self, start: bytes, end: bytes) -> bytes:
+        """The first key of the sample between these two, or `end`."""
+        return min([key for key in self._keys if start < key < end], default=end)
 
 
 class ResumableScan:
     """Reads these ranges of engine keys in order. Rows are as they were when the iterator was last opened."""
 
-    def __init__(self, rows: KvReader, ranges: Iterable[tuple[bytes, bytes]]) -> None:
+    def __init__(self, rows: KvReader, ranges: Iterable[tuple[bytes, bytes]], tombstones: Tombstones) -> None:
         self._rows = rows
+        self._tombstones = tombstones
+        self._stop = b""  # the end of the open iterator
         self._ranges = deque(ranges)  # what remains
         self._open: Iterator[tuple[bytes, bytes]] | None = None
 
@@ -29,12 +57,15 @@ class ResumableScan:
         """The next slice (`read_slice`), and whether there may be more."""
         start, end = self._ranges.popleft()
         if self._open is None:
-            self._open = self._rows.scan(start, end)
+            self._stop = self._tombstones.next_stop(start, end)
+            self._open = self._rows.scan(start, self._stop)
         rows, is_more = read_slice(self._open, most)
         if is_more:
             self._ranges.appendleft((rows[-1][0] + b"\0", end))
         else:
             self._open = None
+            if self._stop < end:
+                self._ranges.appendleft((self._stop, end))
         return rows, bool(self._ranges)
 
     def pause(self) -> None:

@@ -22,6 +22,7 @@ from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX
 from zkv.core.shard.large_values.scans import scan_past_pieces
 from zkv.core.shard.large_values.uploads import UploadTable
+from zkv.core.shard.resumable_scan import Tombstones
 from zkv.core.shard.space_map import SpaceMap
 
 KEEP_TTL: Final = -1
@@ -59,6 +60,7 @@ class ShardRows:
         self.spaces = spaces
         self.is_locked = is_locked
         self.uploads = uploads
+        self.tombstones = Tombstones()
         self._expirations = expirations
         self._old = expirations.old
         self._history = history
@@ -121,7 +123,9 @@ class ShardRows:
             return
         elif expires_at is None:
             row = with_expiry(row, None)
-        if row is not None and expires_at is not None:
+        if row is None:
+            self.tombstones.add(self.spaces.row_key(key))
+        elif expires_at is not None:
             row = with_expiry(row, expires_at, flags)
             self._expirations.stored(key, expires_at)
         turn[self.spaces.row_key(key)] = row

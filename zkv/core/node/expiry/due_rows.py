@@ -103,7 +103,8 @@ class DueRows:
         The engine must have all applied entries. The state machine reports later writes by `add`.
         """
         if self._scan is None:
-            self._scan, self.unknown_ms = ResumableScan(self.machine.rows.engine, self.machine.row_ranges()), NEVER_MS
+            own = self.machine.rows
+            self._scan, self.unknown_ms = ResumableScan(own.engine, self.machine.row_ranges(), own.tombstones), NEVER_MS
         rows, is_more = self._scan.read(limits.EXPIRY_SCAN_ROWS)
         before = len(self._found)
         for engine_key, stored in rows:

@@ -41,7 +41,7 @@ class _Count:
         self.rows = 0
         self.histogram = SizeHistogram()
         self.growth = SizeHistogram()
-        self.scan = ResumableScan(rows, machine.row_ranges())
+        self.scan = ResumableScan(rows, machine.row_ranges(), machine.rows.tombstones)
 
     def go_on(self, most: int) -> bool:
         """Count the next slice. Returns whether there may be more."""

@@ -129,3 +129,40 @@ def test_long_line_is_read_in_parts(form: Format, chunk_bytes: int, monkeypatch:
     cut = next(read_lines(io.BytesIO(long.replace(b"\x10n", b"\x10?").removesuffix(b'"}\n') + b"\x10"), form))
     with pytest.raises(ValueError, match=r"escape|does not end"):
         list(cut.parts or ())
+
+
+def whole_lines(content: bytes) -> list[tuple[int, bytes, bytes, str]]:
+    lines = read_lines(io.BytesIO(content), Format.csv)
+    return [(one.number, one.key, b"".join(one.parts or [one.value]), one.fault) for one in lines]
+
+
+@pytest.mark.parametrize("unit", [b"x", b"\xff\x00", b"a;b\tc;d|e\n", b'k,"v"\r\n', "😀".encode()])
+def test_large_value_in_csv_survives_round_trip(unit: bytes) -> None:
+    value = (unit * 999 + b"x" * 7_000) * (limits.VALUE_BYTES_MAX // (len(unit) * 999 + 7_000) + 1)
+    long = b"".join(write_long_row(Format.csv, b"key", [value]))
+    found = [(key, content, fault) for _, key, content, fault in whole_lines(long + b"a,1\r\n" + long)]
+    assert [found == [(b"key", value, ""), (b"a", b"1", ""), (b"key", value, "")]] == [True]
+
+
+@given(AWKWARD.filter(bool), st.lists(AWKWARD, max_size=5), st.integers(2, 7), st.integers(200, 220))
+def test_csv_value_is_read_across_all_borders(key: bytes, parts: list[bytes], chunk: int, line_max: int) -> None:
+    parts = [b"x" * 180, *parts]
+    long = b"".join(write_long_row(Format.csv, key, parts))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(row, "_LINE_MAX", line_max)
+        patch.setattr(limits, "PIECE_BYTES", chunk)
+        patch.setattr(limits, "VALUE_BYTES_MAX", 4 * 170)
+        content = b"a,1\r\n" + long + b"b,2\r\n"
+        assert [line[1:] for line in whole_lines(content)] == [
+            (b"a", b"1", ""),
+            (key, b"".join(parts), ""),
+            (b"b", b"2", ""),
+        ]
+        assert [line.key for line in read_lines(io.BytesIO(content), Format.csv)] == [b"a", key, b"b"], "unread parts"
+
+
+@pytest.mark.parametrize("end", [b"", b'""', b'",third\r\n'])
+def test_large_csv_value_without_its_end_is_an_error(end: bytes) -> None:
+    long = b"".join(write_long_row(Format.csv, b"key", [bytes(limits.VALUE_BYTES_MAX + 1)]))
+    with pytest.raises(ValueError, match="does not end"):
+        whole_lines(long.removesuffix(b'"\r\n') + end)

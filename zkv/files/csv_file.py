@@ -7,8 +7,11 @@ has exactly these bytes, if an import could take it for text in another encoding
 import csv
 import io
 import json
+import re
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Literal, NamedTuple
+from contextlib import suppress
+from typing import Literal, NamedTuple, cast
 
 from zkv import limits
 from zkv.errors import InvalidRequest
@@ -20,21 +23,28 @@ from zkv.files.row import (
     Reading,
     check_encoding,
     check_title,
+    first_chunk,
+    further_chunks,
     has_control_characters,
     has_other_encoding,
-    lines_of,
+    long_line,
 )
 
 _FIELD_CHARACTERS_MAX = 2 * limits.VALUE_BYTES_MAX
 _EXACT_TEXT = EXACT.decode()
+_CHARACTER_BYTES_MAX = 4
+_IN_QUOTES = re.compile(r'(?:[^"]++|"")*+')
+_LONG_START = f'"{_EXACT_TEXT}'
+_LONG_KEY = re.compile(f'{_LONG_START}({_IN_QUOTES.pattern})","')
 
 
 class _Record(NamedTuple):
-    """The fields of one row, or the reason why there are none."""
+    """The fields of one row, or the reason why there are none. With `parts` of a value, the only field is its key."""
 
     number: int
     fields: list[str]
     fault: str = ""
+    parts: Iterator[bytes] | None = None
 
 
 def write_csv(key: bytes, value: bytes) -> bytes:
@@ -54,7 +64,7 @@ def write_csv(key: bytes, value: bytes) -> bytes:
 
 def write_long_csv(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
     """As `write_csv`, for a value in parts."""
-    yield b'"%b","' % key.replace(b'"', b'""')
+    yield b'"%b%b","' % (EXACT, key.replace(b'"', b'""'))
     yield from (part.replace(b'"', b'""') for part in parts)
     yield b'"\r\n'
 
@@ -70,11 +80,13 @@ def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
     text = io.TextIOWrapper(source, encoding="utf-8", errors="surrogateescape", newline="")
     for _ in range(layout.skipped):
         text.readline()
-    records = _records(text, layout)
+    records = _records(text, layout, has_long_rows=reading.key is None and layout.delimiter == ",")
     to_line = _row_reader(records, reading) if layout.has_header else _pair
     for record in records:
         if record.fault:
             yield Line(record.number, b"", b"", record.fault)
+        elif record.parts is not None:
+            yield long_line(record.number, _bytes(record.fields[0]), record.parts)
         elif has_content(record.fields):
             line = to_line(record)
             yield check_encoding(line) if is_checked else line
@@ -82,7 +94,7 @@ def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
 
 def _pair(record: _Record) -> Line:
     """Return a row of two columns: key and value."""
-    number, fields, _ = record
+    number, fields = record.number, record.fields
     if len(fields) < 2 or any(fields[2:]):
         return Line(number, b"", b"", f"{len(fields)} columns; expected 2")
     return Line(number, _bytes(fields[0].removeprefix(_EXACT_TEXT)), _bytes(fields[1]))
@@ -107,7 +119,7 @@ def _row_reader(records: Iterator[_Record], reading: Reading) -> Callable[[_Reco
         raise InvalidRequest(f"the header has a column twice: {names}", advice="rename one of them in the file")
 
     def to_line(record: _Record) -> Line:
-        number, fields, _ = record
+        number, fields = record.number, record.fields
         if any(fields[len(columns) :]) or len(fields) < len(columns):
             return Line(number, b"", b"", f"{len(fields)} columns; the header has {len(columns)}")
         row = dict(zip(columns, fields, strict=False))
@@ -127,32 +139,103 @@ def _check_text(record: _Record, reading: Reading) -> None:
         check_encoding(Line(record.number, b"", _bytes(" ".join(record.fields))))
 
 
-def _records(text: io.TextIOWrapper, layout: Layout) -> Iterator[_Record]:
+class _LongRow(Exception):
+    """The row is one of `write_long_csv`. `begun`: its text so far, from the value on."""
+
+    def __init__(self, key: str, begun: str) -> None:
+        super().__init__(key)
+        self.key = key
+        self.begun = begun
+
+
+class _Lines:
+    """The input of a csv reader. `quotes`: those of the present row. Raises _LongRow if `has_long_rows`."""
+
+    def __init__(self, text: io.TextIOWrapper, number: int, *, has_long_rows: bool) -> None:
+        self.number = number  # of the last line
+        self.quotes = 0
+        self._text = text
+        self._has_long_rows = has_long_rows
+        self._kept: list[str] | None = None  # the lines of a row that can be a long one
+        self._kept_size = 0
+        self._is_first = True
+
+    def begin_row(self) -> None:
+        """The next line is the first of a row."""
+        self.quotes, self._kept, self._kept_size, self._is_first = 0, None, 0, True
+
+    def __iter__(self) -> "_Lines":
+        return self
+
+    def __next__(self) -> str:
+        line = first_chunk(self._text)
+        if not line:
+            raise StopIteration
+        self.number += 1
+        if self._is_first and self._has_long_rows and line.startswith(_LONG_START):
+            self._kept = []
+        self._is_first = False
+        if self._kept is not None:
+            self._keep(self._kept, line)
+        self.quotes += line.count('"') + sum([chunk.count('"') for chunk in further_chunks(self._text, line)])
+        return line
+
+    def _keep(self, kept: list[str], line: str) -> None:
+        kept.append(line)
+        self._kept_size += len(line)
+        if self._kept_size <= limits.VALUE_BYTES_MAX // _CHARACTER_BYTES_MAX:
+            return
+        self._kept, row = None, "".join(kept)
+        if start := _LONG_KEY.match(row):
+            self.number -= line[-1] not in "\r\n"  # `value_parts` counts its end
+            raise _LongRow(start[1].replace('""', '"'), row[start.end() :])
+
+    def value_parts(self, begun: str) -> Iterator[bytes]:
+        """Yield the rest of a quoted value, and read the end of its line. Raises ValueError."""
+        part, text = bytearray(), begun
+        while True:
+            end = cast(re.Match[str], _IN_QUOTES.match(text)).end()
+            part += _bytes(text[:end].replace('""', '"'))
+            text = text[end:]
+            chunk = self._next_chunk() if text in ("", '"') else ""
+            if len(part) >= limits.PIECE_BYTES or not chunk:
+                yield bytes(part)
+                part.clear()
+            if not chunk:
+                break
+            text += chunk
+        if text.rstrip("\r\n") != '"':
+            while text and text[-1] not in "\r\n":
+                text = self._next_chunk()
+            raise ValueError("the value does not end with a quote at the end of a line")
+
+    def _next_chunk(self) -> str:
+        chunk = self._text.readline(limits.PIECE_BYTES)
+        self.number += chunk.endswith(("\n", "\r"))
+        return chunk
+
+
+def _records(text: io.TextIOWrapper, layout: Layout, *, has_long_rows: bool) -> Iterator[_Record]:
     """Yield the rows."""
-    lines_read, quotes = layout.skipped, 0
-
-    def count(chunk: str) -> None:
-        nonlocal quotes
-        quotes += chunk.count('"')
-
-    def counted() -> Iterator[str]:
-        nonlocal lines_read
-        for line in lines_of(text, count):
-            lines_read += 1
-            yield line
-
-    source = counted()
+    source = _Lines(text, layout.skipped, has_long_rows=has_long_rows)
     rows = csv.reader(source, strict=True, delimiter=layout.delimiter, skipinitialspace=layout.skips_spaces)
     while True:
-        number, quotes = lines_read + 1, 0
+        number = source.number + 1
+        source.begin_row()
         try:
             row = next(rows)
         except StopIteration:
             return
+        except _LongRow as long:
+            parts = source.value_parts(long.begun)
+            yield _Record(number, [long.key], parts=parts)
+            with suppress(ValueError):
+                deque(parts, maxlen=0)  # what the caller has not read
+            continue
         except csv.Error as error:
             yield _Record(number, [], str(error))
             # The reader would parse the rest of the oversized field as rows: skip it.
-            while "field larger" in str(error) and quotes % 2 and next(source, None) is not None:
+            while "field larger" in str(error) and source.quotes % 2 and next(source, None) is not None:
                 continue
             continue
         yield _Record(number, row)

@@ -34,7 +34,7 @@ _TSV_HELP = (
 FORMATS_HELP = f"""tsv: {_TSV_HELP}
 
 csv: two columns, no header (RFC 4180). Import also reads other delimiters and, with --key, a header with any columns.
-It takes values up to 1 MiB.
+It takes values above 1 MiB only as `zkv export` writes them.
 
 jsonl: {{"key": ..., "value": ...}} on each line, or key_base64 and value_base64 for invalid UTF-8. Import also reads an
 array and, with --key, objects with any fields."""

@@ -1,8 +1,8 @@
 """One row of a file, and the options that settle how a file is read."""
 
 import re
-from collections.abc import Callable, Iterator
-from typing import IO, AnyStr, Final, NamedTuple
+from collections.abc import Iterator
+from typing import IO, Final, NamedTuple
 
 from zkv import limits
 from zkv.errors import InvalidRequest
@@ -41,22 +41,20 @@ class Reading(NamedTuple):
     key: str | None = None
 
 
-def lines_of(source: IO[AnyStr], observe: Callable[[AnyStr], None] = lambda chunk: None) -> Iterator[AnyStr]:
-    """Yield the lines. `observe` gets everything that is read.
+def first_chunk(source: IO[str]) -> str:
+    """The next line. Above _LINE_MAX it is cut, because a single line can be larger than memory."""
+    return source.readline(_LINE_MAX)
 
-    A line above _LINE_MAX is cut there, because a single line can be larger than memory.
-    """
-    while line := source.readline(_LINE_MAX):
-        observe(line)
-        chunk = line
-        while len(chunk) == _LINE_MAX and chunk[-1:] not in ("\n", "\r", b"\n"):
-            chunk = source.readline(_LINE_MAX)
-            observe(chunk)
-        yield line
+
+def further_chunks(source: IO[str], chunk: str) -> Iterator[str]:
+    """Yield the rest of the line that has begun with this result of `first_chunk`."""
+    while len(chunk) == _LINE_MAX and chunk[-1] not in "\r\n":
+        chunk = first_chunk(source)
+        yield chunk
 
 
 def long_lines_of(source: IO[bytes]) -> Iterator[tuple[bytes, Iterator[bytes] | None]]:
-    """As `lines_of`, but a line that is cut comes with its rest in chunks."""
+    """Yield the lines. A line above _LINE_MAX is cut there, and comes with its rest in chunks."""
 
     def rest() -> Iterator[bytes]:
         while chunk := source.readline(limits.PIECE_BYTES):

@@ -136,7 +136,7 @@ class Connection:
     """One connection of a client."""
 
     def __init__(self, protocol: asyncio.Protocol) -> None:
-        self.transport, self._protocol = FakeTransport(), protocol
+        self.transport, self.protocol = FakeTransport(), protocol
         protocol.connection_made(self.transport)
 
     def begin(self, line: str, body: object = b"", *lines: str, user: str = "", **headers: str) -> None:
@@ -147,7 +147,7 @@ class Connection:
             headers["Authorization"] = basic(user)
         head = [f"{line} HTTP/1.1", *(f"{name.replace('_', '-')}: {text}" for name, text in headers.items()), *lines]
         self.transport.written = b""
-        self._protocol.data_received("\r\n".join([*head, "", ""]).encode("latin-1") + data)
+        self.protocol.data_received("\r\n".join([*head, "", ""]).encode("latin-1") + data)
 
     async def until(self, text: bytes) -> None:
         """Wait until the gateway has written the text."""
@@ -167,7 +167,7 @@ class Connection:
         return await self.reply()
 
     def close(self) -> None:
-        self._protocol.connection_lost(None)
+        self.protocol.connection_lost(None)
 
 
 class MemoryGateway:

@@ -6,10 +6,10 @@ from typing import Final
 
 from zkv import limits
 from zkv.budget import Charge
-from zkv.client.runners import AsyncAsk, run_async
+from zkv.client.runners import AsyncAsk, run_async, start
 from zkv.core.client.large_values.uploads import PIECES_AT_ONCE, Upload
 from zkv.core.shard.large_values.messages import StoredValue
-from zkv.errors import InvalidRequest
+from zkv.errors import InvalidRequest, ZkvError
 
 _PART_BYTES: Final = 256 * 1024  # with so many unread bytes, the connection reads no more
 
@@ -24,7 +24,7 @@ class Incoming:
         self.is_complete = False
         self.is_read = False
         self.on_read: Callable[[], None] = lambda: None
-        self._is_broken = False
+        self._error: ZkvError | None = None
         self._unread = bytearray()
         self._ready = asyncio.Event()
 
@@ -44,10 +44,12 @@ class Incoming:
         if len(self._unread) >= _PART_BYTES:
             self._ready.set()
 
-    def end(self, *, is_complete: bool) -> None:
-        """No further bytes arrive."""
+    def end(self, *, is_complete: bool, error: ZkvError | None = None) -> None:
+        """No further bytes arrive. `error`: the reason, if it is not the client."""
         self.is_complete = self.is_complete or is_complete
-        self._is_broken = not self.is_complete
+        if not self.is_complete:
+            cut = InvalidRequest("the input has ended amid the value", advice="send the whole request again")
+            self._error = self._error or error or cut
         self._ready.set()
 
     async def parts(self) -> AsyncIterator[bytes]:
@@ -56,8 +58,8 @@ class Incoming:
         while self._unread or not self.is_complete:
             self.on_read()
             await self._ready.wait()
-            if self._is_broken:
-                raise InvalidRequest("the input has ended amid the value", advice="send the whole request again")
+            if self._error is not None:
+                raise self._error
             part, self._unread = bytes(self._unread), bytearray()
             if not self.is_complete:
                 self._ready.clear()
@@ -80,8 +82,13 @@ async def upload_parts(
         async for part in parts:
             await run_async(ask, upload.write(part), timeout_s)
         return await run_async(ask, upload.finish(), timeout_s)
-    except InvalidRequest:  # after other errors, the cluster may not answer; the shard deletes the pieces later
-        await run_async(ask, upload.discard(), timeout_s)
+    except (ZkvError, asyncio.CancelledError):
+        discard_later(ask, upload, timeout_s)
         raise
     finally:
         charge.set(0)
+
+
+def discard_later(ask: AsyncAsk, upload: Upload, timeout_s: float | None = None) -> None:
+    """Let the shard delete the pieces. The caller does not wait, since the cluster may not answer."""
+    start(run_async(ask, upload.discard(), timeout_s))

@@ -152,6 +152,8 @@ class HttpConnection(Connection):
             self._refuse(Refused(408, "the request did not arrive in time"))
 
     def _finish(self) -> None:
+        if self._reader.incoming is not None:
+            self._reader.incoming.end(is_complete=False, error=_stopping("none"))
         if self._reader.requests or not self._reader.is_between_requests:
             self.stop_input()
             self._reader.clear()
@@ -159,8 +161,7 @@ class HttpConnection(Connection):
             if reply.future is not None and _waits(reply.request) and reply.future.cancel():
                 reply.future = None
                 effect: Effect = "none" if reply.request.method in _SAFE else "unknown"
-                stopping = Unavailable("the gateway stops", effect=effect, advice="send the request again")
-                self._complete(reply, self._server.failure(stopping))
+                self._complete(reply, self._server.failure(_stopping(effect)))
         if self._replies and self._replies[0].endless:
             self._drop_commands()
 
@@ -385,6 +386,10 @@ def _waits(request: Request) -> bool:
     """Whether the client has asked to wait for something, such as a change or a lock."""
     query = request.target.partition(b"?")[2]
     return (request.method in _SAFE and b"prefer" in request.headers) or b"&wait=" in b"&" + query
+
+
+def _stopping(effect: Effect) -> Unavailable:
+    return Unavailable("the gateway stops", effect=effect, advice="send the request again")
 
 
 def _unchanged(response: Response) -> Response:

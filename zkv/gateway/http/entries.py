@@ -17,8 +17,8 @@ from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import KeyRequest
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
-from zkv.errors import ConditionFailed, Unavailable, ValueReplaced
-from zkv.gateway.connections.incoming import Incoming, transfer_charge, upload_parts
+from zkv.errors import ConditionFailed, Unavailable, ValueReplaced, ZkvError
+from zkv.gateway.connections.incoming import Incoming, discard_later, transfer_charge, upload_parts
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 from zkv.gateway.http.call import Call
@@ -142,11 +142,17 @@ async def _put_large(call: Call, table: str, key: bytes, incoming: Incoming, con
     write(b"")  # checks the options
     if not conditions.hold(version := await _version(client, table, key)):
         raise unmet(version)
-    value = await upload_parts(client.ask, Upload(key, table=table, w=w), incoming.parts())
-    if conditions is UNCONDITIONAL:
-        return _stored(await client.ask(write(value)))
+    upload = Upload(key, table=table, w=w)
+    value = await upload_parts(client.ask, upload, incoming.parts())
     show = _created if conditions.none_match == ANY else _stored
-    return await _write_if_met(client, table, key, conditions, lambda version: write(value, if_version=version), show)
+    try:
+        if conditions is UNCONDITIONAL:
+            return _stored(await client.ask(write(value)))
+        return await _write_if_met(client, table, key, conditions, lambda seen: write(value, if_version=seen), show)
+    except ZkvError as error:
+        if error.effect == "none":
+            discard_later(client.ask, upload)
+        raise
 
 
 def delete(call: Call, table: bytes, key: bytes) -> Answer:

@@ -54,8 +54,9 @@ class ReleasedCluster(Cluster):
 class Load:
     """Repeats a call until `stop`. Each call must succeed."""
 
-    def __init__(self, call: Callable[[], object]) -> None:
+    def __init__(self, call: Callable[[], object], pause_s: float = 0.02) -> None:
         self.done = 0
+        self._pause_s = pause_s
         self.errors: list[Exception] = []
         self._call = call
         self._stopped = threading.Event()
@@ -67,18 +68,18 @@ class Load:
         self._stopped.set()
         self._thread.join()
 
-    def wait_for_progress(self) -> None:
+    def wait_for_progress(self, calls: int = 5) -> None:
         """Return after some more calls, unless the load is stopped."""
-        wanted = self.done + 5
+        wanted = self.done + calls
         wait_until(lambda: self.done >= wanted or not self._thread.is_alive(), "the load continues")
         assert self.errors == []
 
     def _run(self) -> None:
-        while not self._stopped.wait(0.02) and not self.errors:
+        while not self._stopped.wait(self._pause_s) and not self.errors:
             try:
                 self._call()
                 self.done += 1
-            except (zkv.ZkvError, redis.RedisError, pymongo.errors.PyMongoError) as error:
+            except (AssertionError, zkv.ZkvError, redis.RedisError, pymongo.errors.PyMongoError) as error:
                 self.errors.append(error)
 
 

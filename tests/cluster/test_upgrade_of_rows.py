@@ -201,6 +201,7 @@ def test_large_documents_are_refused_through_a_new_gateway_while_a_node_is_old(c
         assert counts_in(new) == {"changed": 2, "shrunk": 0}
         assert old_pieces(client) == 0
         wait_until(lambda: new_pieces(cluster, "node3") == 2, "only the pieces of one document are stored")
-        old.drop()  # it cannot delete the rows, but a new gateway does
+        with pytest.raises(OperationFailure, match=NEEDS_NEW_CLIENT):
+            old.drop()  # it takes effect, but only a new gateway can delete the rows
         assert counts_in(new) == {}
         wait_until(lambda: new_pieces(cluster, "node3") == 0, "the pieces are deleted", within_s=90)

@@ -107,13 +107,21 @@ class Loads:
         self.updates[name] += 1
 
 
+def error_of(call: Callable[[], object]) -> str:
+    try:
+        call()
+    except OperationFailure as error:
+        return str(error)
+    return "no error"
+
+
 def check_old_gateway_with_a_new_document(old: Pages, new: Pages) -> None:
     """It reports why it cannot read the document, and neither skips nor changes it."""
     new.insert_one({"_id": "new", "count": 0, "page": PAGE})
     with old.watch(max_await_time_ms=100) as stream:
         new.update_one({"_id": "new"}, {"$inc": {"count": -7}})
         with pytest.raises(OperationFailure, match=NEEDS_NEW_CLIENT):
-            wait_until(lambda: stream.try_next() is not None, "the stream has an event")
+            wait_until(lambda: (stream.try_next() or {}).get("documentKey") == {"_id": "new"}, "the update arrives")
     for call in (
         lambda: old.find_one({"_id": "new"}),
         lambda: list(old.find()),
@@ -129,8 +137,7 @@ def check_old_gateway_with_a_new_document(old: Pages, new: Pages) -> None:
         lambda: old.delete_many({"count": -7}),
         lambda: old.create_index("other"),
     ):
-        with pytest.raises(OperationFailure, match=NEEDS_NEW_CLIENT):
-            call()
+        assert NEEDS_NEW_CLIENT in error_of(call), f"line {call.__code__.co_firstlineno}"
     with pytest.raises(OperationFailure):
         old.insert_one({"_id": "new", "count": 7})
     assert counts_in(new, {"_id": "new"}) == {"new": -7}

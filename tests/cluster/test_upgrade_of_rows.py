@@ -211,4 +211,5 @@ def test_large_documents_are_refused_through_a_new_gateway_while_a_node_is_old(c
         with pytest.raises(OperationFailure, match=NEEDS_NEW_CLIENT):
             old.drop()  # it takes effect, but only a new gateway can delete the rows
         assert counts_in(new) == {}
+        cluster.upgrade("gateway2")  # it is the primary, which collects garbage
         wait_until(lambda: new_pieces(cluster, "node3") == 0, "the pieces are deleted", within_s=90)

@@ -4,6 +4,7 @@ import io
 import json
 import sys
 import traceback
+from concurrent.futures import Future
 from contextlib import nullcontext
 
 import pytest
@@ -12,6 +13,8 @@ import zkv
 from zkv.cli import options
 from zkv.cli.main import run
 from zkv.core.client.operations import Receipt, VersionedValue
+from zkv.core.client.scan import ScanPage
+from zkv.core.shardmap.messages import Partitioner
 
 MISTAKES = [
     "ann:SECRET@127.0.0.1:1",
@@ -55,6 +58,14 @@ class _Client:
     def get_entry(self, key: bytes, **options: object) -> VersionedValue | None:
         value = TEXT if key == b"k" else TEXT[:-2]
         return VersionedValue(value, 1, Receipt(value, 1, 1, "n", (), True, -1)) if key.isalpha() else None
+
+    def open(self, key: bytes, *mode: str, **options: object) -> io.BytesIO:
+        return io.BytesIO(TEXT)
+
+    def ask(self, request: object) -> Future[ScanPage]:
+        page = Future[ScanPage]()
+        page.set_result(ScanPage(((TEXT, 1, TEXT),), None, Partitioner.RANGE))
+        return page
 
     def scan(self, **options: object) -> list[tuple[bytes, bytes]]:
         return [(TEXT, TEXT)]

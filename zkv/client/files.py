@@ -172,8 +172,11 @@ class AsyncValueWriter:
         """The version of the stored value; None before `close` has succeeded."""
         return self._writing.version
 
-    async def write(self, data: bytes | bytearray | memoryview, /) -> int:
+    async def write(self, data: Any, /) -> int:
         return await run_async(self._ask, self._writing.write(data), self._timeout_s)
+
+    def tell(self) -> int:
+        return self._writing.upload.size
 
     async def close(self) -> None:
         await run_async(self._ask, self._writing.store(), self._timeout_s)

@@ -86,9 +86,9 @@ class MemoryCluster(AsyncClient):
             return None
         if isinstance(request, kinds.CommitRequest):
             return request.convert([self._apply(*item) for item in request.items], _REPLY)
+        if request.kind == kinds.WRITE:  # only a lock has a second item, and its result is that of the first
+            return request.convert(self._apply(request.table, request.items[0]), _REPLY)
         table, (item,) = request.table, request.items
-        if request.kind == kinds.WRITE:
-            return request.convert(self._apply(table, item), _REPLY)
         self.used.append(("read", table))
         if request.kind == kinds.READ:
             row = self.rows.get((table, item))

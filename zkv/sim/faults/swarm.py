@@ -72,7 +72,14 @@ _FACTOR = {
 }  # factor on the time between faults
 # Factor on the probability of a kind that impairs most other cluster-wide faults, or that tests only clients.
 _RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4, "large values": 0.4}
-_SHORT_UPLOADS = {"UPLOAD_IDLE_MS": 1_000, "REPLACED_PIECES_MS": 0}
+# Each time for which unnamed pieces are kept, well below the wait of the final check. A snapshot whose close is lost
+# keeps them until it expires.
+_SHORT_UPLOADS = {
+    "UPLOAD_IDLE_MS": 1_000,
+    "REPLACED_PIECES_MS": 0,
+    "zkv.core.node.read_views.read_views.KEPT_MS": 12_000,
+    "zkv.core.client.read_views.read_views.RENEW_MS": 2_000,
+}
 _SMALL_LIMITS = {
     "APPEND_BYTES_MAX": (150, 1_000),
     "INFLIGHT_BYTES_PER_PEER_MAX": (400, 4_000),

@@ -22,12 +22,13 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import EntryKind
-from zkv.core.shard.atomic_batch import AppendLarge, AtomicOperation, CheckRange, PutLarge, PutPiece
+from zkv.core.shard.atomic_batch import AppendLarge, AtomicOperation, CheckRange, PutLarge, PutPiece, appended_key
 from zkv.core.shard.commands import MAJORITY, ConditionError, Failed, Put, Reason, ScanGroup
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.messages import DropUploads, LargeValue, encode
 from zkv.core.shard.large_values.records import key_of_upload
 from zkv.core.shard.large_values.rows import is_piece, piece_key
+from zkv.core.shard.read_views.messages import KEPT_MS
 from zkv.core.shard.split import Split
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap.messages import Partitioner
@@ -195,6 +196,18 @@ def test_open_snapshot_keeps_its_pieces_and_a_late_change_has_only_its_size() ->
         _ = stored.value
 
 
+def test_snapshot_that_is_never_closed_keeps_pieces_until_it_expires() -> None:
+    trio = Connected()
+    trio.result(ops.put("k", VALUE))
+    trio.result(SnapshotRequest())
+    trio.result(ops.delete("k"))
+    del trio.router
+    trio.pass_ms(KEPT_MS - 5_000, 100)
+    assert 0 not in trio.pieces()
+    trio.pass_ms(10_000, 100)
+    assert trio.pieces() == {0}
+
+
 def test_wait_for_a_range_ignores_pieces() -> None:
     trio = Connected()
     waiting = trio.start(wait_for_range("default", b"a", b"z", []))
@@ -271,6 +284,17 @@ def test_split_keeps_a_key_with_its_pieces(at: bytes, sides: tuple[int, int] | N
     assert (
         result and (len(shard.machine.uploads.records), sum(map(bool, map(key_of_upload, result.metadata))))
     ) == sides
+
+
+@pytest.mark.parametrize(("after_row", "is_split"), [(b"", False), (b"\1", True)])
+def test_split_keeps_an_appended_row_with_its_pieces(after_row: bytes, is_split: bool) -> None:
+    shard = uploaded()
+    (version,) = apply(shard, AppendLarge(b"k", encode(LargeValue(7, 3, 2, b"abc", is_appended=True))))
+    row = appended_key(b"k", version)
+    shard.apply(EntryKind.SPLIT, Split(row + after_row, 4, 3, SPLIT.shard, SPLIT.members))
+    assert (shard.machine.take_split_result() is not None) == is_split
+    assert shard.machine.descriptor.owns(row)
+    assert list(shard.machine.uploads.by_row) == [row]
 
 
 def test_key_directly_before_a_border_cannot_have_pieces() -> None:

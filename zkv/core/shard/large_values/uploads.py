@@ -93,8 +93,8 @@ class UploadTable:
         self._metadata.delete(record_key(record.key, record.upload))
 
     def is_divided_by(self, at: bytes) -> bool:
-        """Whether a shard that begins at this partition key would have pieces without their key."""
-        if is_piece(at):
+        """Whether a shard that begins at this partition key would separate pieces from their key or their row."""
+        if is_piece(at) or any(record.key < at <= row for row, record in self.by_row.items()):
             return True
         return at.endswith(b"\0") and any(key < at <= piece_key(key, upload, 0) for key, upload in self.records)
 

@@ -173,3 +173,14 @@ def test_removed_name_hides_its_earlier_fields() -> None:
     shop = Shop()
     shop.insert(document(ID, FIELDS["repeated name"]))
     assert results(shop, {"$unset": "a"}) == [document(ID, element("b", 1))]
+
+
+@pytest.mark.parametrize(("name", "field", "other"), [("symbol", SYMBOL, "string"), ("undefined", b"\x06a\0", "null")])
+def test_filter_finds_the_stored_type(name: str, field: bytes, other: str) -> None:
+    shop = Shop()
+    shop.run(shop.client.insert(USERS, [document(element("_id", 1), field)]))
+    assert shop.find({"a": {"$type": other}}) == []
+    for test in ({"a": {"$type": name}}, {"$expr": {"$eq": [{"$type": "$a"}, name]}}):
+        assert shop.find(test, projection={"_id": 1}) == [{"_id": 1}]
+        for statement in ({"q": test}, {"q": test, "multi": True}, {"q": test | {"_id": 1}}):
+            assert shop.run(shop.client.update(USERS, [statement | {"u": {"$inc": {"n": 1}}}]))["n"] == 1

@@ -41,12 +41,13 @@ class Filter(NamedTuple):
     """A compiled filter.
 
     `position` returns the place of the array element by which the document matches. The positional operator `$` means
-    this element. It is None if no element decided.
+    this element. It is None if no element decided. `tests_types`: it tells a symbol from a string.
     """
 
     matches: Callable[[Mapping[str, Any]], bool]
     position: Locate
     places: tuple[_Place, ...] = ()
+    tests_types: bool = False
 
 
 class _Scope(NamedTuple):
@@ -76,9 +77,16 @@ def is_plain(spec: Mapping[str, Any]) -> bool:
 def compile_filter(spec: Mapping[str, Any], variables: Mapping[str, Any] = NO_VARIABLES) -> Filter:
     """Compile a filter. `variables` are those that $expr can use. Raises `DocumentError` if the filter is not valid."""
     try:
-        return _filter(spec, _Scope(variables))
+        compiled = _filter(spec, _Scope(variables))
+        return compiled._replace(tests_types=True) if _tests_types(spec) else compiled
     except RecursionError:
         raise DocumentError("the filter is too deeply nested", Code.Overflow) from None
+
+
+def _tests_types(spec: Any) -> bool:
+    if isinstance(spec, dict):
+        return "$type" in spec or "bsonType" in spec or any(map(_tests_types, each(spec.values())))
+    return isinstance(spec, list) and any(map(_tests_types, each(spec)))
 
 
 def _filter(spec: Mapping[str, Any], scope: _Scope) -> Filter:

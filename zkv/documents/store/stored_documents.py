@@ -7,6 +7,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
+from zkv.documents.query import Filter
 from zkv.documents.scalars.depth import check_depth
 from zkv.documents.store.bson_codec import Document, decode, encode, require_size
 from zkv.documents.store.collection import Collection
@@ -71,6 +72,10 @@ class Stored:
     def exact(self) -> Document:
         """The document with the types and bytes of all values, for results. It must not be changed."""
         return exact_form(self.document, self.row.value)
+
+    def seen_by(self, filter: Filter) -> Document:
+        """The form of the document that this filter must test."""
+        return self.exact if filter.tests_types else self.document
 
     def forget_document(self) -> None:
         """Keep only the bytes: the decoded document takes several times their memory."""

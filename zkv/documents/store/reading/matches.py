@@ -221,8 +221,8 @@ class Matches:
         found = yield from self._source.next_page(wanted)
         self.examined += len(found)
         if self.plan.needs_filter:
-            matches = self.filter.matches
-            found = [one for one in each(found) if matches(one.document)]
+            test = self.filter
+            found = [one for one in each(found) if test.matches(one.seen_by(test))]
         self.is_finished = self._source.is_finished
         return found
 

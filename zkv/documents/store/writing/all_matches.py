@@ -114,7 +114,10 @@ class _Writer:
                     effect = Effect(stored, None, True)
                 else:
                     effect = updated(
-                        update, stored, self._matches.filter.position(stored.document), state.environment()
+                        update,
+                        stored,
+                        self._matches.filter.position(stored.seen_by(self._matches.filter)),
+                        state.environment(),
                     )
                 change = change_of(collection, effect, validates=state.validates)
             except DocumentError as error:
@@ -127,4 +130,4 @@ class _Writer:
         """Those of the documents that still match, as they are at present."""
         wanted = [(collection.bucket(stored.encoded_id), stored.encoded_id) for stored in some]
         found = yield from read_documents(collection, wanted)
-        return [stored for stored in found if self._matches.filter.matches(stored.document)]
+        return [stored for stored in found if self._matches.filter.matches(stored.seen_by(self._matches.filter))]

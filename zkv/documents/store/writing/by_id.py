@@ -83,7 +83,7 @@ class Job:
         """The answer, and the change of the document. Raises DocumentError or NewMultikey."""
         spec, variables = self.modification.query.filter, self.modification.query.variables
         matches = EVERYTHING if len(spec) == 1 and is_plain(spec) else compile_filter(spec, variables)
-        found = stored if stored is not None and matches.matches(stored.document) else None
+        found = stored if stored is not None and matches.matches(stored.seen_by(matches)) else None
         environment = state.environment()
         new_id = environment.new_object_id() if self.modification.is_upsert else None
         effect = effect_of(self.modification, found, matches, environment, new_id)

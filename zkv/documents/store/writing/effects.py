@@ -104,7 +104,7 @@ def effect_of(
     if stored is not None:
         if update is None:
             return Effect(stored, None, True)
-        return updated(update, stored, matches.position(stored.document), environment)
+        return updated(update, stored, matches.position(stored.seen_by(matches)), environment)
     if update is None or not modification.is_upsert:
         return Effect()
     new = new_document(0, _upserted(update, modification.query.filter, environment), lambda: new_id)

@@ -76,8 +76,17 @@ def tree(path: Path) -> ast.Module:
     return ast.parse(path.read_text())
 
 
+@functools.cache
+def nodes_of(path: Path) -> list[ast.AST]:
+    """Return the nodes of the module outside of expressions, which are most of a tree and contain no statement."""
+    nodes: list[ast.AST] = [tree(path)]
+    for node in nodes:
+        nodes += [child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr)]
+    return nodes
+
+
 def functions(path: Path) -> Iterator[tuple[str, ast.FunctionDef | ast.AsyncFunctionDef]]:
-    for node in ast.walk(tree(path)):
+    for node in nodes_of(path):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             yield f"{short(path)}:{node.name}", node
 
@@ -87,7 +96,7 @@ def depth(node: ast.AST) -> int:
     maximum = 0
     for field, value in ast.iter_fields(node):
         for child in value if isinstance(value, list) else [value]:
-            if not isinstance(child, ast.AST) or isinstance(child, _NEW_SCOPES):
+            if not isinstance(child, ast.AST) or isinstance(child, (ast.expr, *_NEW_SCOPES)):
                 continue
             chained = isinstance(node, ast.If) and field == "orelse" and isinstance(child, ast.If)
             maximum = max(maximum, depth(child) + (isinstance(child, _NESTS) and not chained))
@@ -161,7 +170,7 @@ def test_broad_except_reraises() -> None:
     """A broad handler may clean up, but must not hide the error."""
     swallowing = []
     for path in CODE:
-        for node in ast.walk(tree(path)):
+        for node in nodes_of(path):
             if not isinstance(node, ast.ExceptHandler):
                 continue
             broad = node.type is None or (isinstance(node.type, ast.Name) and node.type.id in _BROAD)
@@ -170,9 +179,10 @@ def test_broad_except_reraises() -> None:
     assert swallowing == []
 
 
+@functools.cache
 def sets(path: Path) -> set[str]:
     """Return the arguments, attributes and names that the module annotates as sets."""
-    nodes = list(ast.walk(tree(path)))
+    nodes = nodes_of(path)
     declared = {node.arg: node.annotation for node in nodes if isinstance(node, ast.arg) and node.annotation}
     declared |= {ast.unparse(node.target): node.annotation for node in nodes if isinstance(node, ast.AnnAssign)}
     return {name for name, kind in declared.items() if re.match(r"(frozen)?set\[", ast.unparse(kind))}
@@ -187,7 +197,7 @@ def is_set(node: ast.expr, named: set[str]) -> bool:
 def test_core_does_not_iterate_over_sets() -> None:
     """The order of a set differs between processes, so equal seeds of the simulator would give different runs."""
     core = [path for path in CODE if path.is_relative_to(ROOT / "zkv/core")]
-    loops = [(path, node) for path in core for node in ast.walk(tree(path)) if isinstance(node, ast.For)]
+    loops = [(path, node) for path in core for node in nodes_of(path) if isinstance(node, ast.For)]
     assert [f"{short(path)}:{loop.lineno}" for path, loop in loops if is_set(loop.iter, sets(path))] == []
 
 
@@ -214,7 +224,7 @@ def test_every_module_is_imported() -> None:
     imported = {f"zkv.cli.{command.module}" for command in COMMANDS.values()}  # imported on demand
     imported |= {*map(module_of, PROTOCOLS)}  # as well
     for path in CODE:
-        for node in ast.walk(tree(path)):
+        for node in nodes_of(path):
             if isinstance(node, ast.Import):
                 imported |= {alias.name for alias in node.names}
             elif isinstance(node, ast.ImportFrom) and node.module is not None:
@@ -242,7 +252,7 @@ def names(nodes: list[ast.expr]) -> list[ast.Name]:
 
 def test_annotations_do_not_use_names_of_members() -> None:
     """From Python 3.14 on, annotations are evaluated in the finished class, where a member hides a type."""
-    classes = [(path, node) for path in CODE for node in ast.walk(tree(path)) if isinstance(node, ast.ClassDef)]
+    classes = [(path, node) for path in CODE for node in nodes_of(path) if isinstance(node, ast.ClassDef)]
     hidden = {f"{short(path)}:{node.name}": hidden_types(node) for path, node in classes}
     assert {name: types for name, types in hidden.items() if types} == {}
 

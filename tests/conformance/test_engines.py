@@ -230,8 +230,15 @@ def write_until_killed(kind: str, directory: str, flush_every: int) -> None:
             print(flushed, flush=True)  # noqa: T201
 
 
-@pytest.mark.parametrize("kind", ["rocksdb", "sqlite", "memtable"])
-@pytest.mark.parametrize(("lines", "flush_every"), [(2, 50), (11, 30), (7, 49), (30, 100_000)])
+@pytest.mark.parametrize(
+    ("kind", "lines", "flush_every"),
+    [
+        *[(kind, *case) for kind in ("rocksdb", "sqlite", "memtable") for case in [(2, 50), (7, 49)]],
+        ("memtable", 30, 100_000),
+        *[pytest.param(kind, 30, 100_000, marks=pytest.mark.release) for kind in ("rocksdb", "sqlite")],
+        *[pytest.param(kind, 11, 30, marks=pytest.mark.release) for kind in ("rocksdb", "sqlite", "memtable")],
+    ],
+)
 def test_kill_keeps_prefix_of_batches_and_flushed_ones(kind: str, lines: int, flush_every: int, tmp_path: Path) -> None:
     """After thirty lines of output, the memtable has flushed by itself."""
     command = [sys.executable, __file__, kind, str(tmp_path), str(flush_every)]

@@ -69,7 +69,9 @@ LARGEST = {
 }
 
 
-@pytest.mark.parametrize("name", LARGEST)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.release] if name == "empty rows" else []) for name in LARGEST]
+)
 def test_largest_frame_uses_memory_in_proportion(name: str) -> None:
     frame = LARGEST[name]
     assert len(frame) <= limits.FRAME_BYTES_MAX

@@ -45,9 +45,11 @@ def forget_leader_staleness(monkeypatch: pytest.MonkeyPatch) -> None:
     ("plant", "coordinators", "expected"),
     [
         (keep_leadership_with_stalled_disk, 1, "a write of"),
-        (keep_coordinator_leadership_with_stalled_disk, 3, "a map change failed"),
-        (transfer_leadership_to_lagging_node, 1, "a read of"),
-        (forget_leader_staleness, 1, "a stale read of"),
+        pytest.param(
+            keep_coordinator_leadership_with_stalled_disk, 3, "a map change failed", marks=pytest.mark.release
+        ),
+        pytest.param(transfer_leadership_to_lagging_node, 1, "a read of", marks=pytest.mark.release),
+        pytest.param(forget_leader_staleness, 1, "a stale read of", marks=pytest.mark.release),
     ],
 )
 @pytest.mark.interpreted

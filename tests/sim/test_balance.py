@@ -37,6 +37,7 @@ def test_unbalanced_cluster_converges() -> None:
     assert result.last_move_s <= 1_800
 
 
+@pytest.mark.release  # the next test has the same errors in its reports
 def test_constant_load_causes_no_moves() -> None:
     """Leaders report load with an error of 10 %, which must not cause moves."""
     simulation = balanced_simulation()

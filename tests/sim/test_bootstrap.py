@@ -17,6 +17,7 @@ def test_table_grows_without_failed_joining_node() -> None:
 
 
 @pytest.mark.interpreted
+@pytest.mark.release  # a planted bug; the test above shows the product
 def test_two_replicas_on_one_node_fail_run(monkeypatch: pytest.MonkeyPatch) -> None:
     pick_target = NodeView.pick_target
     monkeypatch.setattr(NodeView, "pick_target", lambda view, info, taken: pick_target(view, info, []))

@@ -27,10 +27,14 @@ def traces_in_another_process(hash_seed: str, seeds: range, plan: Plan) -> list[
 
 
 @pytest.mark.parametrize(
-    "plan", [SHORT, pytest.param(WITH_QUIET_PERIOD, marks=pytest.mark.release)], ids=["faults", "quiet period"]
+    ("plan", "seeds"),
+    [
+        pytest.param(SHORT, range(11, 13), id="faults"),
+        pytest.param(SHORT, range(1, 3), id="further seeds", marks=pytest.mark.release),
+        pytest.param(WITH_QUIET_PERIOD, range(1, 3), id="quiet period", marks=pytest.mark.release),
+    ],
 )
-def test_seed_replays_with_another_hash_seed(plan: Plan) -> None:
-    seeds = range(1, 3)
+def test_seed_replays_with_another_hash_seed(plan: Plan, seeds: range) -> None:
     traces = [simulate(seed, plan).trace for seed in seeds]
     assert len(set(traces)) == len(traces), "different seeds have different traces"
     other = "4711" if os.environ.get("PYTHONHASHSEED") != "4711" else "0"
@@ -43,7 +47,7 @@ def test_printed_trace_does_not_change_run() -> None:
     assert any(" leads shard " in line for line in lines)
 
 
-@pytest.mark.parametrize("seed", [21, 22])
+@pytest.mark.parametrize("seed", [pytest.param(21, marks=pytest.mark.release), 22])
 def test_omitted_fault_does_not_change_other_faults(seed: int) -> None:
     full = simulate(seed, SHORT)
     fewer = simulate(seed, Plan(burst_ms=1_500, without=tuple(full.kinds[:1])))

@@ -13,7 +13,7 @@ from zkv.sim.faults.swarm import FAULT_KINDS, TIMED_FAULTS
 from zkv.sim.plan import Plan, decode_plan
 from zkv.sim.run import SETTLE_US, simulate
 
-SLICE = (202, 203, 206, 210, 213)  # short runs that together have every kind of fault
+SLICE = (202, 203, 206, 208, 213)  # short runs that together have every kind of fault
 ELASTIC_SLICE = (27, 374, 391)
 GROUP_SLICE = range(73, 75)
 AVAILABILITY_TESTS = ("trial", "last node", "no word")

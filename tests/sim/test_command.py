@@ -15,7 +15,7 @@ from zkv.sim import run as runs
 from zkv.sim.plan import Plan
 from zkv.sim.report import Report
 
-QUICK = ["--plan", '{"burst_ms":500}']
+QUICK = ["--plan", '{"burst_ms":500,"clients":2,"without":["trial","last node","no word","large values"]}']
 
 
 def test_single_run_prints_full_report(capsys: pytest.CaptureFixture[str]) -> None:

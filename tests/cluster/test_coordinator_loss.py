@@ -37,6 +37,7 @@ def check_recovered(cluster: Cluster, rows: int, table: str) -> None:
         assert sum(1 for _ in client.scan(prefix="k")) == rows
 
 
+@pytest.mark.release
 def test_lost_directory_of_single_coordinator_is_recovered_from_nodes() -> None:
     with Cluster(nodes=3) as cluster:
         write_rows(cluster, ROWS)

@@ -99,6 +99,7 @@ def maps_agree(client: zkv.Client) -> bool:
     return len(coordinators) == 3 and {one["map_version"] for one in coordinators} == {client.shard_map().version}
 
 
+@pytest.mark.release
 def test_leading_coordinator_is_replaced(cluster: Cluster, tmp_path: Path) -> None:
     with ClaimedPorts(2) as claimed, cluster.client() as client:
         listen, publish = claimed.ports

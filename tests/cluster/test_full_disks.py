@@ -60,6 +60,7 @@ def test_full_disk_rejects_writes_and_serves_reads(small_disk: SmallDisk) -> Non
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.release
 def test_disk_without_free_bytes_loses_no_data(small_disk: SmallDisk, tmp_path: Path) -> None:
     data = with_node1_on(small_disk, tmp_path)
     rows = {b"row-%06d" % number: os.urandom(500) * 20 for number in range(10_000)}

@@ -30,6 +30,7 @@ def slow_nodes(cluster: Cluster) -> dict[str, str]:
     return {row["id"]: row["slow"] for row in rows if row["slow"]}
 
 
+@pytest.mark.release
 def test_node_with_a_fifth_of_the_cpu_is_named(cluster: Cluster) -> None:
     assert run(cluster, "health", "--wait", "60") == (0, "healthy: every shard has a leader and all its copies\n")
     with SlowProcess(cluster.pid("node2")):

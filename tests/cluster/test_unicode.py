@@ -41,6 +41,7 @@ def read_back(address: str, expected: dict[bytes, bytes]) -> None:
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.release
 def test_imported_names_survive_kills_of_all_processes(cluster: Cluster, names: Path) -> None:
     lines = names.read_bytes().splitlines()
     expected = dict(line.split(b"\t", 1) for line in lines)

@@ -61,6 +61,7 @@ def test_remove_unknown_coordinator_fails(zkv: Zkv) -> None:
     assert (code, err) == (1, "zkv: there is no coordinator nope; nothing was written; see `zkv coordinators`\n")
 
 
+@pytest.mark.release
 def test_node_joins_and_drains_without_failed_requests(cluster: Cluster, zkv: Zkv) -> None:
     increments = [0]
     failed: list[Exception] = []

@@ -249,6 +249,7 @@ def test_unusable_directory_or_port_is_one_line(tmp_path: Path, base_port: int) 
         assert f"zkv: port {base_port + 20} is already in use on 127.0.0.1" in error_line(tmp_path / "data", base_port)
 
 
+@pytest.mark.release
 def test_second_start_on_same_data_fails(start: Callable[[int], Up], base_port: int) -> None:
     up = start(base_port)
     up.wait_for(lambda: bool(up.lines), "the first line")
@@ -276,6 +277,7 @@ def test_ha_cluster_has_three_coordinators_and_five_nodes(tmp_path: Path) -> Non
     assert words_after(commands["node5"], "--data") == str(tmp_path / "node5")
 
 
+@pytest.mark.release
 def test_up_runs_the_processes_of_a_procfile(tmp_path: Path, base_port: int) -> None:
     """As earlier versions did by default."""
     words = [sys.executable, "-m", "zkv", "up", "--procfile", str(ROOT / "Procfile"), "--port", str(base_port)]

@@ -149,6 +149,7 @@ def test_node_with_lost_disk_gets_new_replicas(cluster: Cluster) -> None:
     cluster.wait_until_whole()
 
 
+@pytest.mark.release
 def test_node_catches_up_after_a_long_outage(cluster: Cluster) -> None:
     cluster.kill("node2")
     with cluster.client(timeout_s=30.0) as client:

@@ -87,6 +87,7 @@ def test_coordinators_without_majority_are_listed_with_the_missing_ones() -> Non
         assert "no leader" in subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
+@pytest.mark.release
 def test_coordinators_with_new_addresses_find_each_other_by_group() -> None:
     with Cluster(nodes=3, coordinators=3) as cluster, ClaimedPorts(6) as claimed:
         for name in cluster.coordinators:

@@ -57,6 +57,7 @@ def test_node_with_slow_disk_or_network_is_named(cluster: Cluster, tmp_path: Pat
     cluster.start("node3")
 
 
+@pytest.mark.release
 def test_health_reports_missing_copies_and_leaders_and_waits_for_them(cluster: Cluster) -> None:
     assert run(cluster, "health", "--wait", "60")[0] == 0
     cluster.kill("node2")
@@ -71,6 +72,7 @@ def test_health_reports_missing_copies_and_leaders_and_waits_for_them(cluster: C
     assert run(cluster, "status", "--check")[0] == 0
 
 
+@pytest.mark.release
 def test_status_without_coordinator_and_majority_names_no_failed_node_as_leader(cluster: Cluster) -> None:
     assert run(cluster, "health", "--wait", "60")[0] == 0
     for name in ("coordinator", "node2", "node3"):

@@ -81,6 +81,7 @@ def test_client_finds_the_secured_port_if_the_usual_one_closes_without_a_greetin
                 closing.shutdown()
 
 
+@pytest.mark.release
 def test_a_cluster_moves_to_keys_under_load(cluster: MovingCluster) -> None:
     plain = load(cluster.address, "plain")
     for name in NAMES:

@@ -22,6 +22,7 @@ DAY_S = 86_400
 NODES = ("node1", "node2", "node3")
 
 
+@pytest.mark.release
 def test_node_with_failed_flush_stops_until_it_rejoins_empty(cluster: Cluster, tmp_path: Path) -> None:
     load = CheckedLoad(cluster.address, outstanding=16, clients=2, readers=4, tag="flush")
     load.start()
@@ -97,6 +98,7 @@ def test_nodes_keep_serving_with_a_foreign_coordinator(cluster: Cluster, tmp_pat
         assert {info.state.name for info in client.shard_map().nodes} == {"UP"}
 
 
+@pytest.mark.release
 def test_clocks_that_go_back_lose_and_duplicate_no_write(cluster: Cluster, tmp_path: Path) -> None:
     cluster.wait_until_whole()
     load = CheckedLoad(cluster.address, outstanding=16, clients=2, readers=4, tag="clock")
@@ -122,6 +124,7 @@ def test_clocks_that_go_back_lose_and_duplicate_no_write(cluster: Cluster, tmp_p
     assert found.faults == []
 
 
+@pytest.mark.release
 def test_black_hole_connections_are_replaced(cluster: Cluster, tmp_path: Path) -> None:
     cluster.wait_until_whole()
     cluster.kill("node1")

@@ -77,6 +77,7 @@ def test_lost_shard_map_is_recovered(coordinators: int) -> None:
     assert any("the operator recovers the map" in line for line in lines) is (coordinators > 1)
 
 
+@pytest.mark.release
 def test_run_with_quiet_period_between_bursts_passes() -> None:
     plan = Plan(bursts=2, burst_ms=3_000, calm_ms=20_000)
     for seed in (201, 202):
@@ -119,6 +120,7 @@ def test_coordinator_group_recovers_from_faults() -> None:
     assert injected >= {*COORDINATOR_GROUP_FAULTS, "coordinator", "coordinator disk"}
 
 
+@pytest.mark.release
 def test_cluster_changes_do_not_change_other_draws() -> None:
     normal, elastic = (simulate(8, Plan(elastic=elastic, burst_ms=1_500)) for elastic in (False, True))
     assert [kind for kind in elastic.kinds if kind not in CLUSTER_CHANGE_FAULTS] == normal.kinds

@@ -17,6 +17,7 @@ from zkv.testing.ports import ClaimedPorts
 pytestmark = pytest.mark.cluster
 
 
+@pytest.mark.release
 def test_cluster_kills_pauses_and_restarts_processes(tmp_path: Path) -> None:
     with Cluster(nodes=3, data=tmp_path / "data") as cluster:
         assert cluster.names == ["coordinator", "node1", "node2", "node3"]

@@ -138,6 +138,7 @@ def test_password_is_checked_against_its_verifier() -> None:
 @seed(1)
 @settings(max_examples=200, deadline=None)
 @given(st.text(min_size=1, max_size=5) | st.text("aé\u00a0\u00ad\u2168\u0627א1 \x07", min_size=1, max_size=5))
+@pytest.mark.release
 def test_passwords_are_prepared_as_pymongo_prepares_them(password: str) -> None:
     try:
         expected = saslprep(password)

@@ -194,6 +194,7 @@ def test_heavier_node_gets_more_bytes(heavy: str) -> None:
     assert cluster.replica_counts()[heavy] == 9  # one of each shard
 
 
+@pytest.mark.release
 def test_undrain_plan_matches_actual_moves() -> None:
     cluster = with_new_node()
     cluster.run(FIRST_MS + 12 * EVERY_MS)

@@ -225,3 +225,19 @@ def test_rolled_back_plan_keeps_replica_on_draining_node_for_failed_voter() -> N
     update_replace_plans(changeset, NodeView(changeset, (), (NodeId("n2"),)))
     (plan,) = changeset.operators()
     assert (plan.rolling_back, plan.old_replicas, plan.new_replica) == (False, (member(2),), fresh)
+
+
+@pytest.mark.parametrize("learners", [(), (member(10, "n3", 333),)])
+def test_lost_disk_is_replaced_by_the_voter_that_a_lost_plan_has_added(learners: tuple[Member, ...]) -> None:
+    nodes = [structs.replace(node(f"n{number}"), incarnation=100 + number) for number in (1, 2)]
+    nodes.append(structs.replace(node("n3"), incarnation=333))
+    group = Group(Membership(5, (member(1), member(2), member(3), FRESH), learners))
+    state = CoordinatorState()
+    shards = (shard(1, members=group.members),)
+    state.map = IndexedMap(snapshot(1, tables=(table(1),), nodes=tuple(nodes), shards=shards))
+    state.operators[1] = structs.replace(PLAN, new_replica=member(10, "n3", 333))
+    changeset = Changeset(state)
+    update_replace_plans(changeset, NodeView(changeset, (), ()))
+    (plan,) = changeset.operators()
+    run(plan, group)
+    assert (group.members.voters, group.members.learners) == ((member(1), member(2), FRESH), ())

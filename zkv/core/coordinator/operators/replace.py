@@ -81,6 +81,7 @@ def _advance(changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, vie
     """Return the plan that continues this one, possibly rolled back or with a new target. None: the plan ends."""
     members = info.membership
     plan = _with_current_cause(_keep_recovered_voter(plan, members, view), view)
+    plan = _use_voter_on_target_node(plan, members, view)
     # A removed replica id is never added again (rule 1). A command older than the plan may have removed it.
     was_removed = plan.was_added and find(members, plan.new_replica.replica) is None
     if was_removed or view.is_lost(plan.new_replica):
@@ -124,6 +125,19 @@ def _keep_recovered_voter(plan: ReplacePlan, members: Membership, view: NodeView
     voters = [old for old in plan.old_replicas if old in members.voters]
     found = [voter for voter in voters if not view.is_lost(voter) and not view.is_dead(voter.node)]
     return keep_recovered(plan, found[-1]) if found and len(found) < len(voters) else plan
+
+
+def _use_voter_on_target_node(plan: ReplacePlan, members: Membership, view: NodeView) -> ReplacePlan:
+    """Let a repair end with the voter that its target node has already: a plan that was lost with the map has added it.
+
+    A node cannot hold two replicas of a shard, so the plan's own new replica would never catch up.
+    """
+    if not plan.cause.is_repair or plan.new_replica in members.voters:
+        return plan
+    for voter in members.voters:
+        if voter.node == plan.new_replica.node and voter not in plan.old_replicas and not view.is_lost(voter):
+            return structs.replace(with_new_target(plan, voter), was_added=True)
+    return plan
 
 
 def _with_current_cause(plan: ReplacePlan, view: NodeView) -> ReplacePlan:

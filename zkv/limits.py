@@ -136,6 +136,12 @@ REGISTER_MS = 250  # interval of a node's heartbeats to the coordinator
 NODE_DOWN_MS = 1_500  # a node without heartbeats for this long is marked down
 GRACE_MS_MAX = 7 * 24 * 3_600_000  # how long a node may be down before its replicas are rebuilt elsewhere
 
+# Read caches. Above a limit, reads are served but not cached.
+CACHE_RENEW_MS = 150  # how often a cache renews its leases
+HOLDERS_PER_SHARD_MAX = 64  # caches that have keys of one shard
+GRANTS_PER_HOLDER_MAX = 100_000  # keys that one cache has from one node
+GRANT_BYTES_PER_NODE_MAX = 64 * 1024 * 1024  # of a node's records of cached keys, with 128 for each key
+
 # Moving replicas.
 MOVES_PER_NODE_MAX = 64  # the highest setting for replicas that move to or from one node at a time
 REPAIRS_PER_NODE_MAX = 8  # lost replicas rebuilt on one node at a time, whatever the limit on moves

@@ -22,6 +22,7 @@ from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_fo
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
+from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group
 from zkv.core.shard.large_values.read_groups import ReadPiece, asking_for_headers
 from zkv.core.shard.read_views.messages import PauseWrites, RenewSnapshot, ResumeWrites, SnapshotPage
@@ -110,6 +111,9 @@ _OLDER_READS = (ReadGroup, GetWithTtl, ScanGroup, ReadChanges, SnapshotPage)
 GROUP_REQUESTS += [(asking_for_headers(group), READERS) for group, _ in GROUP_REQUESTS if type(group) in _OLDER_READS]
 GROUP_REQUESTS += [
     (ReadPiece(*GROUP, False, (b"k",), 1, 0), READERS),
+    (CachedRead(*GROUP, False, (b"k",), ID, 1), READERS),
+    (RenewLease(*GROUP, ID), READERS),
+    (ReleaseGrants(*GROUP, ID, 1, ()), READERS),
     (atomic_group(*GROUP, bytes(16), 1, 1, -1, False, (PutPiece(b"k", 1, 0, b"v"),)), WRITERS),
     (atomic_group(*GROUP, bytes(16), 1, 1, -1, False, (EndUpload(b"k", 1),)), WRITERS),
 ]

@@ -51,6 +51,7 @@ from zkv.core.shard.commands import (
     is_below_majority,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.grants.messages import HolderRequest, Renewed
 from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, PinnedRequest
@@ -114,6 +115,9 @@ class RequestService:
         """Handle one group. `info`: the shard by the map. `forward`: another node may be asked to serve it."""
         if isinstance(group, PinnedRequest):
             self._submit_pinned(group, route)
+            return
+        if isinstance(group, HolderRequest):
+            self._reply(route, Renewed(group.id, 0, 0))
             return
         hosted = self._host.hosted.get(group.shard)
         if hosted is not None and hosted.machine is not None:

@@ -21,6 +21,7 @@ from zkv.core.protocol.quotas import QuotaRequest, SetQuota, UseReport
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
+from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group
 from zkv.core.shard.large_values import read_groups as large
 from zkv.core.shard.read_views.messages import PauseWrites, RenewSnapshot, ResumeWrites, SnapshotPage
@@ -101,6 +102,9 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     large.ReadHeaderChanges: Right.READ,
     large.SnapshotHeaders: Right.READ,
     large.ReadPiece: Right.READ,
+    CachedRead: Right.READ,
+    RenewLease: Right.READ,
+    ReleaseGrants: Right.READ,
 }
 
 _OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable)

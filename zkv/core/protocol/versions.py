@@ -28,6 +28,7 @@ PARTS_SINCE: Final = 4  # first version with transactions that have several part
 LARGE_VALUES_SINCE: Final = 4  # first version with values in pieces
 SHORT_REGISTRATION_SINCE: Final = 4  # first version whose nodes accept a registration without the map
 FAST_WRITES_SINCE: Final = 4  # first version whose coordinators split a large shard for its rate of writes
+GRANTS_SINCE: Final = 4  # first version whose leaders grant keys to read caches
 APART_MAX: Final = 1
 
 

@@ -16,15 +16,16 @@ from zkv.core.shard.commands import (
     WriteGroup,
     Written,
 )
+from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, ReleaseGrants, Renewed, RenewLease
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, SnapshotReply
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
-ReadingGroup = ReadGroup | GetWithTtl | ScanGroup | WaitForChange | ReadChanges | HeaderReads | ReadPiece
+ReadingGroup = ReadGroup | GetWithTtl | ScanGroup | WaitForChange | ReadChanges | HeaderReads | ReadPiece | CachedRead
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites  # for the leader of the shard
-Group = LeaderGroup | PinnedGroup | SnapshotHeaders
-GroupReply = Written | Values | Page | Changed | Changes | SnapshotReply | Rejected
+Group = LeaderGroup | PinnedGroup | SnapshotHeaders | RenewLease | ReleaseGrants
+GroupReply = Written | Values | Page | Changed | Changes | SnapshotReply | Rejected | Granted | Renewed | Invalidate
 
 
 def entry_bytes(group: WritingGroup) -> int:

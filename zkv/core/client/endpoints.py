@@ -100,6 +100,7 @@ class Endpoints:
         self.coordinators = CoordinatorSelector(given)
         self._redirect = ""  # the leading coordinator's address, as another coordinator reported it
         self.changes = 0  # of `known` or `publishers`
+        self.has_news = False  # the published routes may be outdated
         self.to_reconnect: set[str] = set()  # silent connections, to be closed and replaced
         self._next = 0  # round robin over followers
         self._down: set[str] = set()  # nodes that the map marks as down
@@ -186,6 +187,7 @@ class Endpoints:
         """A message from this address arrived, after a silence."""
         endpoint.silent_since_ms = None
         endpoint.fastest_ms = inf
+        self.has_news = True
         self.to_reconnect.discard(endpoint.address)
 
     def suspect(self, address: str, now_ms: int) -> bool:
@@ -194,6 +196,7 @@ class Endpoints:
         if endpoint is None or endpoint.silent_since_ms is not None:
             return False
         endpoint.silent_since_ms = now_ms
+        self.has_news = True
         return True
 
     def tick(self, now_ms: int) -> None:
@@ -248,7 +251,7 @@ class Endpoints:
         `any_replica`: the reader accepts stale data, so requests are spread over the replicas.
         """
         if not self.direct:
-            return self._forwarding_target()
+            return self.forwarding_target()
         member = info.leader_member()
         leader = self.use(nodes.get(member.node), now_ms) if member is not None else None
         if leader is not None and leader.usable and not any_replica:
@@ -298,7 +301,8 @@ class Endpoints:
         reasons = [f"{one.address} {one.reject_reason}" for one in self.by_address.values() if one.reject_reason]
         return "; ".join(reasons) if reasons else "no answer from " + ", ".join(self.seed_addresses)
 
-    def _forwarding_target(self) -> RequestTarget | None:
+    def forwarding_target(self) -> RequestTarget | None:
+        """The destination of all requests if the client only uses the given addresses."""
         endpoints = [self.by_address[address] for address in self.seed_addresses]
         connected = [one for one in endpoints if one.connected and not one.reject_reason and one.role != "coordinator"]
         chosen = next((endpoint for endpoint in connected if endpoint.usable), connected[0] if connected else None)

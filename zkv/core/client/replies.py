@@ -185,6 +185,7 @@ class ReplyHandler:
         endpoint = self._endpoints.by_address.get(address)
         if endpoint is not None:
             endpoint.reject_reason = FOREIGN
+            self._endpoints.has_news = True
         return rule._replace(action=RetryAction.FAIL) if self._endpoints.all_rejected else rule
 
     def _follow(

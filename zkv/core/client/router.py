@@ -21,7 +21,9 @@ from zkv.core.client.read_views.read_views import ReadViews
 from zkv.core.client.replies import ReplyHandler
 from zkv.core.client.request import AdminRequest, CommitRequest, KeyRequest, Request
 from zkv.core.client.results import Finished
+from zkv.core.client.routes import Routes, RouteSource
 from zkv.core.client.sending.batcher import Batcher
+from zkv.core.client.short_path import IDS_PER_PATH, Handover, ShortPath, is_current
 from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import TimeoutHandler
 from zkv.core.client.transactions.commits import Commits
@@ -78,6 +80,7 @@ class Router:
         self._commits = Commits(state)
         self._changefeeds = ChangefeedPolls(state)
         self._rng, self.transfers = rng, Transfers(state)
+        self._published, self._short_paths = RouteSource(state.endpoints), 0
 
     # Requests -------------------------------------------------------------------------------------------------------
 
@@ -113,8 +116,25 @@ class Router:
     def _submit_other(self, request: Request[object], now_ms: int) -> None:
         if isinstance(request, NewUploadId):
             self._results.complete(request.token, self._rng.randrange(1, 2**63))
+        elif isinstance(request, Handover):
+            self._adopt(request, now_ms)
         else:
             self._read_views.submit(request, now_ms)
+
+    def short_path(self) -> ShortPath:
+        """A new short path. Keep it for further calls: its first write creates a session in the shard."""
+        self._short_paths += 1
+        return ShortPath(self._published, self.sessions, self._short_paths * IDS_PER_PATH)
+
+    def _adopt(self, call: Handover, now_ms: int) -> None:
+        """Continue as if the router had sent the attempt."""
+        request, attempt, frame = call.request, call.attempt, call.frame
+        request.token = call.token
+        self._publish()
+        can_wait = not call.is_lost and is_current(self._published.routes, request.table, attempt.info, call.route)
+        self._timeouts.adopt(attempt, call.route.attempt_ms, now_ms, is_given_up=frame is None and not can_wait)
+        if frame is not None:
+            self._replies.handle(attempt.address, frame, now_ms)
 
     def submit_part(self, part: SubRequest, now_ms: int) -> None:
         """Start a request whose only part has its sequence numbers already."""
@@ -155,9 +175,11 @@ class Router:
         if endpoint.silent_since_ms is not None:
             self.endpoints.replied(endpoint)
             self._timeouts.wake(now_ms)
+        if isinstance(message, ReplyFrame):
+            self._replies.handle(address, message, now_ms)
+            return
+        self.endpoints.has_news = True
         match message:
-            case ReplyFrame():
-                self._replies.handle(address, message, now_ms)
             case m.Welcome():
                 self._on_welcome(endpoint, message, now_ms)
             case m.MapAnswer():
@@ -203,6 +225,7 @@ class Router:
         endpoint.connected, endpoint.cluster = True, 0  # it may be another process than before
         endpoint.silent_since_ms = None
         endpoint.greeted_ms = now_ms
+        self.endpoints.has_news = True
         self._outbox.add_message(address, m.Hello(0, versions.PROTOCOL_VERSION, self.endpoints.cluster))
         if self.user is not None:
             self._send(address, self.user.begin(address, now_ms))
@@ -214,7 +237,7 @@ class Router:
         """The connection is lost, and with it every reply that was to arrive over it."""
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is not None:
-            endpoint.connected = False
+            endpoint.connected, self.endpoints.has_news = False, True
             if endpoint.silent_since_ms is None:
                 endpoint.silent_since_ms = now_ms
         self._timeouts.connection_lost(address, now_ms)
@@ -223,7 +246,7 @@ class Router:
         """The process refuses the connection. `reason`: the rest of a sentence that begins with the address."""
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is not None:
-            endpoint.reject_reason = reason
+            endpoint.reject_reason, self.endpoints.has_news = reason, True
             self._end_if_all_rejected()
 
     def send_failed(self, address: str, message: Message, now_ms: int) -> None:
@@ -263,6 +286,8 @@ class Router:
         """(address, message) of everything to send now. The owner passes what it cannot send to `returned`."""
         if self.map_cache.changed:
             self._follow_map(now_ms)
+        if self.endpoints.has_news:
+            self._publish()
         self._batcher.cut(now_ms)
         if self._routing.without_shard:
             parts, self._routing.without_shard = self._routing.without_shard, []
@@ -286,6 +311,12 @@ class Router:
     @property
     def _can_request_map(self) -> bool:
         return self.user is None or bool(self.user.token)
+
+    def _publish(self) -> None:
+        if self.endpoints.has_news or self.map_cache.changed:
+            self.endpoints.has_news = False
+            token = self.user.token if self.user is not None else None
+            self._published.routes = Routes(self.map_cache.map, self.endpoints, token)
 
     def _login_ms(self) -> int:
         """When a login is due. An idle client does not log in again."""
@@ -365,7 +396,7 @@ class Router:
 
     def _follow_map(self, now_ms: int) -> None:
         """The map has changed. Reroute what waited for that, and what waits for a node that is down or not leader."""
-        self.map_cache.changed = False
+        self.map_cache.changed, self.endpoints.has_news = False, True
         shard_map = self.map_cache.map
         assert shard_map is not None
         nodes = shard_map.nodes.values()

@@ -30,10 +30,10 @@ class ClientSession:
 
     __slots__ = ("_next", "_ranges", "_window", "client")
 
-    def __init__(self, client: ClientId, window: int = 0) -> None:
+    def __init__(self, client: ClientId, window: int = 0, *, first: int = 1) -> None:
         self.client = client
         self._window = window  # 0: WINDOW_SEQUENCES
-        self._next = 1
+        self._next = first
         self._ranges: deque[SequenceRange] = deque()
 
     @property
@@ -94,15 +94,16 @@ class ClientSessions:
     def for_parts(self, count: int, now_ms: int) -> ClientSession:
         """A session with room for a large transaction. It is not the current one, so other writes need not wait."""
         if self._of_parts is None or self._of_parts.room() < count:
-            self._of_parts = ClientSession(self._id_above(self.current.client, now_ms), limits.PARTS_WINDOW_SEQUENCES)
+            self._of_parts = ClientSession(self.id_above(self.current.client, now_ms), limits.PARTS_WINDOW_SEQUENCES)
         return self._of_parts
 
     def renew(self, expired: ClientSession, floor: bytes, now_ms: int) -> None:
         """A shard has evicted this session. New numbers come from a session created after the shard's floor."""
         if expired is self.current:
-            self.current = ClientSession(self._id_above(floor, now_ms))
+            self.current = ClientSession(self.id_above(floor, now_ms))
         elif expired is self._of_parts:
-            self._of_parts = ClientSession(self._id_above(floor, now_ms), limits.PARTS_WINDOW_SEQUENCES)
+            self._of_parts = ClientSession(self.id_above(floor, now_ms), limits.PARTS_WINDOW_SEQUENCES)
 
-    def _id_above(self, floor: bytes, now_ms: int) -> ClientId:
+    def id_above(self, floor: bytes, now_ms: int) -> ClientId:
+        """A new client id, created after this floor. It changes no session."""
         return client_id(timestamp_above(floor, self._wall_offset_ms + now_ms), self._rng)

@@ -77,6 +77,13 @@ class TimeoutHandler:
                 part.detail, part.last_error = f"the send queue to {address} is full", Unavailable
                 self._backoff.back_off(part, now_ms)
 
+    def adopt(self, attempt: Attempt, timeout_ms: int, now_ms: int, *, is_given_up: bool) -> None:
+        """The attempt was sent by a short path. `is_given_up`: retry it now, unless its timer is due anyway."""
+        request = attempt.spans[0][0].request
+        self._in_flight.start(attempt, request.submitted_ms, timeout_ms)
+        if is_given_up and now_ms < min(attempt.timeout_ms, request.deadline_ms):
+            self._retry(attempt, f"the route to {attempt.destination} has changed", now_ms)
+
     def wait_for_node(self, parts: Iterable[SubRequest], detail: str, now_ms: int) -> None:
         """No node can be reached for these parts. A new map or connection wakes them.
 

@@ -27,7 +27,8 @@ def hash_slot(key: bytes) -> int:
     return crc32(key) & 0xFFFF
 
 
-def _hash_partition(key: bytes) -> bytes:
+def hash_partition(key: bytes) -> bytes:
+    """Return the partition key in a `hash` table."""
     return (crc32(key) & 0xFFFF).to_bytes(2, "big") + key
 
 
@@ -37,13 +38,13 @@ def _range_partition(key: bytes) -> bytes:
 
 def partition_of(partitioner: Partitioner) -> Callable[[bytes], bytes]:
     """Return the function from user key to partition key of a table, for loops over many keys of one table."""
-    return _hash_partition if partitioner == Partitioner.HASH else _range_partition
+    return hash_partition if partitioner == Partitioner.HASH else _range_partition
 
 
 def partition_key(partitioner: Partitioner, key: bytes) -> bytes:
     """Return the partition key. `hash`: the slot as 2 bytes (big-endian), then the key. `range`: the key."""
     if partitioner == Partitioner.HASH:
-        return _hash_partition(key)
+        return hash_partition(key)
     return key
 
 

@@ -113,6 +113,11 @@ class ShardMap:
         index = self._index.get(table)
         return tuple(index.shards) if index is not None else ()
 
+    def starts_of(self, table: TableId) -> tuple[bytes, ...]:
+        """Return the start keys of the table's shards in range order."""
+        index = self._index.get(table)
+        return tuple(index.starts) if index is not None else ()
+
     def shard_count(self, table: TableId) -> int:
         """Return the number of the table's shards."""
         index = self._index.get(table)

@@ -1,0 +1,88 @@
+"""Immutable copies of what the router knows about shards and nodes, for calls that bypass it (`short_path`).
+
+The router replaces the copy after each change, so any thread may read it. An outdated copy costs only a retry.
+"""
+
+from typing import Final, NamedTuple
+
+from zkv.core.client.endpoints import Endpoint, Endpoints, RequestTarget
+from zkv.core.client.retry_policy import attempt_ms
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.shard_map import ShardMap
+from zkv.ids import NodeId
+
+
+class Route:
+    """A usable connection. `protocol`: as the node has stated it. `attempt_ms`: the timeout of a first attempt."""
+
+    __slots__ = ("address", "attempt_ms", "forwarding", "protocol")
+
+    def __init__(self, endpoint: Endpoint, target: RequestTarget) -> None:
+        self.address: Final = target.address
+        self.forwarding: Final = target.forwarding
+        self.protocol: Final = endpoint.protocol
+        self.attempt_ms: Final = attempt_ms(endpoint.round_trip_ms, 0)
+
+
+class TableRoutes(NamedTuple):
+    """The shards of a table in range order, with their start keys."""
+
+    is_hashed: bool
+    starts: tuple[bytes, ...]
+    shards: tuple[ShardDescriptor, ...]
+
+
+class Routes:
+    """The routes at one moment. `token`: of the login; None: the client has no user."""
+
+    __slots__ = ("_forwarder", "_nodes", "cluster", "map_version", "tables", "token")
+
+    def __init__(self, shard_map: ShardMap | None, endpoints: Endpoints, token: bytes | None) -> None:
+        is_ready = shard_map is not None and token != b""
+        self.token: Final = token
+        self.cluster: Final = shard_map.cluster if shard_map is not None else 0
+        self.map_version: Final = shard_map.version if shard_map is not None else 0
+        self.tables: Final = _tables(shard_map) if shard_map is not None and is_ready else {}
+        self._nodes: Final = _nodes(shard_map, endpoints) if shard_map is not None and endpoints.direct else {}
+        self._forwarder: Final = None if endpoints.direct else _forwarder(endpoints)
+
+    def route_of(self, info: ShardDescriptor) -> Route | None:
+        """Where the requests for the leader of this shard go; None: the router must find a way."""
+        leader = info.leader_member()
+        return self._forwarder or (self._nodes.get(leader.node) if leader is not None else None)
+
+
+class RouteSource:
+    """Holds the latest routes."""
+
+    __slots__ = ("routes",)
+
+    def __init__(self, endpoints: Endpoints) -> None:
+        self.routes = Routes(None, endpoints, None)
+
+
+def _tables(shard_map: ShardMap) -> dict[str, TableRoutes]:
+    tables: dict[str, TableRoutes] = {}
+    for name, table in shard_map.tables_by_name.items():
+        starts = shard_map.starts_of(table.table)
+        if starts and not starts[0]:  # so each key has a shard that starts at or below it
+            tables[name] = TableRoutes(table.partitioner == Partitioner.HASH, starts, shard_map.shards_of(table.table))
+    return tables
+
+
+def _nodes(shard_map: ShardMap, endpoints: Endpoints) -> dict[NodeId, Route]:
+    routes: dict[NodeId, Route] = {}
+    for endpoint in endpoints.by_address.values():
+        node = shard_map.nodes.get(NodeId(endpoint.node))
+        if node is not None and node.address == endpoint.address and endpoint.usable:
+            routes[node.node] = Route(endpoint, endpoint.direct_target)
+    return routes
+
+
+def _forwarder(endpoints: Endpoints) -> Route | None:
+    target = endpoints.forwarding_target()
+    if target is None:
+        return None
+    endpoint = endpoints.by_address[target.address]
+    return Route(endpoint, target) if endpoint.usable else None

@@ -1,0 +1,214 @@
+"""The short path of a lone request: one group to the leader and one reply, without the router's queues and timers.
+
+A ShortPath has one call at a time, and a session of its own. It only reads published routes, so it can run in any
+thread. It makes the first attempt of a call and knows only success. The router adopts every other case as a Handover:
+an attempt that has the number, the session and the shard of the first one (rule 12).
+"""
+
+from bisect import bisect_right
+from typing import Any, Final
+
+from zkv import limits
+from zkv.core.client.attempts import Attempt, SubRequest
+from zkv.core.client.endpoints import RequestTarget
+from zkv.core.client.request import (
+    LINEARIZABLE,
+    READ,
+    WITH_TTL,
+    WRITE,
+    AtomicRequest,
+    KeyRequest,
+    Protocol4Request,
+    ReplyInfo,
+    Request,
+)
+from zkv.core.client.routes import Route, Routes, RouteSource
+from zkv.core.client.session import ClientSession, ClientSessions
+from zkv.core.message import Message
+from zkv.core.protocol.access_messages import UserRequest
+from zkv.core.protocol.frames import ReplyFrame, RequestFrame
+from zkv.core.protocol.versions import TRANSACTIONS_SINCE
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, ExtendTtl, IncrementWithTtl, PutWithTtl
+from zkv.core.shard.commands import MAJORITY, GetWithTtl, ReadGroup, Rejected, Values, WriteGroup, Written
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shardmap.partitioner import hash_partition
+from zkv.ids import ClientId, ShardId
+
+UNUSUAL: Final = object()  # in place of a result: hand the call over
+LOOK_MS: Final = 20  # the owner asks `is_waiting` at this interval
+IDS_PER_PATH: Final = 1 << 44  # group ids; those of the router are in the first such block
+
+_WITH_TTL: Final = frozenset({PutWithTtl, ExtendTtl, IncrementWithTtl})
+
+
+class Handover(Request[Any]):
+    """A call whose first attempt a ShortPath has sent. Its result is that of `request`.
+
+    `frame`: the reply, if there is one. `is_lost`: no reply can reach the router.
+    """
+
+    __slots__ = ("attempt", "frame", "is_lost", "request", "route")
+
+    def __init__(self, attempt: Attempt, route: Route, frame: ReplyFrame | None, *, is_lost: bool) -> None:
+        super().__init__()
+        self.attempt = attempt
+        self.request = attempt.spans[0][0].request
+        self.route = route
+        self.frame = frame
+        self.is_lost = is_lost
+
+
+class ShortPath:
+    """One call at a time: `begin`, then `end`, `hand_over` or `not_sent`. Create it by `Router.short_path`.
+
+    `address` and `id`: the receiver and the id of the latest group. After a handover, the next call should wait until
+    the router has ended this one. A later write makes the shard refuse retries of the earlier one.
+    """
+
+    __slots__ = (
+        "_client",
+        "_info",
+        "_known",
+        "_request",
+        "_route",
+        "_routes",
+        "_sequence",
+        "_sessions",
+        "_source",
+        "address",
+        "id",
+    )
+
+    _request: KeyRequest[Any]
+    _info: ShardDescriptor
+    _route: Route
+
+    def __init__(self, source: RouteSource, sessions: ClientSessions, first_id: int) -> None:
+        self._source, self._sessions = source, sessions
+        self._routes = source.routes
+        self._known: dict[ShardId, Route] = {}  # by `_routes`
+        self._client = b""  # the id of the session, from the first write on
+        self._sequence = 0  # of the latest write
+        self.address = ""
+        self.id = first_id
+
+    def begin(self, request: KeyRequest[Any], deadline_ms: int, now_ms: int) -> Group | None:
+        """The group to send to `address`. None: the request needs the router, and nothing has changed."""
+        routes = self._source.routes
+        if routes is not self._routes:
+            self._known = {}
+            self._routes = routes
+        table, kind = routes.tables.get(request.table), request.kind
+        if table is None or kind > READ or not request.single or request.deadline_ms:
+            return None
+        items: Any = request.items
+        key = items[0] if kind == READ else items[0].key
+        is_hashed, starts, shards = table
+        if is_hashed:
+            key = hash_partition(key)
+        info = shards[bisect_right(starts, key) - 1]
+        route = self._known.get(info.shard) or self._find(info)
+        if route is None or (info.end and key >= info.end):
+            return None
+        number, budget_ms = self.id + 1, deadline_ms - now_ms
+        group: Group | None
+        if kind == READ and request.level == LINEARIZABLE and type(request) is KeyRequest:
+            group = ReadGroup(number, info.shard, info.range_version, budget_ms, False, items)
+        else:
+            group = self._other_group(request, info, route, budget_ms, now_ms)
+            if group is None:
+                return None
+        request.deadline_ms = deadline_ms
+        request.submitted_ms = now_ms
+        self._request = request
+        self._info = info
+        self._route = route
+        self.address = route.address
+        self.id = number
+        return group
+
+    def frame(self, groups: tuple[Group, ...]) -> Message:
+        """The message for `address`, with the token of the login. It can have the groups of other paths, too."""
+        routes = self._routes
+        frame = RequestFrame(routes.cluster, routes.map_version, groups, self._route.forwarding)
+        return frame if routes.token is None else UserRequest(routes.token, frame)
+
+    def end(self, reply: GroupReply, frame: ReplyFrame) -> object:
+        """The result or ZkvError for the reply with `id`. UNUSUAL: give this reply to `hand_over`."""
+        request = self._request
+        if frame.map_version > self._routes.map_version:
+            return UNUSUAL  # the router requests the newer map
+        if type(reply) is Values and request.kind == READ and len(reply.rows) == 1:
+            return request.convert(reply.rows[0], ReplyInfo(self._info.shard, frame.node, (), True, reply.stale_ms))
+        if type(reply) is Written and request.kind == WRITE and len(reply.results) == 1:
+            info = ReplyInfo(self._info.shard, frame.node, reply.holders, reply.committed, -1)
+            return request.convert(reply.results[0], info)
+        return UNUSUAL
+
+    def is_waiting(self, now_ms: int) -> bool:
+        """Whether to wait longer for the reply. Not after the timeout of the attempt, or for another leader."""
+        request = self._request
+        is_in_time = now_ms < min(request.deadline_ms, request.submitted_ms + self._route.attempt_ms)
+        return is_in_time and is_current(self._source.routes, request.table, self._info, self._route)
+
+    def not_sent(self) -> None:
+        """The group could not be sent. The request can be submitted as a new one."""
+        self._request.deadline_ms = 0
+
+    def hand_over(self, reply: GroupReply | None, frame: ReplyFrame | None, *, is_lost: bool = True) -> Handover:
+        """The call as a request for the router. `is_lost` False: it was sent over the router's own connection."""
+        request, route = self._request, self._route
+        part = SubRequest(request, request.items, request.size)
+        if request.kind == WRITE:
+            part.sequences = ClientSession(ClientId(self._client), first=self._sequence).allot(1)
+            part.first = self._sequence
+        if type(reply) is Rejected and reply.floor:  # the shard has evicted the session (rule 13)
+            self._client = self._sessions.id_above(reply.floor, request.submitted_ms)
+        attempt = Attempt(self.id, request.kind, RequestTarget(route.address, route.forwarding), self._info, [part])
+        own = ReplyFrame(frame.map_version, frame.node, (reply,)) if frame is not None and reply is not None else None
+        return Handover(attempt, route, own, is_lost=is_lost)
+
+    def _find(self, info: ShardDescriptor) -> Route | None:
+        route = self._routes.route_of(info)
+        if route is not None:
+            self._known[info.shard] = route
+        return route
+
+    def _other_group(
+        self, request: KeyRequest[Any], info: ShardDescriptor, route: Route, budget_ms: int, now_ms: int
+    ) -> Group | None:
+        items: Any = request.items
+        number, is_plain = self.id + 1, type(request) is KeyRequest
+        if request.kind == READ:
+            if is_plain and request.level == WITH_TTL and route.protocol >= TRANSACTIONS_SINCE:
+                return GetWithTtl(number, info.shard, info.range_version, budget_ms, False, items)
+            return None
+        if request.level != MAJORITY or request.size > limits.VALUE_BYTES_MAX:
+            return None
+        if not is_plain and not (_is_with_ttl(request) and route.protocol >= request.protocol):
+            return None
+        if not self._client:
+            self._client = self._sessions.id_above(b"", now_ms)
+        self._sequence = first = self._sequence + 1
+        shard, version, client = info.shard, info.range_version, self._client
+        if is_plain:
+            return WriteGroup(number, shard, version, budget_ms, client, first, first, MAJORITY, False, items)
+        batches = (AtomicBatch(first, items),)
+        return AtomicGroup(number, shard, version, budget_ms, client, first, MAJORITY, False, batches)
+
+
+def is_current(routes: Routes, table: str, info: ShardDescriptor, route: Route) -> bool:
+    """Whether the requests for this shard still take this route."""
+    found = routes.tables.get(table)
+    if found is None:
+        return False
+    now = found.shards[bisect_right(found.starts, info.start) - 1]
+    other = routes.route_of(now)
+    return now.shard == info.shard and other is not None and other.address == route.address
+
+
+def _is_with_ttl(request: KeyRequest[Any]) -> bool:
+    """Whether the request is an atomic batch only because its one operation has a TTL."""
+    is_batch = type(request) is AtomicRequest or type(request) is Protocol4Request
+    return is_batch and len(request.items) == 1 and type(request.items[0]) in _WITH_TTL

@@ -7,8 +7,10 @@ from collections.abc import Iterator
 import pytest
 import zmq
 
+from zkv import limits
 from zkv.core.multiraft.link_monitor import RAFT_LANE, SILENT_MS, LinkMonitor
 from zkv.core.protocol.frames import PeerFrame
+from zkv.core.raft.messages import AppendRequest, Entry
 from zkv.ids import NodeId
 from zkv.net import socket_io, sockets
 from zkv.net.clock import now_ms
@@ -96,4 +98,22 @@ def test_dead_node_does_not_close_link_to_its_replacement(
     monitor.sent(TWO, RAFT_LANE, 0, empty=False)  # never acknowledged
     links.maintain(1, SILENT_MS)
     assert reach(links, router, THREE) == connection
+    links.close(clean=False)
+
+
+def test_follower_that_catches_up_gets_one_large_append_in_each_turn(
+    context: zmq.Context[zmq.Socket[bytes]], peer: tuple[str, zmq.Socket[bytes]]
+) -> None:
+    address, router = peer
+    links = PeerLinks(context, ONE, LinkMonitor())
+    links.learn({TWO: (address, 5)})
+    reach(links, router)
+    entries = (Entry(1, 1, 0, bytes(limits.APPEND_BYTES_MAX)),)
+    links.send(1, (TWO, 5), [AppendRequest(1, 1, 2, 1, 0, 0, 0, 0, 0, entries)] * 4, now_ms())
+    turns: list[int] = []
+    while sum(turns) < 4:
+        assert router.poll(WITHIN_MS)
+        frames = [codec.decode_to_node(body) for _, body in socket_io.receive_all_from_router(router)]
+        turns.append(sum(len(frame.messages) for frame in frames))
+    assert max(turns) == 1
     links.close(clean=False)

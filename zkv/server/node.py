@@ -209,7 +209,7 @@ class NodeProcess:
         if self.router in ready:
             check = self._access.check if self._access is not None else None
             frames = socket_io.receive_all_from_router(self.router, check, self._poller)
-            self._is_loaded = sum([len(body) for _, body in frames]) >= _LOADED_BYTES
+            self._is_loaded = _LOADED_BYTES <= sum([len(body) for _, body in frames]) <= limits.DRAIN_BYTES_MAX
             requests = self._decode_requests(frames)
         if not others:
             return Received(requests, (), ())

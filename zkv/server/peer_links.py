@@ -23,7 +23,8 @@ from zkv.net.send_buffer import SendBuffer
 from zkv.server.connector import Connector
 from zkv.wire import codec
 
-_FRAME_HEADER_BYTES_MAX = 64 * 1024
+# A turn applies all that its frames commit. So a follower that catches up gets about one append in each frame.
+_SHARED_FRAME_BYTES_MAX = limits.APPEND_BYTES_MAX + 64 * 1024
 _MAINTAIN_MS = 100
 _CONNECT_MS = 3_000  # a link that accepts no frame for this long is replaced
 
@@ -74,7 +75,7 @@ class PeerLinks:
         echo_ms, protocol = self._monitor.echo_timestamps(node), versions.PROTOCOL_VERSION
         frame = PeerFrame(cluster, self._me, incarnation or latest, tuple(messages), lane, now_ms, echo_ms, protocol)
         body = codec.encode(frame)
-        if len(body) > limits.FRAME_BYTES_MAX - _FRAME_HEADER_BYTES_MAX and len(messages) > 1:
+        if len(body) > _SHARED_FRAME_BYTES_MAX and len(messages) > 1:
             middle = len(messages) // 2
             self.send(cluster, peer, messages[:middle], now_ms, lane=lane)
             self.send(cluster, peer, messages[middle:], now_ms, lane=lane)

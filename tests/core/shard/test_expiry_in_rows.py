@@ -172,6 +172,16 @@ def test_gone_row_does_not_return_under_a_lock(shard: Shard, operation: AtomicOp
     assert scanned(shard) == {}
 
 
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_row_expires_under_the_lock_of_a_blind_put(shard: Shard, is_committed: bool) -> None:
+    batch(shard, 1, Put(b"d", b"2"), home=HOME)
+    expire(shard, 2_000, b"d")
+    assert (stored(shard), pinned(pin_of(shard))) == ({}, {})
+    resolve(shard, ResolveTransactions(outcomes=((MINE, is_committed),)))
+    expire(shard, 9_000, b"d")
+    assert scanned(shard) == ({b"d": b"2"} if is_committed else {})
+
+
 def test_prepared_puts_get_the_ttl_of_the_last_one_at_the_commit(shard: Shard) -> None:
     puts = (PutWithTtl(b"d", b"2", 50), Put(b"d", b"3"), Put(b"e", b"4"), PutWithTtl(b"e", b"5", 70))
     assert batch(shard, 1, *puts, home=HOME) == [0] * 4

@@ -119,7 +119,10 @@ class AtomicApplier:
         record_key = b"" if commit is None else prepared_key(transaction, batch.first, part_count)
         if commit is not None and self._cannot_fail(operations):
             puts = cast(tuple[Put | PutWithTtl, ...], operations)
-            self._prepare(turn, record_key, self._prepared_puts(commit, puts))
+            if self._expirations.in_rows and not part_count:  # another part may rely on the same rows
+                transactions.prepare(record_key, self._prepared_puts(commit, puts, is_blind=True))
+            else:
+                self._prepare(turn, record_key, self._prepared_puts(commit, puts, is_blind=False))
             return [0] * len(operations), []
         overlay = Overlay(self._rows, turn)
         results = self._apply_all(operations, overlay)
@@ -145,13 +148,15 @@ class AtomicApplier:
             and all(type(one) is Put or (type(one) is PutWithTtl and one.version == ANY_VERSION) for one in operations)
         )
 
-    def _prepared_puts(self, commit: CommitShard, puts: tuple[Put | PutWithTtl, ...]) -> PreparedWrites:
-        """As `_prepared`. These puts cannot fail, so they need not be tried first."""
+    def _prepared_puts(
+        self, commit: CommitShard, puts: tuple[Put | PutWithTtl, ...], *, is_blind: bool
+    ) -> PreparedWrites:
+        """As `_prepared`. These puts cannot fail, so they need not be tried first. `is_blind`: see PreparedWrites."""
         writes = {self._partition(put.key): put.value for put in puts}
         ttls: tuple[tuple[bytes, int], ...] = ()
         if self._expirations.has_ttls:
             given = {self._partition(put.key): put.ttl_ms if isinstance(put, PutWithTtl) else 0 for put in puts}
-            ttls = self._changed_ttls(given)
+            ttls = tuple([(key, ~ttl_ms) for key, ttl_ms in given.items()]) if is_blind else self._changed_ttls(given)
         return PreparedWrites(commit.table, commit.key, (), tuple(writes.items()), commit.map_version, ttls)
 
     def _prepared(self, batch: AtomicBatch, commit: CommitShard, overlay: Overlay) -> PreparedWrites:

@@ -53,12 +53,12 @@ class ShardRows:
         spaces: SpaceMap,
         expirations: Expirations,
         history: ChangeHistory,
-        is_locked: Callable[[bytes], bool],
+        keeps_row: Callable[[bytes], bool],
         uploads: UploadTable,
     ) -> None:
         self.engine = engine
         self.spaces = spaces
-        self.is_locked = is_locked
+        self.keeps_row = keeps_row
         self.uploads = uploads
         self.tombstones = Tombstones()
         self._expirations = expirations
@@ -79,11 +79,11 @@ class ShardRows:
 
     def is_gone(self, key: bytes, stored: bytes) -> bool:
         """Whether the stored row is gone by the applied clock."""
-        return is_gone(key, stored, self._expirations.clock_ms, self.is_locked)
+        return is_gone(key, stored, self._expirations.clock_ms, self.keeps_row)
 
     def view(self) -> ExpiryView:
         """Shows stored rows to one read, until the next entry is applied."""
-        return ExpiryView(self._expirations.clock_ms, self._old.by_key, self.is_locked)
+        return ExpiryView(self._expirations.clock_ms, self._old.by_key, self.keeps_row)
 
     def in_range(self, turn: WriteBatch, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The stored rows of the partition keys [start, end), also gone ones. An `end` of b"" means no end.

@@ -107,7 +107,7 @@ class ShardStateMachine:
         self.history = ChangeHistory(self.metadata, rows, self.session_space, descriptor.older)
         spaces = SpaceMap(descriptor.space, descriptor.more)
         self.uploads = UploadTable(self.metadata)
-        self.rows = ShardRows(rows, spaces, self.expirations, self.history, self.transactions.is_locked, self.uploads)
+        self.rows = ShardRows(rows, spaces, self.expirations, self.history, self.transactions.keeps_row, self.uploads)
         self._deletions = ExpiryDeletions(self.rows, self.expirations, self._delete_expired)
         self.atomic = AtomicApplier(
             self.rows, partition, self._write, self.transactions, self.expirations, self._deletions
@@ -356,7 +356,7 @@ class ShardStateMachine:
         self.transactions.release(entry.released)
 
     def _apply_prepared(self, held: PreparedWrites, changes: WriteBatch) -> None:
-        ttls, last = dict(held.ttls), self.counter + len(held.writes)
+        ttls, last = held.new_ttls(), self.counter + len(held.writes)
         for key, stored in held.writes:
             self.counter += 1
             value, flags = (None, 0) if stored is None else with_flags(stored)

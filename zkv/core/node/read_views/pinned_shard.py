@@ -44,7 +44,7 @@ class PinnedShard:
         self._view: ExpiryView | None = None
         if machine.expirations.has_ttls:
             old = dict(machine.expirations.old.by_key)
-            self._view = ExpiryView(self._clock_ms, old, machine.transactions.present_locks())
+            self._view = ExpiryView(self._clock_ms, old, machine.transactions.kept_rows())
         self._ttls: dict[bytes, int] = {}  # as committed transactions change them
         # Open all iterators now, so that they show the same state.
         self._scans = [rows.scan(start, end) for start, end in machine.row_ranges()]
@@ -58,7 +58,7 @@ class PinnedShard:
             part.held for one in dict.fromkeys([*committed, *self._applying]) for part in self.prepared.get(one, ())
         ]
         writes = {key: value for one in held for key, value in one.writes}
-        self._ttls = {key: ttl_ms for one in held for key, ttl_ms in one.ttls}
+        self._ttls = {key: ttl_ms for one in held for key, ttl_ms in one.new_ttls().items()}
         stored = ((key[SPACE_BYTES:], row) for scan in self._scans for key, row in scan)
         self._rows = with_writes(stored, writes, self.counter + 1)
         self.prepared = {}

@@ -23,7 +23,7 @@ class ExpiryDeletions:
     def advance_clock(self, turn: WriteBatch, clock_ms: int) -> None:
         """Move the clock, and delete the rows whose old records have expired."""
         if self._expirations.advance(clock_ms):
-            for key in self._expirations.old.take_expired(clock_ms, self._rows.is_locked):
+            for key in self._expirations.old.take_expired(clock_ms, self._rows.keeps_row):
                 self._delete(turn, key)
 
     def expire(self, turn: WriteBatch, entry: Expire, own: ShardDescriptor) -> None:
@@ -42,12 +42,12 @@ class ExpiryDeletions:
                 continue
             if self._may_delete(key, stored, entry.horizon_ms):
                 self._delete(turn, key)
-            elif expiry_of(stored) > entry.horizon_ms or self._rows.is_locked(key):
+            elif expiry_of(stored) > entry.horizon_ms or self._rows.keeps_row(key):
                 notice(key, expiry_of(stored))
 
     def _may_delete(self, key: bytes, stored: bytes, horizon_ms: int) -> bool:
         """Whether Expire deletes this named row, which has an expiry time."""
-        return is_gone(key, stored, horizon_ms, self._rows.is_locked)
+        return is_gone(key, stored, horizon_ms, self._rows.keeps_row)
 
     def before_locks(self, turn: WriteBatch, held: PreparedWrites) -> None:
         """Delete the gone rows that a prepare will lock. Otherwise they would return: a locked row is never gone."""

@@ -2,7 +2,7 @@
 
 A row is gone if its stored expiry time is not after the applied shard clock. Reads and conditions treat it as absent,
 although it is deleted only later. A locked row is never gone, because a transaction relies on it. A prepare deletes
-the gone rows that it locks, so that none of them returns.
+the gone rows that it locks, so that none of them returns. The lock of a blind put counts for neither rule.
 """
 
 from collections.abc import Callable, Mapping
@@ -13,11 +13,11 @@ from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, expiry_of, with_expi
 NEVER_MS: Final = 2**62
 
 
-def is_gone(key: bytes, stored: bytes, clock_ms: int, is_locked: Callable[[bytes], bool]) -> bool:
+def is_gone(key: bytes, stored: bytes, clock_ms: int, keeps_row: Callable[[bytes], bool]) -> bool:
     """Whether the stored row with this partition key is gone at this time."""
     if not stored[FLAGS_AT] & HAS_EXPIRY:
         return False
-    return expiry_of(stored) <= clock_ms and not is_locked(key)
+    return expiry_of(stored) <= clock_ms and not keeps_row(key)
 
 
 class ExpiryView:
@@ -27,15 +27,15 @@ class ExpiryView:
     `held_key`: a shown row that has expired, and that only a lock keeps.
     """
 
-    __slots__ = ("_is_locked", "_old", "clock_ms", "held_key", "next_key", "next_ms")
+    __slots__ = ("_keeps_row", "_old", "clock_ms", "held_key", "next_key", "next_ms")
 
-    def __init__(self, clock_ms: int, old: Mapping[bytes, int], is_locked: Callable[[bytes], bool]) -> None:
+    def __init__(self, clock_ms: int, old: Mapping[bytes, int], keeps_row: Callable[[bytes], bool]) -> None:
         self.clock_ms = clock_ms
         self.next_ms = NEVER_MS
         self.next_key = b""
         self.held_key: bytes | None = None
         self._old = old
-        self._is_locked = is_locked
+        self._keeps_row = keeps_row
 
     def expiry(self, key: bytes, stored: bytes) -> int | None:
         """The expiry time of a stored row, or None."""
@@ -47,7 +47,7 @@ class ExpiryView:
         if expires_at is None:
             return True
         if expires_at <= self.clock_ms:
-            if is_gone(key, stored, self.clock_ms, self._is_locked):
+            if is_gone(key, stored, self.clock_ms, self._keeps_row):
                 return False
             self.held_key = key
             return True

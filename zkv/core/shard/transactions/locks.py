@@ -6,6 +6,7 @@ follow from the records in the shard metadata, so they are the same on every rep
 
 from bisect import insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import chain
 from operator import attrgetter
 from typing import Final
@@ -136,10 +137,13 @@ class TransactionTable:
         """Whether a transaction has locked this partition key against writes."""
         return bool(self.prepared) and bool(self._write_holders(key, self._with_ranges))
 
-    def present_locks(self) -> Callable[[bytes], bool]:
-        """`is_locked` as of this call, whatever later entries change."""
-        writers, readers, ranges = self._writers.copy(), self._readers.copy(), self._with_ranges.copy()
-        return lambda key: key in writers or key in readers or any(part.has_range_in(key, key) for part in ranges)
+    def keeps_row(self, key: bytes) -> bool:
+        """Whether a transaction relies on the row, so that it does not expire."""
+        return bool(self.prepared) and _keeps_row(self._writers, self._readers, self._with_ranges, key)
+
+    def kept_rows(self) -> Callable[[bytes], bool]:
+        """`keeps_row` as of this call, whatever later entries change."""
+        return partial(_keeps_row, self._writers.copy(), self._readers.copy(), self._with_ranges.copy())
 
     def read_holders(self, group: ReadGroup | ScanGroup) -> set[TransactionId]:
         """The transactions that have locked rows of a read."""
@@ -236,6 +240,17 @@ class TransactionTable:
         else:
             self.commits.pop(transaction, None)
             self._metadata.delete(key)
+
+
+def _keeps_row(
+    writers: dict[bytes, PreparedPart],
+    readers: dict[bytes, tuple[PreparedPart, ...]],
+    with_ranges: list[PreparedPart],
+    key: bytes,
+) -> bool:
+    if key in readers or (key in writers and not writers[key].is_blind(key)):
+        return True
+    return any(part.has_range_in(key, key) for part in with_ranges)
 
 
 def _range_holders(parts: Iterable[PreparedPart], start: bytes, end: bytes) -> set[TransactionId]:

@@ -15,6 +15,7 @@ class PreparedPart:
     """
 
     __slots__ = (
+        "_blind",
         "_ends",
         "_starts",
         "_written",
@@ -33,9 +34,10 @@ class PreparedPart:
         self.part_count = part_count_of(record_key)
         self.held = held
         self.size = record_bytes + _LOCK_BYTES * (len(held.writes) + len(held.reads))
-        self.sets_ttls = any(ttl_ms for _, ttl_ms in held.ttls)
+        self.sets_ttls = any(ttl_ms not in (0, ~0) for _, ttl_ms in held.ttls)
         self.read_keys = sorted({start for start, end in held.reads if end == start + b"\0"})
         self._written = sorted([write[0] for write in held.writes])
+        self._blind: set[bytes] | None = None  # built when a locked row has expired, which is rare
         self._starts: list[bytes] = []  # of the ranges that it has read; they do not overlap
         self._ends: list[bytes] = []
         if len(self.read_keys) < len(held.reads):
@@ -46,6 +48,12 @@ class PreparedPart:
     def has_ranges(self) -> bool:
         """Whether it locks a range of several keys."""
         return bool(self._starts)
+
+    def is_blind(self, key: bytes) -> bool:
+        """Whether it replaces this row without relying on it."""
+        if self._blind is None:
+            self._blind = {one for one, ttl_ms in self.held.ttls if ttl_ms < 0}
+        return key in self._blind
 
     def writes_in(self, start: bytes, end: bytes) -> bool:
         """Whether it writes one of the partition keys [start, end). An `end` of b"" means no end."""

@@ -80,7 +80,8 @@ class PreparedWrites(Message, frozen=True, gc=False):
     `table`, `key` and `map_version` are those of CommitShard. `reads` are ranges of partition keys that must not
     change. `writes` are the new values by partition key; None: deleted. The rows get their versions when they change
     (rule 33). `ttls`: the rows whose TTL changes, with the new one in ms, which begins when they change; 0: the
-    row has none after the commit. The other rows keep their expiry times.
+    row has none after the commit. The other rows keep their expiry times. A negative number is `~ttl_ms` of a blind
+    put: the transaction does not rely on that row, so it may expire under the lock (rule 34).
     """
 
     table: TableId
@@ -89,6 +90,10 @@ class PreparedWrites(Message, frozen=True, gc=False):
     writes: tuple[tuple[bytes, StoredValue | None], ...]
     map_version: int
     ttls: tuple[tuple[bytes, int], ...] = ()
+
+    def new_ttls(self) -> dict[bytes, int]:
+        """The new TTL in ms of each row whose TTL changes."""
+        return {key: ttl_ms if ttl_ms >= 0 else ~ttl_ms for key, ttl_ms in self.ttls}
 
     def united(self, other: "PreparedWrites") -> "PreparedWrites":
         """Two parts of a transaction that have met in one shard."""

@@ -5,6 +5,7 @@ from tests.mutants.mutant import Edit, Mutant
 _TEST_SCENARIOS = "tests/scenarios/test_scenarios.py"
 _PENDING_WRITES = "zkv/core/node/pending_writes.py"
 _REQUEST_SERVICE = "zkv/core/node/request_service.py"
+_SHORT_PATH = "zkv/core/client/short_path.py"
 _STATE_MACHINE = "zkv/core/shard/state_machine.py"
 
 FAULTS = (
@@ -19,6 +20,24 @@ FAULTS = (
         "12",
         "a retry is applied again",
         (Edit(_STATE_MACHINE, "if first > session.highest:", "if True:"),),
+    ),
+    Mutant(
+        "a short path hands over its write as a new one",
+        "12",
+        "the router applies a write again whose reply was lost",
+        (
+            Edit(
+                _SHORT_PATH,
+                "        if request.kind == WRITE:\n            part.sequences",
+                "        if False:\n            part.sequences",
+            ),
+        ),
+    ),
+    Mutant(
+        "a short path uses a number twice",
+        "12",
+        "a write gets the result of the one before, and is not applied",
+        (Edit(_SHORT_PATH, "self._sequence = first = self._sequence + 1", "self._sequence = first = 1"),),
     ),
     Mutant(
         "results of requests are not written to disk",

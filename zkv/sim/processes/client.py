@@ -12,12 +12,14 @@ from zkv.core.client.request import ANY_REPLICA, WRITE, AtomicRequest, KeyReques
 from zkv.core.client.router import Router
 from zkv.core.client.scan import Scan, ScanPage
 from zkv.core.client.session import SequenceRange
+from zkv.core.message import Message
 from zkv.core.shard.commands import ALL, MAJORITY
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import ConditionFailed, Unavailable, ZkvError
 from zkv.sim.environment.network import Network, ReceivedFrame
 from zkv.sim.environment.world import MS, Clock, InvariantViolation, World
 from zkv.sim.processes.heartbeats import known_version
+from zkv.sim.processes.lanes import SimLanes
 from zkv.sim.processes.process import BROADCAST, ROUTER, Process
 from zkv.wire import codec
 
@@ -85,17 +87,19 @@ class SimClient(Process):
         self._calls: dict[Token, RecordedCall] = {}
         self._unrecorded: list[tuple[object, Callable[[object], None]]] = []
         self._new_router = partial(Router, addresses, direct=direct, rng=world.rng(f"core {name}"))
+        self._lanes_rng = world.rng(f"lanes {name}")
         self.start()
 
     @property
     def pending_calls(self) -> int:
         """The number of unfinished requests."""
-        return self.router.unfinished
+        return self._lanes.unfinished
 
     def start(self) -> None:
         """Start the client, without any state."""
         now_ms = self.clock.now_ms()
         self.router = self._new_router(wall_ms=_WALL_MS + now_ms, now_ms=now_ms)
+        self._lanes = SimLanes(self.router, self._lanes_rng)
         self._links.clear()
         self.began()
 
@@ -120,7 +124,7 @@ class SimClient(Process):
         token = self._recorder.invoke(self.name, call.key, call.verb, call.args, self.moment_ns())
         self._calls[token] = call
         now_ms = self.clock.now_ms()
-        self.router.submit(call.request, token, now_ms + deadline_ms, now_ms)
+        self._lanes.submit(call.request, token, now_ms + deadline_ms, now_ms)
         self.wake()
 
     def submit_batch(self, calls: dict[bytes, RecordedCall], request: KeyRequest[object], deadline_ms: int) -> None:
@@ -138,7 +142,7 @@ class SimClient(Process):
         """Submit a request that is not recorded here. `on_result` receives its result or ZkvError."""
         self._unrecorded.append((request, on_result))
         now_ms = self.clock.now_ms()
-        self.router.submit(request, request, now_ms + deadline_ms, now_ms)  # type: ignore[arg-type]  # any Request
+        self._lanes.submit(request, request, now_ms + deadline_ms, now_ms)  # type: ignore[arg-type]  # any Request
         self.wake()
 
     def send_numbered(
@@ -187,17 +191,20 @@ class SimClient(Process):
             if arrival.lane == BROADCAST:
                 router.on_broadcast(codec.decode_broadcast(arrival.body), now_ms)
             else:
-                router.receive(arrival.sender.decode(), codec.decode_to_client(arrival.body), now_ms)
+                self._lanes.receive(arrival.sender.decode(), codec.decode_to_client(arrival.body), now_ms)
+        self._lanes.advance(self._send, now_ms)
         router.tick(now_ms)
-        me = self._identity.encode()
         for address, message in router.take_messages(now_ms):
-            if address in self._links:
-                target = target_of(address)
-                self.network.send(self.name, target, ReceivedFrame(ROUTER, me, codec.encode(message)), doubled=False)
-            else:
+            if not self._send(address, message):
                 router.send_failed(address, message, now_ms)
-        for token, result in router.finished():
+        for token, result in self._lanes.finished():
             self._finish(token, result)
+
+    def _send(self, address: str, message: Message) -> bool:
+        if address in self._links:
+            frame = ReceivedFrame(ROUTER, self._identity.encode(), codec.encode(message))
+            self.network.send(self.name, target_of(address), frame, doubled=False)
+        return address in self._links
 
     def handle_idle_frames(self, arrivals: list[ReceivedFrame], now_ms: int) -> bool:
         """Ignore broadcasts of the map version that the client has."""
@@ -206,7 +213,7 @@ class SimClient(Process):
 
     def next_ms(self) -> int:
         """Return the router's next deadline."""
-        return self.router.next_ms()
+        return self._lanes.next_ms()
 
     def _connect(self, now_ms: int) -> None:
         """Report new and lost connections to the router, as socket monitors do."""

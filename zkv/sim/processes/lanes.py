@@ -1,0 +1,110 @@
+"""The short paths of a simulated client. They take a share of its lone requests."""
+
+from collections.abc import Callable
+from random import Random
+from typing import Final
+
+from zkv import limits
+from zkv.core.client.attempts import NEVER
+from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.router import Router, ToClient
+from zkv.core.client.short_path import LOOK_MS, UNUSUAL, Handover, ShortPath
+from zkv.core.message import Message
+from zkv.core.protocol.frames import ReplyFrame
+from zkv.core.shard.groups import GroupReply
+
+_PATHS: Final = 3
+_SHARES: Final = (0.0, 0.5, 1.0)
+
+
+class _Call:
+    """A call on a short path. `message`: None once it is sent."""
+
+    def __init__(self, path: ShortPath, request: KeyRequest[object], token: object, message: Message) -> None:
+        self.path, self.request, self.token = path, request, token
+        self.message: Message | None = message
+        self.look_ms = request.submitted_ms + LOOK_MS
+
+
+class SimLanes:
+    """Behaves as the lanes of the blocking client, or as the asyncio client, whose router gets late replies."""
+
+    def __init__(self, router: Router, rng: Random) -> None:
+        self._router, self._rng = router, rng
+        self._share = rng.choice(_SHARES)
+        self._has_own_sockets = rng.random() < 0.7
+        self._free = [router.short_path() for _ in range(_PATHS)]
+        self._calls: dict[int, _Call] = {}  # by group id
+        self._given_up: set[int] = set()  # ids whose replies do not reach the router
+        self._handed_over: dict[object, ShortPath] = {}  # by token
+        self._finished: list[tuple[object, object]] = []
+
+    @property
+    def unfinished(self) -> int:
+        """The number of requests, also those of the router, that `finished` has not returned."""
+        return self._router.unfinished + len(self._calls) + len(self._finished)
+
+    def submit(self, request: Request[object], token: object, deadline_ms: int, now_ms: int) -> None:
+        """Start a request on a short path or in the router."""
+        is_possible = self._free and deadline_ms - now_ms <= limits.DEADLINE_MS_MAX
+        if is_possible and isinstance(request, KeyRequest) and self._rng.random() < self._share:
+            group = self._free[-1].begin(request, deadline_ms, now_ms)
+            if group is not None:
+                path = self._free.pop()
+                self._calls[path.id] = _Call(path, request, token, path.frame((group,)))
+                return
+        self._router.submit(request, token, deadline_ms, now_ms)
+
+    def receive(self, address: str, message: ToClient, now_ms: int) -> None:
+        """Handle the replies to short paths, and give the rest to the router."""
+        if type(message) is ReplyFrame:
+            rest = tuple([reply for reply in message.replies if not self._takes(reply, message, now_ms)])
+            if not rest:
+                return
+            message = ReplyFrame(message.map_version, message.node, rest)
+        self._router.receive(address, message, now_ms)
+
+    def advance(self, send: Callable[[str, Message], bool], now_ms: int) -> None:
+        """Send new calls, and hand over those that wait no longer."""
+        for call in list(self._calls.values()):
+            path, message, call.message = call.path, call.message, None
+            if message is not None and not send(path.address, message):
+                deadline_ms = call.request.deadline_ms
+                path.not_sent()
+                self._free.append(self._calls.pop(path.id).path)
+                self._router.submit(call.request, call.token, deadline_ms, now_ms)
+            elif now_ms >= min(call.look_ms, call.request.deadline_ms):
+                call.look_ms = now_ms + LOOK_MS
+                if not self._has_own_sockets or not path.is_waiting(now_ms):
+                    self._hand_over(call, path.hand_over(None, None, is_lost=self._has_own_sockets), now_ms)
+
+    def finished(self) -> list[tuple[object, object]]:
+        """(token, result or ZkvError) of each request that has ended."""
+        finished, self._finished = self._finished + self._router.finished(), []
+        if self._handed_over:
+            self._free += [self._handed_over.pop(token) for token, _ in finished if token in self._handed_over]
+        return finished
+
+    def next_ms(self) -> int:
+        """When `advance` or the router's `tick` is due."""
+        looks = [min(call.look_ms, call.request.deadline_ms) for call in self._calls.values()]
+        return min(self._router.next_ms(), min(looks, default=NEVER))
+
+    def _takes(self, reply: GroupReply, frame: ReplyFrame, now_ms: int) -> bool:
+        call = self._calls.get(reply.id)
+        if call is None:
+            return reply.id in self._given_up
+        result = call.path.end(reply, frame)
+        if result is UNUSUAL:
+            self._hand_over(call, call.path.hand_over(reply, frame), now_ms)
+        else:
+            self._free.append(self._calls.pop(reply.id).path)
+            self._finished.append((call.token, result))
+        return True
+
+    def _hand_over(self, call: _Call, handover: Handover, now_ms: int) -> None:
+        del self._calls[call.path.id]
+        if self._has_own_sockets:
+            self._given_up.add(call.path.id)
+        self._handed_over[call.token] = call.path
+        self._router.submit(handover, call.token, call.request.deadline_ms, now_ms)

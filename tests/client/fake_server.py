@@ -2,16 +2,29 @@
 
 import queue
 import threading
+import time
 from collections.abc import Callable
 from types import TracebackType
 
 import zmq
 
+import zkv
 from tests.core.client.fake_shards import FakeShards
+from zkv.core.client.short_path import UNUSUAL
 from zkv.core.shardmap.messages import MapDelta, MapVersion, Partitioner
 from zkv.net import socket_io, sockets
+from zkv.net.clock import now_ms
 from zkv.testing.ports import ClaimedPorts
 from zkv.wire import codec
+
+
+def open_lane(client: zkv.Client, key: bytes | str, table: str = "default") -> None:
+    """Read the key until a lane has served the read."""
+    end_s = time.monotonic() + 20
+    client.get(key, table=table)
+    while client._io.lanes.call(zkv.requests.get(key, table=table), now_ms() + 5_000, now_ms()) is UNUSUAL:
+        assert time.monotonic() < end_s, "no lane connects"
+        client.get(key, table=table)
 
 
 class FakeServer(FakeShards):

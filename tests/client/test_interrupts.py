@@ -10,13 +10,14 @@ from types import FrameType
 import pytest
 
 import zkv
-from tests.client.fake_server import FakeServer
-from zkv.client import future, io_thread, pipeline
+from tests.client.fake_server import FakeServer, open_lane
+from zkv.client import future, io_thread, lanes, pipeline
 from zkv.client.future import ResultFuture, WakeupChain
+from zkv.core.client import short_path
 
 pytestmark = pytest.mark.interpreted
 
-_FILES = {io_thread.__file__, pipeline.__file__, future.__file__}
+_FILES = {module.__file__ for module in (io_thread, pipeline, future, lanes, short_path)}
 _SOON_S = 0.7  # less than the interval at which waiting threads check the outcome
 _DEADLINE_S = 10
 
@@ -99,11 +100,24 @@ def test_interrupted_wait_blocks_no_thread() -> None:
 def test_interrupted_call_does_not_delay_next_call(client: zkv.Client) -> None:
     for step in count():
         time.sleep(0.005)  # until the I/O thread sleeps again
-        was_interrupted = is_interrupted(lambda: client.get("k"), step)
-        assert ends(lambda: client.get("k"), within_s=_SOON_S), f"step {step}"
+        was_interrupted = is_interrupted(lambda: client.mget(["k"]), step)
+        assert ends(lambda: client.mget(["k"]), within_s=_SOON_S), f"step {step}"
         if not was_interrupted:
             break
     assert step > 20
+
+
+def test_interrupted_lane_is_free_and_counts_on(client: zkv.Client) -> None:
+    open_lane(client, "n")
+    last = 0
+    for step in count():
+        was_interrupted = is_interrupted(lambda: client.increment("n"), step)
+        assert not client._io.lanes.is_used_here(), f"step {step}"
+        before, last = last, client.increment("n")
+        assert last - before in (1, 2)
+        if not was_interrupted:
+            break
+    assert step > 50
 
 
 def test_interrupted_pipeline_can_be_left(client: zkv.Client) -> None:

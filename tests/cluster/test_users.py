@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import zkv
+from tests.client.fake_server import open_lane
 from zkv.net.keys import CLIENT_FILE
 from zkv.testing import Cluster
 
@@ -97,6 +98,7 @@ def test_a_client_without_a_login_can_do_nothing(cluster: Cluster) -> None:
 def test_a_change_takes_effect_on_open_connections(cluster: Cluster) -> None:
     with zkv.connect(target(cluster), timeout_s=TIMEOUT_S) as client:
         client.put("key", "value", table="orders")
+        open_lane(client, "key", "orders")
         assert command(cluster, "role", "revoke", "shop", "write", "orders").returncode == 0
         with pytest.raises(zkv.AccessDeniedError):
             client.put("key", "value", table="orders")

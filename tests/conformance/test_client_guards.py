@@ -205,7 +205,7 @@ def test_del_method_that_waits_in_io_thread_gets_error_at_once(server: FakeServe
             adapter = SyncAdapter.__new__(SyncAdapter)
             adapter.client = client
             collect_in_next_turn(adapter, errors_of(lambda: called.increment("n"), errors))  # noqa: B023  it has ended
-            run_in_thread(lambda: client.put("k", "v"))
+            run_in_thread(lambda: client.ask(zkv.requests.put("k", "v")).result())
             (error,) = errors
             assert isinstance(error, zkv.InvalidRequest)
             assert (error.effect, "__del__" in str(error)) == ("none", True)

@@ -1,9 +1,9 @@
-"""The synchronous client. Any number of threads share one I/O thread."""
+"""The synchronous client. A lone call takes a lane; all others share one I/O thread."""
 
 from collections.abc import Callable
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
 from zkv.client import guards
 from zkv.client.arguments import Given, KeyFile, deadline_after
@@ -31,9 +31,10 @@ from zkv.core.client.large_values.files import ValueReading, open_value
 from zkv.core.client.operations import Bytes, Level, Value
 from zkv.core.client.paging import Fetch
 from zkv.core.client.queues.settings import policy_of
-from zkv.core.client.request import Request
+from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.scan import Scan
-from zkv.errors import Forked, InvalidRequest
+from zkv.core.client.short_path import UNUSUAL
+from zkv.errors import Forked, InvalidRequest, ZkvError
 from zkv.net import machine
 from zkv.net.clock import now_ms
 
@@ -48,6 +49,8 @@ T = TypeVar("T")
 def _request(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["Client", P], T]:
     def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         request, timeout_s = call(*args, **kwargs)
+        if isinstance(request, KeyRequest):
+            return self._call(cast("KeyRequest[T]", request), timeout_s)
         return self.ask(request, timeout_s=timeout_s).result()
 
     return defined_by(call, method, calls.result_type(call))
@@ -63,7 +66,7 @@ def _steps(
 
 
 class Client:
-    """A connection to a cluster; see `connect` for the arguments. It is thread-safe, and batches all requests.
+    """A connection to a cluster; see `connect` for the arguments. It is thread-safe, and batches under load.
 
     Keys and values are bytes, or str, which is stored as UTF-8. A value can also be a bytearray, memoryview or array;
     the call copies it. `table` names the table. Each duration (`timeout_s`, `ttl_s`) is seconds or a timedelta.
@@ -111,13 +114,13 @@ class Client:
         written again. A put without `ttl_s` removes the TTL.
         """
         request = ops.put(key, value, table=table, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s)
-        return self.ask(request, timeout_s=timeout_s).result()
+        return self._call(request, timeout_s)
 
     def get(
         self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
     ) -> bytes | None:
         """Return the value, or None. `r`: "linearizable", or "any" to read from any replica, perhaps a stale value."""
-        return self.ask(ops.get(key, table=table, r=r), timeout_s=timeout_s).result()
+        return self._call(ops.get(key, table=table, r=r), timeout_s)
 
     get_entry = _request(calls.get_entry)
     delete = _request(calls.delete)
@@ -340,6 +343,17 @@ class Client:
             if (io := self._io.in_this_process()) is not self._io:
                 self._use(io)
         return io.ask(request, deadline_ms, now)
+
+    def _call(self, request: KeyRequest[T], timeout_s: Duration | None) -> T:
+        """Return the result of a request: from a lane if possible, else from the I/O thread."""
+        now = now_ms()
+        deadline_ms = now + self._timeout_ms if timeout_s is None else deadline_after(timeout_s, now)
+        outcome = self._io.lanes.call(request, deadline_ms, now)
+        if outcome is UNUSUAL:
+            return self.ask(request, timeout_s=timeout_s).result()
+        if isinstance(outcome, ZkvError):
+            raise outcome
+        return outcome  # type: ignore[return-value]  # the type of the request determines it
 
     def _fetch(self) -> Fetch[Any, Prefetch[Any]]:
         return partial(Prefetch, guards.in_this_process(self.ask), self._timeout_ms / 1_000)

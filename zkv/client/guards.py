@@ -24,7 +24,7 @@ from zkv.errors import Effect, Forked, InvalidRequest
 
 F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
-_io_threads: Final[set[int]] = set()  # the identifiers of all I/O threads in this process
+IO_THREADS: Final[set[int]] = set()  # the identifiers of all I/O threads in this process
 
 
 class Process:
@@ -124,17 +124,17 @@ def program_ends(effect: Effect) -> InvalidRequest:
 
 def io_thread_began() -> None:
     """The current thread is an I/O thread from now on. No caller may wait for a result in it."""
-    _io_threads.add(get_ident())
+    IO_THREADS.add(get_ident())
 
 
 def io_thread_ended() -> None:
     """The current thread is no longer an I/O thread."""
-    _io_threads.discard(get_ident())
+    IO_THREADS.discard(get_ident())
 
 
 def is_io_thread() -> bool:
     """Whether the current thread is the I/O thread of any client."""
-    return get_ident() in _io_threads
+    return get_ident() in IO_THREADS
 
 
 class Collected:
@@ -176,7 +176,7 @@ def _after_fork() -> None:
     global _process
     _process.is_forked_child = True
     _process = Process()
-    _io_threads.clear()
+    IO_THREADS.clear()
 
 
 if hasattr(os, "register_at_fork"):

@@ -12,10 +12,13 @@ from typing import Final, TypeVar, cast
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture, WakeupChain
+from zkv.client.lanes import Lanes
 from zkv.client.socket_loop import SocketLoop
-from zkv.core.client.request import WRITE, KeyRequest, Request
+from zkv.core.client.request import READ, WRITE, KeyRequest, Request
 from zkv.core.client.router import CLOSED
+from zkv.core.client.short_path import Handover
 from zkv.errors import StartError, Unavailable
+from zkv.net import clock
 
 T = TypeVar("T")
 Submitted = tuple[Request[object], ResultFuture[object], int, int]  # ..., deadline_ms, submitted_ms
@@ -33,6 +36,8 @@ class IoThread:
         self.wakeups = WakeupChain(self._on_all_woken, self._withdraw)
         self._process = self.wakeups.process
         self._inbox: deque[Submitted] = deque()
+        self._running: set[object] = set()  # the futures of submitted reads and writes
+        self.lanes = Lanes(sockets, self._finish, self._inbox, self._running)
         self._is_sleeping = False
         self._stopping = False
         self._ended = False
@@ -62,6 +67,16 @@ class IoThread:
             future.set_result(Unavailable(CLOSED))
         return future
 
+    def _finish(self, call: Handover) -> object:
+        """Return the outcome of a call that a lane has sent. It may have an effect, also if this thread has ended."""
+        deadline_ms = call.request.deadline_ms
+        future: ResultFuture[object] = ResultFuture(self.wakeups, deadline_ms, is_write=call.request.kind == WRITE)
+        self._inbox.append((call, future, deadline_ms, clock.now_ms()))
+        self._wake()
+        if self._ended:
+            self._reject_inbox()
+        return future.error() or future.result()
+
     def in_this_process(self) -> "IoThread":
         """This thread, or in a forked child a new one with its own connections. Raises InvalidRequest after `stop`."""
         if not self._process.is_forked_child:
@@ -76,8 +91,10 @@ class IoThread:
         self._stopping = True
         if self._process.is_forked_child:
             return
+        self.lanes.stop()
         self._wake()
-        if wait and not sys.is_finalizing() and threading.current_thread() is not self._thread:
+        can_wait = not sys.is_finalizing() and threading.current_thread() is not self._thread
+        if wait and can_wait and not self.lanes.is_used_here():
             self._thread.join(_CLOSE_S)
 
     def _wake_once(self) -> None:
@@ -109,7 +126,9 @@ class IoThread:
         finally:
             # Also after an exception: no caller may wait for a thread that has ended.
             self._stopping = True
+            self.lanes.stop()
             self._end_all()
+            self.lanes.close()
             self._close()
 
     def _close(self) -> None:
@@ -129,19 +148,26 @@ class IoThread:
             self._sleep_end.recv(4_096)
             self._yield_to_callers()
         now = sockets.receive(ready)
-        self._submit_inbox()
+        if self._inbox:
+            self._submit_inbox()
         sockets.send(now)
+        self.lanes.update(now)
         self.wakeups.extended_ms = sockets.router.extended_ms
         for token, outcome in sockets.finished():
+            self._running.discard(token)
             cast(ResultFuture[object], token).set_result(outcome)
         if self.wakeups:
             self.wakeups.wake_next()
 
     def _submit_inbox(self) -> None:
-        inbox, submit = self._inbox, self._sockets.submit
+        inbox, submit, running = self._inbox, self._sockets.submit, self._running
+        running.add(None)  # a request is in neither collection for a moment
         for _ in range(min(len(inbox), _SUBMIT_MAX)):
             request, future, deadline_ms, submitted_ms = inbox.popleft()
+            if isinstance(request, KeyRequest) and request.kind <= READ:
+                running.add(future)
             submit(request, future, deadline_ms, submitted_ms)
+        running.discard(None)
 
     def _on_all_woken(self) -> None:
         """All waiting threads are awake. Wake the I/O thread if they have submitted requests since."""
@@ -165,16 +191,17 @@ class IoThread:
         """End the requests that were submitted while the thread stopped."""
         while True:
             try:
-                _, future, _, _ = self._inbox.popleft()
+                request, future, _, _ = self._inbox.popleft()
             except IndexError:
                 break
-            future.set_result(Unavailable(CLOSED))
+            was_sent = isinstance(request, Handover) and request.request.kind == WRITE
+            future.set_result(Unavailable(CLOSED, effect="unknown" if was_sent else "none"))
         self.wakeups.wake_all()
 
     def _withdraw(self, future: ResultFuture[object]) -> bool:
-        """Remove a request that this thread has not submitted yet. Returns whether it was still there."""
+        """Remove a request that was neither submitted nor sent yet. Returns whether it was still there."""
         for submitted in self._inbox.copy():
-            if submitted[1] is future:
+            if submitted[1] is future and not isinstance(submitted[0], Handover):
                 try:
                     self._inbox.remove(submitted)
                 except ValueError:

@@ -21,6 +21,7 @@ from zkv.core.client.request import Request
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router
 from zkv.core.protocol.connection_string import Credentials, parse_target
+from zkv.core.protocol.key_migration import secured_address
 from zkv.errors import BadFrame, InvalidRequest, StartError
 from zkv.net import socket_io, sockets
 from zkv.net.clock import now_ms, wall_ms
@@ -60,7 +61,7 @@ class SocketLoop:
         self.router = Router(
             addresses, direct=direct, rng=SystemRandom(), wall_ms=wall_ms(), now_ms=now, credentials=credentials
         )
-        self.poller = self._open.poller
+        self.poller, self.context = self._open.poller, self._open.context
         self.bad_frames = 0
         self._links, self._subscribers = self._open.links, self._open.subscribers
         self._ports = SecuredPorts()
@@ -86,6 +87,10 @@ class SocketLoop:
         reopened = SocketLoop(addresses, direct=endpoints.direct, keys=keys, credentials=self._credentials)
         reopened.router.endpoints.expected_cluster = endpoints.cluster or endpoints.expected_cluster
         return reopened
+
+    def target_of(self, address: str) -> str:
+        """The address, or that of the secured port if the process accepts this client only there."""
+        return secured_address(address) if address in self._ports.addresses else address
 
     def next_ms(self) -> int:
         """When the next turn is due; NEVER if nothing is."""

@@ -1,0 +1,198 @@
+"""Lanes: a blocking caller sends a lone request and receives its reply by itself, which saves two thread switches.
+
+A lane is a ShortPath with connections of its own. The I/O thread opens and closes these, and gets each call that a lane
+cannot finish. So a signal handler can raise, or call the client, between any two steps of a caller.
+"""
+
+import select
+import sys
+import time
+from collections import deque
+from collections.abc import Callable, Sized
+from threading import get_ident
+from typing import Any, Final
+
+import zmq
+
+from zkv import limits
+from zkv.client import guards
+from zkv.client.socket_loop import SocketLoop
+from zkv.core.client.request import KeyRequest
+from zkv.core.client.retry_policy import ATTEMPT_MS
+from zkv.core.client.short_path import LOOK_MS, UNUSUAL, Handover, ShortPath
+from zkv.core.protocol.frames import ReplyFrame
+from zkv.errors import BadFrame, StartError
+from zkv.net import sockets
+from zkv.net.clock import now_ms
+from zkv.net.poller import Socket
+from zkv.net.sockets import NOW
+from zkv.wire.codec import decode_to_client, encode
+
+_CONNECT_MS: Final = 5_000  # a socket without a connection for this long is replaced
+_RELEASE_S, _PAUSE_S = 5.0, 0.002  # at the end, the I/O thread waits for the callers to leave their lanes
+_EVENTS: Final = int(zmq.EVENTS)
+_IN: Final = int(zmq.POLLIN)
+_send: Final[Any] = zmq.backend.Socket.send  # without the wrapper in Python
+
+
+class _Line:
+    """The connection of one lane to one node. `target`: the address with the port that it uses.
+
+    `poll` waits for the socket's descriptor. A blocking `recv` would begin its timeout again after each signal.
+    """
+
+    __slots__ = ("dealer", "is_silent", "poll", "target", "tried_ms")
+
+    def __init__(self, dealer: Socket, target: str, now: int) -> None:
+        self.dealer, self.target = dealer, target
+        self.is_silent = False  # an attempt got no reply
+        self.tried_ms = now  # since when it is known to have no connection; 0: it had one
+        files = select.poll()
+        files.register(dealer.fileno(), select.POLLIN)
+        self.poll = files.poll
+
+
+class _Lane:
+    """Used by one call at a time. The I/O thread adds to `lines`, and has those that the lane has removed."""
+
+    __slots__ = ("is_closed", "lines", "orders", "path")
+
+    def __init__(self, path: ShortPath, orders: "deque[tuple[_Lane, str]]") -> None:
+        self.path, self.orders = path, orders
+        self.lines: dict[str, _Line] = {}
+        self.is_closed = False
+
+    def call(self, request: KeyRequest[Any], deadline_ms: int, now: int) -> object:
+        """The result or ZkvError, a Handover, or UNUSUAL if nothing was sent."""
+        path = self.path
+        group = path.begin(request, deadline_ms, now)
+        if group is None:
+            return UNUSUAL
+        try:
+            line = self.lines[path.address]
+            _send(line.dealer, encode(path.frame((group,))), NOW)
+        except (KeyError, zmq.Again):
+            path.not_sent()
+            self._order_line()
+            return UNUSUAL
+        dealer, sent_ms, line.tried_ms = line.dealer, now, 0
+        while True:
+            left_ms = deadline_ms - now
+            if dealer.get(_EVENTS) & _IN or line.poll(LOOK_MS if left_ms > LOOK_MS else left_ms):  # type: ignore[operator]
+                try:
+                    frame = decode_to_client(dealer.recv(NOW))
+                except (zmq.Again, BadFrame):
+                    frame = None
+                if type(frame) is ReplyFrame:
+                    for reply in frame.replies:
+                        if reply.id == path.id:  # others are late replies to earlier calls
+                            result = path.end(reply, frame)
+                            return path.hand_over(reply, frame) if result is UNUSUAL else result
+            now = now_ms()
+            if self.is_closed or not path.is_waiting(now):
+                return self._give_up(line, now - sent_ms)
+
+    def _give_up(self, line: _Line, waited_ms: int) -> Handover:
+        if waited_ms >= ATTEMPT_MS:  # only this connection may be broken
+            line.is_silent = True
+            self._order_line()
+        return self.path.hand_over(None, None)
+
+    def _order_line(self) -> None:
+        self.lines.pop(self.path.address, None)
+        self.orders.append((self, self.path.address))
+
+
+class Lanes:
+    """The lanes of one client. Any thread may use `call`, `stop` and `is_used_here`; the rest is for the I/O thread.
+
+    `finish` gives a Handover to the I/O thread and returns its outcome. `inbox`, `running`: requests of the I/O thread.
+    While it has some, a call joins their frames and does not overtake them.
+    """
+
+    def __init__(self, loop: SocketLoop, finish: Callable[[Handover], object], inbox: Sized, running: Sized) -> None:
+        self._loop, self._finish, self._inbox, self._running = loop, finish, inbox, running
+        self._process = guards.current_process()
+        self._orders: deque[tuple[_Lane, str]] = deque()
+        self._lanes = tuple([_Lane(loop.router.short_path(), self._orders) for _ in range(limits.CLIENT_LANES)])
+        self._users: dict[_Lane, list[int]] = {}  # `setdefault` takes a lane in one step; the value has the thread
+        self._lines: dict[tuple[_Lane, str], _Line] = {}
+        self._followed_changes = 0  # of the router's endpoints
+        self._is_stopped = False
+
+    def call(self, request: KeyRequest[Any], deadline_ms: int, now: int) -> object:
+        """The result or ZkvError. UNUSUAL: nothing was sent; submit the request to the I/O thread."""
+        if self._inbox or self._running or self._is_stopped or self._process.is_forked_child or sys.is_finalizing():
+            return UNUSUAL
+        thread = get_ident()
+        if thread in guards.IO_THREADS:
+            return UNUSUAL
+        users, user = self._users, [thread]
+        for lane in self._lanes:  # in a fixed order, so that only concurrent calls create further sessions
+            try:
+                if users.setdefault(lane, user) is user:
+                    outcome = lane.call(request, deadline_ms, now)
+                    if type(outcome) is Handover:
+                        outcome = self._finish(outcome)
+                    del users[lane]
+                    return outcome
+            except BaseException:
+                if users.get(lane) is user:
+                    del users[lane]
+                raise
+        return UNUSUAL
+
+    def stop(self) -> None:
+        """Calls in lanes are handed over, and no further ones begin."""
+        self._is_stopped = True
+        for lane in self._lanes:
+            lane.is_closed = True
+
+    def is_used_here(self) -> bool:
+        """Whether this thread is in a lane: a signal handler or `__del__` method has interrupted a call."""
+        return [get_ident()] in self._users.copy().values()
+
+    def update(self, now: int) -> None:
+        """Open the connections that lanes have ordered, and close those to former nodes."""
+        while self._orders:
+            lane, address = self._orders.popleft()
+            if address not in lane.lines and (line := self._line(lane, address, now)) is not None:
+                lane.lines[address] = line
+        endpoints = self._loop.router.endpoints
+        if self._followed_changes != endpoints.changes:
+            former = [place for place in self._lines if place[1] not in endpoints.by_address]
+            if self._close_lines(former):
+                self._followed_changes = endpoints.changes
+
+    def close(self) -> None:
+        """Close all connections, after `stop`."""
+        end_s = time.monotonic() + _RELEASE_S
+        while not self._close_lines([*self._lines]) and time.monotonic() < end_s:
+            time.sleep(_PAUSE_S)
+
+    def _close_lines(self, places: list[tuple[_Lane, str]]) -> bool:
+        """Close those whose lane is not in use. Returns whether all are closed."""
+        user = [get_ident()]
+        for lane, address in places:
+            if self._users.setdefault(lane, user) is user:
+                lane.lines.pop(address, None)
+                self._lines.pop((lane, address)).dealer.close(linger=0)
+                del self._users[lane]
+        return self._lines.keys().isdisjoint(places)
+
+    def _line(self, lane: _Lane, address: str, now: int) -> _Line | None:
+        """The line that the lane has returned if it may still connect, else a new one. None: there are too many."""
+        line, target = self._lines.get((lane, address)), self._loop.target_of(address)
+        if line is not None:
+            line.tried_ms = line.tried_ms or now
+            if not line.is_silent and line.target == target and now - line.tried_ms < _CONNECT_MS:
+                sockets.update_address(line.dealer)
+                return line
+            self._lines.pop((lane, address)).dealer.close(linger=0)
+        if len(self._lines) >= limits.LANE_CONNECTIONS_MAX or address not in self._loop.router.endpoints.by_address:
+            return None
+        try:
+            line = self._lines[lane, address] = _Line(sockets.dealer(self._loop.context, target), target, now)
+        except (StartError, zmq.ZMQError):
+            return None
+        return line

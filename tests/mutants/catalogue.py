@@ -13,12 +13,14 @@ from tests.mutants import (
     raft_faults,
     request_faults,
     transaction_faults,
+    turn_faults,
 )
 from tests.mutants.mutant import Mutant
 
 MUTANTS: tuple[Mutant, ...] = (
     *raft_faults.FAULTS,
     *request_faults.FAULTS,
+    *turn_faults.FAULTS,
     *disk_faults.FAULTS,
     *cluster_faults.FAULTS,
     *expiry_faults.FAULTS,

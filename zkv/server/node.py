@@ -155,6 +155,9 @@ class NodeProcess:
         """Run one turn, then background work."""
         self._transferred = run_turn(self.node, self, stopping=self._stopping_since is not None)
         now, idle = self._now_ms, not self._has_input
+        if self.node.is_short and not self._needs_turn:
+            self._poll_ms = self._latencies.wait_ms(max(self.node.next_ms() - now, 0))
+            return
         if now >= self._maintain_at_ms or idle:
             self._maintain(now)
         if not idle and now >= self._busy_background_at_ms:
@@ -196,7 +199,7 @@ class NodeProcess:
     def receive(self) -> Received:
         """Wait until a socket or the disk is ready, then receive everything."""
         ready = self._poller.ready(self._poll_ms)
-        self._has_input = bool(ready)
+        self._has_input = bool(ready) or self.node.is_short  # the full turn after a short one is not idle
         others = ready - self._frequent_sources
         if others:
             self.log(self._connections.update(ready))
@@ -328,12 +331,12 @@ class NodeProcess:
     def replies_sent(self) -> None:
         """All replies of the turn are sent."""
         self.node.pending.latencies.end_turn(time.perf_counter(), self.node.service.reads.served)
+        if self.peers.round_trips.to_answer:
+            self.peers.answer(self.node.cluster, self.node.host.now_ms)
 
     def run_background_work(self, now_ms: int) -> None:
         """Let the store flush its engine, shorten the log and check the free space. The turn ends here."""
         self._continuations = 0
-        if self.peers.round_trips.to_answer:
-            self.peers.answer(self.node.cluster, self.node.host.now_ms)
         self._needs_turn = self.store.run_background_work(self.node.host, now_ms, idle=not self._has_input)
 
     def disk_state(self, now_ms: int) -> tuple[bool, bool]:

@@ -83,6 +83,11 @@ class Store:
         """Whether the engine is backlogged. Incoming snapshots must then slow down, so that memory stays bounded."""
         return self.engine.backlogged
 
+    @property
+    def holds_back(self) -> bool:
+        """Whether the last batch waits for a checkpoint, until `run_background_work`."""
+        return self._held_back is not None
+
     def is_disk_stalled(self, now_ms: int) -> bool:
         """Whether the current batch has been in flight for longer than any flush should take."""
         return self._in_flight is not None and now_ms - self._flushed_ms >= limits.DISK_STALL_MS

@@ -23,6 +23,8 @@ class Report:
     healed_ms: int = 0  # from the last fault until the cluster had recovered
     events: int = 0
     frames: int = 0
+    turns: int = 0  # of the nodes
+    short_turns: int = 0
     leaders: int = 0
     operations: int = 0
     outcomes: dict[str, int] = field(default_factory=dict)
@@ -49,6 +51,7 @@ class Report:
             f"seed {self.seed}: {self.result}, trace {self.trace}",
             f"  {self.simulated_ms / 1000:.1f} s simulated, {self.events} events, {self.frames} frames, "
             f"{self.leaders} elections, recovered {self.healed_ms} ms after the last fault",
+            f"  {self.turns} turns of nodes, {self.short_turns} of them short",
             f"  faults: {faults}",
             f"  {self.weather}",
             f"  {self.operations} operations: {outcomes}",

@@ -241,6 +241,9 @@ class Run:
         report.simulated_ms = world.now_us // MS
         report.events = world.events
         report.frames = self.cluster.network.sent
+        for node in (*self.cluster.nodes, *self.cluster.removed_nodes):
+            report.turns += node.turns
+            report.short_turns += node.short_turns
         report.leaders = self.checkers.leaders_elected
         report.operations = len(self.recorder.calls)
         for client in self.clients:

@@ -27,6 +27,7 @@ class RecordingIo:
     def __init__(self, *flushes: bool) -> None:
         self.steps: list[str] = []
         self.more = 0  # calls of `receive` that return further messages
+        self.holds_back = False
         self._flushes = list(flushes)
 
     @property
@@ -112,7 +113,7 @@ def test_clock_is_read_after_receive_and_sends_precede_write() -> None:
 
 @pytest.mark.interpreted
 def test_flush_that_ends_in_its_turn_is_handled_in_that_turn() -> None:
-    node, io = new_node(), RecordingIo(False, True)
+    node, io = new_node(), RecordingIo(True)
     persisted: list[int] = []
 
     def end_flush() -> bool:

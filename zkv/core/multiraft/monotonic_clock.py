@@ -10,11 +10,11 @@ class MonotonicClock:
 
     def __init__(self) -> None:
         self.shift_ms = 0  # added to each reading
-        self._last_ms: int | None = None
+        self.last_ms: int | None = None  # the last reading
 
     def read(self, reading_ms: int) -> tuple[int, bool]:
         """The time, and whether the clock went back since the last reading."""
-        last_ms, self._last_ms = self._last_ms, reading_ms
+        last_ms, self.last_ms = self.last_ms, reading_ms
         went_back = last_ms is not None and reading_ms < last_ms
         if last_ms is not None and went_back:
             self.shift_ms += last_ms - reading_ms
@@ -22,6 +22,6 @@ class MonotonicClock:
 
     def peek(self, reading_ms: int) -> int | None:
         """The time for this reading, without a state change. None if the clock went back."""
-        if self._last_ms is not None and reading_ms < self._last_ms:
+        if self.last_ms is not None and reading_ms < self.last_ms:
             return None
         return reading_ms + self.shift_ms

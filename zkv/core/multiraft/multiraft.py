@@ -2,7 +2,8 @@
 
 A turn begins with `tick`, after the last message was received (rule 8). Then come `step` for each message, and the
 proposals through the replicas. `turn` ends it and returns what to send, write and flush. The process does that in the
-order of the fields of `Effects`, and reports each flush with `persisted`. This module does no I/O.
+order of the fields of `Effects`, and reports each flush with `persisted`. A short turn begins with `set_time` and ends
+with `short_turn`. This module does no I/O.
 """
 
 from collections.abc import Callable, Mapping
@@ -73,6 +74,7 @@ class MultiRaft(Generic[M]):
         )
         self.hosted = self.lifecycle.hosted
         self.activate = self._turn.activate
+        self.activate_later = self._turn.activate_later
         self.has_changes = True  # a replica's term, leader, role or members have changed since the node last looked
         self.rolled_back: list[tuple[Member, ReplicaRolledBack]] = []  # found by local leaders, for the node to send
         self.catch_up_floor: dict[ReplicaId, int] = {}  # by leader: the log above it is kept for its learners
@@ -110,9 +112,11 @@ class MultiRaft(Generic[M]):
         """The effects of this turn so far; `turn` returns them."""
         return self._turn.effects
 
-    def tick(self, now_ms: int) -> None:
-        """Begin a turn: set `self.now_ms`, from a clock that was read after the last message was received."""
-        now_ms, went_back = self.clock.read(now_ms)
+    def set_time(self, reading_ms: int) -> None:
+        """Set `self.now_ms`, from a clock that was read after the last message was received."""
+        if reading_ms == self.clock.last_ms:
+            return
+        now_ms, went_back = self.clock.read(reading_ms)
         self.now_ms = self._turn.now_ms = now_ms
         for hosted in self._turn.touched:  # between the turns, with the old time: a lease may have expired
             if not hosted.installing:
@@ -120,6 +124,11 @@ class MultiRaft(Generic[M]):
         if went_back:
             for hosted in self.hosted.values():
                 self.activate(hosted).clock_went_back()
+
+    def tick(self, reading_ms: int) -> None:
+        """Begin a full turn: `set_time`, and activate the replicas with a timer that is due."""
+        self.set_time(reading_ms)
+        now_ms = self.now_ms
         if now_ms >= self._deferred_until_ms:
             self._activate_deferred()
         if now_ms < self._scan_at_ms:
@@ -175,40 +184,76 @@ class MultiRaft(Generic[M]):
         """Whether the turn has any effect so far."""
         return self.pipeline.has_items or self._turn.has_effects()
 
+    @property
+    def is_used(self) -> bool:
+        """Whether the turn has activated a replica or added a message."""
+        return bool(self._turn.touched or self._turn.effects.messages)
+
     def turn(self) -> tuple[Effects, list[tuple[LocalReplica[M], Member]]]:
         """End the turn. Returns its effects, and each member that needs a snapshot, with the replica that sends it."""
-        needed_snapshots: list[tuple[LocalReplica[M], Member]] = []
         turn = self._turn
-        touched, turn.touched = turn.touched, []
-        turn.number += 1
-        self.split_shards.clear()
-        for hosted in touched:
+        if turn.postponed:
+            for hosted in turn.postponed.values():
+                if not hosted.installing and not hosted.destroyed:
+                    self.activate(hosted)
+            turn.postponed.clear()
+        needed_snapshots: list[tuple[LocalReplica[M], Member]] = []
+        for hosted in self._take_touched():
             replica = hosted.replica
-            while not hosted.installing and not hosted.destroyed and replica.has_ready():
-                ready = replica.ready()
-                until_ms = replica.deferred_until_ms
-                if until_ms:
-                    self._defer(hosted, until_ms)
-                for member, index in ready.rolled_back.items():
-                    self.rolled_back.append((member, ReplicaRolledBack(hosted.shard, member.replica, index)))
-                    self.has_changes = True
-                if ready.snapshots:
-                    needed_snapshots += [(hosted, member) for member in ready.snapshots]
-                if not self._process_ready(hosted, ready):
-                    break
-                self.has_changes = True
+            if replica.has_ready():
+                self._collect(hosted, needed_snapshots, applies=True)
             leader_view = replica.leader_view
             if leader_view != hosted.leader_view:
                 hosted.leader_view = leader_view
                 self.has_changes = True
             if self._scan_at_ms > self._scan_not_before_ms:
                 self._scan_by(replica.next_deadline_ms())
-        for machine in turn.unfinished.values():
-            machine.finish(turn.effects.changes)
-        turn.unfinished.clear()
+        return self._take_effects(), needed_snapshots
+
+    def short_turn(self) -> tuple[Effects, list[tuple[LocalReplica[M], Member]]]:
+        """As `turn`. The next full turn sets the timers, notices new leaders, and applies the entries of followers."""
+        needed_snapshots: list[tuple[LocalReplica[M], Member]] = []
+        for hosted in self._take_touched():
+            self._turn.postponed[hosted.shard] = hosted
+            self._collect(hosted, needed_snapshots, applies=not hosted.replica.may_apply_later)
+        return self._take_effects(), needed_snapshots
+
+    def _take_touched(self) -> list[LocalReplica[M]]:
+        turn = self._turn
+        touched, turn.touched = turn.touched, []
+        turn.number += 1
+        self.split_shards.clear()
+        return touched
+
+    def _collect(
+        self, hosted: LocalReplica[M], needed_snapshots: list[tuple[LocalReplica[M], Member]], *, applies: bool
+    ) -> None:
+        """Add what the replica has ready to the effects."""
+        replica = hosted.replica
+        while not hosted.installing and not hosted.destroyed:
+            ready = replica.ready(applies=applies)
+            until_ms = replica.deferred_until_ms
+            if until_ms:
+                self._defer(hosted, until_ms)
+            if ready.rolled_back:
+                for member, index in ready.rolled_back.items():
+                    self.rolled_back.append((member, ReplicaRolledBack(hosted.shard, member.replica, index)))
+                self.has_changes = True
+            if ready.snapshots:
+                needed_snapshots += [(hosted, member) for member in ready.snapshots]
+            if not self._process_ready(hosted, ready):
+                return
+            self.has_changes = True
+
+    def _take_effects(self) -> Effects:
+        turn = self._turn
+        if turn.unfinished:
+            for machine in turn.unfinished.values():
+                machine.finish(turn.effects.changes)
+            turn.unfinished.clear()
         effects, turn.effects = turn.effects, Effects()
         effects.log = self.pipeline.take()
-        return effects, needed_snapshots
+        return effects
 
     def persisted(self) -> bool:
         """The flush of the last `Effects.log` has ended. Returns whether anything waited for it."""

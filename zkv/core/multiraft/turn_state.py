@@ -50,6 +50,11 @@ _NO_EFFECTS = Effects()
 class EffectsStore(Protocol):
     """The disk of a process: log and engine."""
 
+    @property
+    def holds_back(self) -> bool:
+        """Whether the last batch waits for a checkpoint. The background work of this turn must start both."""
+        ...
+
     def write(self, effects: Effects, now_ms: int) -> None:
         """Write `Effects.log` and start its flush."""
         ...
@@ -71,6 +76,7 @@ class TurnState(Generic[M]):
         self.now_ms = 0
         self.effects = Effects()
         self.touched: list[LocalReplica[M]] = []
+        self.postponed: dict[ShardId, LocalReplica[M]] = {}  # used by short turns; the next full turn activates them
         self.unfinished: dict[ReplicaId, M] = {}  # machines with applied entries that are not in `effects` yet
 
     def has_effects(self) -> bool:
@@ -84,3 +90,10 @@ class TurnState(Generic[M]):
             hosted.replica.tick(self.now_ms)
             self.touched.append(hosted)
         return hosted.replica
+
+    def activate_later(self, hosted: LocalReplica[M]) -> Replica:
+        """As `activate`, for a use that no message must follow: the next full turn collects what is ready."""
+        replica = hosted.replica
+        replica.tick(self.now_ms)
+        self.postponed[hosted.shard] = hosted
+        return replica

@@ -27,8 +27,3 @@ class Turn:
     events: list[str] = field(default_factory=list)  # log lines
     stop: str = ""  # why this process must end; "" to continue
     is_map_new: bool = False  # the shard map or the cluster's id may have changed
-
-    @property
-    def has_messages(self) -> bool:
-        """Whether there is anything to send or to log, besides the effects."""
-        return bool(self.answers or self.coordinator or self.events)

@@ -60,6 +60,7 @@ from zkv.core.shard.key_layout import KvReader
 from zkv.core.shard.merge.messages import (
     FetchMergeChunk,
     MergeChunkReply,
+    MergeMessage,
     MergeOutcome,
     MergeOutcomeRequest,
     MergeRejected,
@@ -68,6 +69,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.follower import MapFollower
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion, Partitioner
 from zkv.core.shardmap.partitioner import partition_of, user_key
+from zkv.core.snapshot.messages import SnapshotMessage
 from zkv.ids import NodeId, ReplicaId
 
 _THIS_NODE = NodeId("")
@@ -75,9 +77,10 @@ _NORMAL = NodeConditions()
 _RAFT = (AppendRequest, AppendReply, VoteRequest, VoteReply, TimeoutNow)
 _MERGES = (FetchMergeChunk, MergeChunkReply, MergeRejected, MergeOutcomeRequest, MergeOutcome)
 _SNAPSHOT_TURN_MS = 20  # between two turns while a snapshot is sent or received
-_TURN_MS = 5  # the longest turn with only reads
+_SHORT_TURNS_MS = 5  # for this long after the start of a full turn, turns may be short
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
+_RareMessage = ReplicaRolledBack | ReplicaRemoved | TransactionStatus | MergeMessage | SnapshotMessage
 CoordinatorReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | m.HeartbeatAck | m.MapAnswer | PolicyAnswer
 CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply
 
@@ -133,7 +136,8 @@ class Node:
         self._frames = ClientFrames(self.service, self.follower, self.access, backlogged_clients)
         self._out = Turn(self.host.effects)
         self._stored_map = StoredMap(rows)
-        self._ended_turn_ms, self.continues_turn = 0, False
+        self.is_short = self._continues_turn = False  # the present or last turn
+        self._short_until_ms = 0
         self._coordinator_spoke = True  # since the last turn, so its map or policy may be new
         self._hibernation_monitor = HibernationMonitor(self.links, timing)
         self._leader_drain = LeaderDrain(self.host)
@@ -162,13 +166,27 @@ class Node:
 
     # A turn ---------------------------------------------------------------------------------------------------------
 
+    def begin_short_turn(self, now_ms: int) -> bool:
+        """Begin a short turn in place of `tick`. False: a full turn is due."""
+        self.host.set_time(now_ms)
+        if self.host.now_ms >= self._short_until_ms:
+            return False
+        self.is_short = True
+        self.service.reads.begin()
+        return True
+
+    def continue_turn(self) -> None:
+        """The next `tick` continues this turn, as a full one."""
+        self.is_short, self._continues_turn, self._short_until_ms = False, True, 0
+
     def tick(self, now_ms: int, conditions: NodeConditions = _NORMAL) -> None:
-        """Begin or continue a turn; `now_ms` was read after the last message was received (rule 8)."""
+        """Begin or continue a full turn; `now_ms` was read after the last message was received (rule 8)."""
         self.host.tick(now_ms)
-        now_ms = self.host.now_ms
-        if self.continues_turn:
+        now_ms, self.is_short = self.host.now_ms, False
+        if self._continues_turn:
             self.service.reads.begin()
             return
+        self._short_until_ms = now_ms + _SHORT_TURNS_MS
         is_due = self.periodic_work.is_due(now_ms)
         if is_due or self.snapshot_streams.busy or self.merge_driver.is_busy:  # both share one rate limit
             self.snapshot_streams.begin(
@@ -224,16 +242,21 @@ class Node:
             elif isinstance(message, ForwardReply):
                 self._leader_cache.update(message.replies)
                 self.pending.answers.setdefault(ReplyRoute(_THIS_NODE, message.origin), []).extend(message.replies)
-            elif isinstance(message, ReplicaRolledBack):
-                check_rolled_back(self.host, message)
-            elif isinstance(message, ReplicaRemoved):
-                self._log(self._coordinator_orders.on_replica_removed(message))
-            elif isinstance(message, TransactionStatus):
-                self.transactions.receive(message, frame.sender)
-            elif isinstance(message, _MERGES):
-                self.merge_driver.receive(message, frame.sender)
             else:
-                self.snapshot_streams.receive(message)
+                self.is_short = False
+                self._on_peer_message(message, frame.sender)
+
+    def _on_peer_message(self, message: _RareMessage, sender: NodeId) -> None:
+        if isinstance(message, ReplicaRolledBack):
+            check_rolled_back(self.host, message)
+        elif isinstance(message, ReplicaRemoved):
+            self._log(self._coordinator_orders.on_replica_removed(message))
+        elif isinstance(message, TransactionStatus):
+            self.transactions.receive(message, sender)
+        elif isinstance(message, _MERGES):
+            self.merge_driver.receive(message, sender)
+        else:
+            self.snapshot_streams.receive(message)
 
     def from_coordinator(self, message: CoordinatorMessage) -> None:
         """Handle one message of the coordinator."""
@@ -274,40 +297,29 @@ class Node:
         return to_clients(self.pending.answers, self._map_version, self.identity.node)
 
     def must_end_turn(self) -> bool:
-        """Whether the turn has any effect besides the replies that are sent, or takes too long."""
-        self.continues_turn = not (
-            self.host.now_ms - self._ended_turn_ms >= _TURN_MS
-            or self.pending.answers
-            or self._out.has_messages
-            or self.service.has_writes_or_forwards
-            or self.snapshot_streams.busy
-            or self.transactions.is_waiting
-            or self.host.has_ready()
-        )
-        return not self.continues_turn
+        """Whether a short turn has led to anything besides the replies that are sent. It may become a full turn."""
+        service = self.service
+        if service.needs_full_turns or service.reads.locked.waiting:
+            self.is_short = False
+            return True
+        return self.host.is_used or service.has_writes_or_forwards or bool(self.pending.answers or self._out.answers)
 
     def turn(self) -> Turn:
         """End the turn."""
         host, service = self.host, self.service
-        self._ended_turn_ms, self.continues_turn = host.now_ms, False
-        self.transactions.run()
-        if self.quotas.is_active:
-            self._out.coordinator += self.quotas.run()
-        if self.pending.queues:
-            service.reads.serve_all_confirmed()
+        if self.is_short:
             service.propose()
-        if self._split_proposer.new or self._split_proposer.waiting:
-            self._out.events += self._split_proposer.propose()
-        if host.now_ms >= self._hibernation_monitor.due_ms:
-            for address in self._hibernation_monitor.run(host, self.addresses):
-                host.effects.messages.setdefault(address, [])  # an empty frame, if there is no other message
-        effects, needed_snapshots = host.turn()
+            effects, needed_snapshots = host.short_turn()
+        else:
+            self._propose_all()
+            effects, needed_snapshots = host.turn()
         if self.quotas.is_active:
             self.quotas.meter.add(effects.changes)
         if service.reads.waiters:
             service.reads.rows_changed(effects.changes)
         for hosted, member in needed_snapshots:
             self.snapshot_streams.request(hosted, member)
+            self._short_until_ms = 0
         if host.has_changes or host.lifecycle.destroyed:
             host.has_changes = False
             self._replicas_changed(effects)
@@ -321,7 +333,31 @@ class Node:
         users = self._frames.take_users()
         if self.pending.answers or service.forwards:
             add_to_peers(effects, self.pending.answers, service.forwards, self.follower.map, users)
+        if self._needs_full_turn(effects):
+            self._short_until_ms = 0
         return out
+
+    def _propose_all(self) -> None:
+        """End a full turn, up to its proposals and messages."""
+        host, self._continues_turn = self.host, False
+        self.transactions.run()
+        if self.quotas.is_active:
+            self._out.coordinator += self.quotas.run()
+        self.service.propose()
+        if self._split_proposer.new or self._split_proposer.waiting:
+            self._out.events += self._split_proposer.propose()
+        if host.now_ms >= self._hibernation_monitor.due_ms:
+            for address in self._hibernation_monitor.run(host, self.addresses):
+                host.effects.messages.setdefault(address, [])  # an empty frame, if there is no other message
+
+    def _needs_full_turn(self, effects: Effects) -> bool:
+        """Whether the turn leaves work that others wait for, and that a short turn does not do."""
+        if self.service.needs_full_turns or (effects.changes and self.service.reads.changefeeds.waiting):
+            return True
+        if self.is_short:
+            return False
+        is_moving = self.snapshot_streams.busy or self.merge_driver.is_busy or bool(self._split_proposer.waiting)
+        return is_moving or self.transactions.is_waiting
 
     def _replicas_changed(self, effects: Effects) -> None:
         """The turn has created, deleted or changed replicas, or has found one that lacks entries."""
@@ -331,6 +367,8 @@ class Node:
 
     def next_ms(self) -> int:
         """When the next turn is needed, by the clock of the process, if no message arrives and no flush ends before."""
+        if self.is_short:  # 1 ms early, so that the full turn rarely delays a request
+            return self._short_until_ms - 1 - self.host.clock.shift_ms
         due_ms = min(
             self.host.next_deadline_ms(),
             self.service.next_ms(),

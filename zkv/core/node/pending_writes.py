@@ -44,6 +44,7 @@ class PendingWrites:
         self.answers: dict[ReplyRoute, list[GroupReply]] = {}
         self.queues: dict[ShardId, ShardRequestQueue] = {}
         self.waiting_bytes = 0  # of accepted writes that are not finished
+        self.has_waiting = False  # a queue may have `reads`, `copies` or `locked`
         self.writes_applied = 0
         self.latencies = RequestLatencies()
 
@@ -82,6 +83,7 @@ class PendingWrites:
         copies = write.group.copies
         if outcome is LOCKED:
             queue.locked.append(write)
+            self.has_waiting = True
             return
         if isinstance(outcome, Rejected):
             self.finish(write, outcome)
@@ -92,6 +94,7 @@ class PendingWrites:
             self.finish(write, Written(write.group.id, tuple(outcome), True, holders))
         else:
             self.waiting_bytes -= write.size
+            self.has_waiting = True
             queue.copies.append(
                 PendingReplication(write.done(), EntryId(entry.index, entry.term), copies, tuple(outcome))
             )

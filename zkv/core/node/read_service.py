@@ -74,18 +74,19 @@ class ReadService:
 
         `has_waited`: for the shard clock. It does not wait again for rows that have expired since it arrived.
         """
-        replica = self._host.activate(hosted)
+        replica = self._host.activate_later(hosted)
         replica.wake()
         if replica.holds_lease():
             self._read(hosted, group, route, -1, may_wait=not has_waited)
             return
-        ticket = replica.request_read_index()
+        ticket = self._host.activate(hosted).request_read_index()
         if ticket is None:
             self._refuse(group, route, Reason.UNAVAILABLE, "the leader is new and cannot serve reads yet")
             return
         queue = self._pending.queue(hosted.shard)
         received_s = self._pending.latencies.turn_began_s
         queue.reads.append(PendingRead(route, group, self._host.now_ms + group.budget_ms, ticket, received_s))
+        self._pending.has_waiting = True
 
     def read_stale(
         self, hosted: LocalReplica[ShardStateMachine], group: ReadGroup | ScanGroup, route: ReplyRoute

@@ -274,11 +274,8 @@ class RequestService:
         if self.clocks.delayed:
             for hosted, read in self.clocks.take_ready():
                 self.reads.accept(hosted, read.group, read.route, has_waited=True)
-        for shard, queue in self._pending.queues.items():
-            if queue.reads:
-                self.reads.serve_confirmed(self._host.hosted.get(shard), queue)
-            if queue.copies:
-                self._acknowledge_replicated(self._host.hosted.get(shard), queue)
+        if self._pending.has_waiting:
+            self._serve_waiting()
         if now_ms >= self._sweep_at_ms:
             self._sweep_at_ms = now_ms + _SWEEP_MS
             self._pending.sweep(self._host.hosted, now_ms)
@@ -288,6 +285,23 @@ class RequestService:
             self._evict_at_ms = now_ms - now_ms % _EVICT_MS + _EVICT_MS
             self._evict()
             self._upload_cleaner.run()
+
+    def _serve_waiting(self) -> None:
+        self._pending.has_waiting = False
+        for shard, queue in self._pending.queues.items():
+            if queue.reads:
+                self.reads.serve_confirmed(self._host.hosted.get(shard), queue)
+            if queue.copies:
+                self._acknowledge_replicated(self._host.hosted.get(shard), queue)
+            if queue.reads or queue.copies or queue.locked:
+                self._pending.has_waiting = True
+
+    @property
+    def needs_full_turns(self) -> bool:
+        """Whether requests wait that only `begin` continues, or that began a transaction."""
+        return bool(
+            self._pending.has_waiting or self.clocks.delayed or self.transaction_shards or self.read_views.is_busy
+        )
 
     def next_ms(self) -> int:
         """When `begin` must run next, if no message arrives before."""
@@ -313,12 +327,12 @@ class RequestService:
         return shard in self._shards_with_writes or is_locked or self.reads.locked.awaits(shard)
 
     def propose(self) -> None:
-        """Propose the accepted writes, at the end of the turn, before `MultiRaft.turn`."""
-        for shard, queue in self._pending.queues.items():
-            if queue.locked and queue.retry_unlocked(self._host.hosted.get(shard)):
-                self._shards_with_writes[shard] = queue
-                for write in queue.new:
-                    self.clocks.accepted(write.group)
+        """Serve confirmed reads and propose the accepted writes, at the end of the turn, before `MultiRaft.turn`."""
+        if self._pending.has_waiting:
+            self.reads.serve_all_confirmed()
+            self._retry_unlocked()
+        if not self._shards_with_writes:
+            return
         queues, self._shards_with_writes = self._shards_with_writes, {}
         for shard, queue in queues.items():
             if self.is_paused(shard):
@@ -327,6 +341,13 @@ class RequestService:
             hosted = self._host.hosted.get(shard)
             for writes in queue.take_new(limits.BATCH_BYTES_MAX):
                 self._propose(hosted, queue, writes)
+
+    def _retry_unlocked(self) -> None:
+        for shard, queue in self._pending.queues.items():
+            if queue.locked and queue.retry_unlocked(self._host.hosted.get(shard)):
+                self._shards_with_writes[shard] = queue
+                for write in queue.new:
+                    self.clocks.accepted(write.group)
 
     def _propose(
         self, hosted: LocalReplica[ShardStateMachine] | None, queue: ShardRequestQueue, writes: list[PendingWrite]
@@ -351,6 +372,7 @@ class RequestService:
             copies = write.group.copies
             if copies > 0 and is_certain and is_below_majority(copies, self._voters_of(hosted.machine.descriptor)):
                 queue.copies.append(PendingReplication(write, EntryId(entry.index, entry.term), copies, None))
+                self._pending.has_waiting = True
             elif copies == ALL or 2 * copies > voters + 1:
                 hosted.replica.send_to_all()
 

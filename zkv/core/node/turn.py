@@ -1,4 +1,9 @@
-"""One turn of a node's process. The server and the simulator both run `run_turn`, each with its own `NodeIo`."""
+"""One turn of a node's process. The server and the simulator both run `run_turn`, each with its own `NodeIo`.
+
+A full turn does everything that is due. The turns of the next 5 ms are short: they handle their messages by the same
+functions, and leave to the next full turn what no sender waits for. That is timers, periodic and background work, and
+the committed entries of followers.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
@@ -13,7 +18,7 @@ from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersio
 
 
 class Received(NamedTuple):
-    """All messages that a turn handles. They may be decoded while the turn iterates over them."""
+    """All messages that a turn handles. They may be decoded while the turn iterates over them. None: `()`."""
 
     requests: Iterable[tuple[bytes, ClientMessage | PeerFrame]]  # with the routing id of the sender
     coordinator: Iterable[CoordinatorMessage]
@@ -82,47 +87,45 @@ class NodeIo(Protocol):
 def run_turn(node: Node, io: NodeIo, *, stopping: bool = False) -> bool:
     """Run one turn. `stopping`: transfer leadership away; returns whether that is done.
 
-    The end of the turn costs most of it. If clients have sent only reads, and have the replies, the next call
-    continues the turn. It also does if more messages have arrived meanwhile: one flush then covers all of them.
+    If more messages have arrived meanwhile, the next call continues the turn: one flush then covers all of them.
     """
     received = io.receive()
     now_ms = io.now_ms()  # after the last message was received (rule 8)
-    node.tick(now_ms, io.conditions())
-    is_flushed = io.store.flushed()
+    requests, commands, broadcasts = received
+    is_flushed = node.host.pipeline.running and io.store.flushed()
+    if stopping or commands or broadcasts or not (requests or is_flushed) or not node.begin_short_turn(now_ms):
+        node.tick(now_ms, io.conditions())
     if is_flushed:
         node.host.persisted()
-    from_clients = from_others = 0
-    for sender, message in received.requests:
+    for sender, message in requests:
         if isinstance(message, PeerFrame):
-            from_others += 1
             node.from_peer(message)
         else:
-            from_clients += 1
             node.from_client(sender, message)
         if node.pending.answers:
             for client, reply in node.take_ready_replies():
                 io.reply(client, reply)
-    for command in received.coordinator:
-        from_others += 1
-        node.from_coordinator(command)
-    for broadcast in received.broadcasts:
-        from_others += 1
-        node.broadcast(broadcast)
-    if from_clients and not (from_others or is_flushed or stopping or node.must_end_turn()):
+    if not node.is_short:
+        for command in commands:
+            node.from_coordinator(command)
+        for broadcast in broadcasts:
+            node.broadcast(broadcast)
+    elif not (node.must_end_turn() or is_flushed):
         io.replies_sent()
         return False
     if not stopping and io.has_more():
-        node.continues_turn = True
+        node.continue_turn()
         return False
     transferred = stopping and node.drain_leaders()
     _end_turn(node, io, now_ms)
     if io.store.flushed() and node.host.persisted():  # the flush was short: send what waited for it now
         _end_turn(node, io, now_ms)
     io.replies_sent()
-    io.run_background_work(now_ms)
-    full, hangs = io.disk_state(now_ms)
-    if full or hangs or node.service.disk_full:
-        node.set_disk_state(full=full, hangs=hangs)
+    if not node.is_short or io.store.holds_back:
+        io.run_background_work(now_ms)
+        full, hangs = io.disk_state(now_ms)
+        if full or hangs or node.service.disk_full:
+            node.set_disk_state(full=full, hangs=hangs)
     return transferred
 
 

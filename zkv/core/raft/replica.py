@@ -286,15 +286,21 @@ class Replica:
             return True
         return self.leader_state is not None and self.leader_state.has_messages(self._election_timer.now_ms)
 
-    def ready(self) -> Ready:
-        """What the owner must do now, each item once, in the order of the fields."""
+    def ready(self, *, applies: bool = True) -> Ready:
+        """What the owner must do now, each item once, in the order of the fields. `applies`: with `committed`."""
         out, self._ready = self._ready, Ready()
         if self.leader_state is not None:
             self.leader_state.send(out, self._election_timer.now_ms)
         out.hard_state = self._term_state.to_write()
         out.entries = self.log.take_unstable()
-        out.committed = self.log.take_committed()
+        if applies:
+            out.committed = self.log.take_committed()
         return out
+
+    @property
+    def may_apply_later(self) -> bool:
+        """Whether no request, election or other shard waits until this replica applies its committed entries."""
+        return self.leader_state is None and not self.log.pending_memberships and not self.log.pending_range_changes
 
     def next_deadline_ms(self) -> int:
         """When `tick` is needed next if no message arrives before."""

@@ -211,6 +211,11 @@ class SimulatedStore:
         """The simulated engine is backlogged while a flush of it runs."""
         return self._host_flush_runs or self._points is not None
 
+    @property
+    def holds_back(self) -> bool:
+        """Whether the last batch waits for a checkpoint, until `run_background_work`."""
+        return self._held_back is not None
+
     def is_stalled(self, now_ms: int) -> bool:
         """Whether the current batch has been in flight for longer than any flush should take."""
         return self._in_flight and now_ms - self._flushed_ms >= limits.DISK_STALL_MS

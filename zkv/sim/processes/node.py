@@ -65,6 +65,7 @@ class SimNode(StatefulProcess):
         self.address = f"{name}:1"
         self._coordinators: tuple[str, ...] = ()  # from the last shard map
         self.may_be_refused = False  # the node was or will be removed from the cluster
+        self.short_turns = 0
         self._continues_turns = world.rng("continued turns").random() < _CONTINUING  # in this run
         self._more_rng = world.rng(f"continued turns {name}")
         self._continuations = 0  # of the present turn
@@ -122,6 +123,7 @@ class SimNode(StatefulProcess):
     def turn(self) -> None:
         """Run the same turn as `server/node.py`. End the process after a clean stop."""
         transferred = run_turn(self.node, self, stopping=self._stopping_ms is not None)
+        self.short_turns += self.node.is_short
         if self._stopping_ms is not None and (
             transferred or self.clock.now_ms() - self._stopping_ms > _TRANSFER_TIMEOUT_MS
         ):
@@ -162,9 +164,9 @@ class SimNode(StatefulProcess):
         for arrival in self.drain():
             lanes.get(arrival.lane, requests).append(arrival)
         return Received(
-            ((arrival.sender, codec.decode_to_node(arrival.body)) for arrival in requests),
-            self._decode_replies(replies),
-            (codec.decode_broadcast(arrival.body) for arrival in broadcasts),
+            ((arrival.sender, codec.decode_to_node(arrival.body)) for arrival in requests) if requests else (),
+            self._decode_replies(replies) if replies else (),
+            (codec.decode_broadcast(arrival.body) for arrival in broadcasts) if broadcasts else (),
         )
 
     def _decode_replies(self, arrivals: list[ReceivedFrame]) -> Iterator[CoordinatorMessage]:

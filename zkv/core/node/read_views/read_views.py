@@ -90,6 +90,11 @@ class ReadViews:
     def __contains__(self, shard: object) -> bool:
         return shard in self._pauses
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether `run` is needed in each turn."""
+        return bool(self._pauses or self._pins)
+
     def pinned_since_ms(self, table: TableId) -> int:
         """When the oldest pin of a shard of the table was made; far in the future if there is none."""
         return min([pin.since_ms for pin in self._pins.values() if pin.table == table], default=_NEVER_MS)
@@ -103,7 +108,7 @@ class ReadViews:
 
     def run(self) -> None:
         """Continue what waits, at the start of a turn: the engine has the changes of all applied entries."""
-        if not (self._pauses or self._pins):
+        if not self.is_busy:
             return
         self._sent_bytes.clear()
         now_ms = self._host.now_ms

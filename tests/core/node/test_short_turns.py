@@ -1,0 +1,175 @@
+"""Short turns: they give a sender all that it waits for, and a full turn follows within 5 ms."""
+
+from collections.abc import Mapping, Sequence
+
+import pytest
+
+from tests.core.node.test_turn import RecordingIo
+from tests.core.node.three_nodes import CLIENT, CLUSTER, SHARD, Trio
+from zkv import limits
+from zkv.core.message import Message
+from zkv.core.multiraft.turn_state import Effects, PeerAddress
+from zkv.core.node.turn import Received, run_turn
+from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplyFrame
+from zkv.core.protocol.versions import PROTOCOL_VERSION
+from zkv.core.raft.messages import AppendReply
+from zkv.core.shard.commands import ALL, MAJORITY, Put, ReadGroup, Values, WriteGroup, Written
+from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.key_layout import unpack_row
+from zkv.ids import NodeId
+from zkv.wire import codec
+
+READ = ReadGroup(9, SHARD, 1, 1_000, False, (b"a",))
+
+
+def put(number: int, value: bytes, copies: int = MAJORITY) -> WriteGroup:
+    client = (1).to_bytes(6, "big") + bytes(10)
+    return WriteGroup(number, SHARD, 1, 1_000, client, number, number, copies, False, (Put(b"a", value),))
+
+
+class TrioIo(RecordingIo):
+    """Runs `run_turn` on one machine of a trio. A flush ends in its turn, unless the machine has a slow disk."""
+
+    def __init__(self, trio: Trio, name: str) -> None:
+        super().__init__()
+        self.trio, self.machine = trio, trio.machines[name]
+        self.node = self.machine.node
+        self.replica = self.node.host.hosted[SHARD].replica
+        self.replies: list[GroupReply] = []
+        self.sent: list[PeerMessage] = []
+
+    def turn(self, *groups: Group) -> str:
+        """Run one turn, and return its kind."""
+        if groups:
+            self.trio.queue(self.machine.name, *groups)
+        self.steps, self.replies, self.sent = [], [], []
+        run_turn(self.node, self)
+        return "short" if self.node.is_short else "full"
+
+    def receive(self) -> Received:
+        requests = [(CLIENT, codec.decode_to_node(body)) for body in self.machine.inbox]
+        self.machine.inbox.clear()
+        return Received(requests, (), ())
+
+    def now_ms(self) -> int:
+        return self.trio.now_ms
+
+    def write(self, effects: Effects, now_ms: int) -> None:
+        if effects.log is not None:
+            self.machine.in_flight = codec.encode(effects.log)
+
+    def flushed(self) -> bool:
+        if self.machine.in_flight is None or self.machine.slow_disk:
+            return False
+        self.machine.flushed.append(self.machine.in_flight)
+        self.machine.in_flight = None
+        return True
+
+    def apply(self, effects: Effects) -> None:
+        self.machine.rows.apply(effects.changes)
+
+    def reply(self, client: bytes, message: Message) -> None:
+        assert isinstance(message, ReplyFrame)
+        self.replies += message.replies
+
+    def send_to_peers(self, messages: Mapping[PeerAddress, Sequence[PeerMessage]], lane: int) -> None:
+        for (target, incarnation), batch in messages.items():
+            self.sent += batch
+            frame = PeerFrame(CLUSTER, NodeId(self.machine.name), incarnation, tuple(batch), protocol=PROTOCOL_VERSION)
+            self.trio.machines[target].inbox.append(codec.encode(frame))
+
+
+def settled(*, lease_reads: bool = True) -> tuple[Trio, TrioIo, TrioIo, TrioIo]:
+    """The leader, the follower that gets appends first, and the other one. Each has just run a full turn."""
+    trio = Trio(gather_ms=10, lease_reads=lease_reads)
+    leader = trio.leader()
+    trio.pass_ms(200)
+    trio.run(lambda: trio.now_ms % limits.HEARTBEAT_MS == 50, step_ms=1)
+    names = [leader, *sorted(trio.others(leader), key=lambda name: (name < leader, name))]
+    first, second, third = (TrioIo(trio, name) for name in names)
+    assert [io.turn() for io in (first, second, third)] == ["full"] * 3
+    return trio, first, second, third
+
+
+def test_put_takes_three_short_turns_and_the_next_read_sees_it() -> None:
+    _, leader, follower, _ = settled()
+    for number, value in enumerate((b"1", b"2"), 1):
+        assert [leader.turn(put(number, value)), follower.turn(), leader.turn()] == ["short"] * 3
+        assert [type(reply) for reply in leader.replies] == [Written]
+        assert leader.turn(READ) == "short"
+        (reply,) = leader.replies
+        assert isinstance(reply, Values)
+        assert [row and unpack_row(row).value for row in reply.rows] == [value]
+    assert leader.steps == []
+    assert leader.node.request_sampler.counts[SHARD] == 4
+
+
+def test_follower_acknowledges_after_its_flush() -> None:
+    _, leader, follower, _ = settled()
+    follower.machine.slow_disk = True
+    leader.turn(put(1, b"1"))
+    assert (follower.turn(), follower.sent) == ("short", [])
+    follower.machine.slow_disk = False
+    assert (follower.turn(), [type(message) for message in follower.sent]) == ("short", [AppendReply])
+
+
+def test_follower_applies_in_the_next_full_turn() -> None:
+    _, leader, follower, _ = settled()
+    for number in (1, 2):
+        assert [leader.turn(put(number, b"1")), follower.turn(), leader.turn()] == ["short"] * 3
+    assert follower.replica.applied == follower.replica.committed - 1
+    assert follower.turn() == "full"
+    assert follower.replica.applied == follower.replica.committed
+
+
+def test_full_turn_runs_every_five_ms_under_constant_reads() -> None:
+    trio, leader, _, _ = settled()
+    kinds = []
+    for _ in range(10):
+        trio.now_ms += 1
+        kinds.append(leader.turn(READ))
+    assert kinds == (["short"] * 4 + ["full"]) * 2
+
+
+def test_short_turn_asks_for_a_full_one_that_sends_deferred_appends() -> None:
+    trio, leader, _, other = settled()
+    began_ms = trio.now_ms
+    assert leader.turn(put(1, b"1")) == "short"
+    assert leader.node.next_ms() < began_ms + 5
+    while not other.machine.inbox:  # the first follower does not answer
+        trio.now_ms = leader.node.next_ms()
+        assert leader.turn() == "full"
+    assert trio.now_ms == began_ms + 10
+
+
+@pytest.mark.parametrize(("step_ms", "is_served"), [(1, True), (2, False), (-1, False)])
+def test_lease_is_checked_by_the_clock_of_the_short_turn(step_ms: int, is_served: bool) -> None:
+    trio, leader, _, _ = settled()
+    while leader.replica.holds_lease_at(trio.now_ms + 2):  # the followers do not answer
+        trio.now_ms += 1
+        leader.turn()
+    trio.now_ms += step_ms
+    leader.turn(READ)
+    assert bool(leader.replies) is is_served
+
+
+def test_read_without_a_lease_is_served_in_the_turn_that_ends_its_round() -> None:
+    _, leader, follower, _ = settled(lease_reads=False)
+    leader.turn(READ)
+    follower.turn()
+    leader.turn()
+    assert [type(reply) for reply in leader.replies] == [Values]
+
+
+def test_write_that_waits_for_all_copies_gets_full_turns() -> None:
+    _, leader, follower, other = settled()
+    for io in (leader, follower, leader, other, leader):
+        io.turn(*([put(1, b"1", ALL)] if not leader.node.pending.queues else []))
+    assert leader.turn(READ) == "full"
+    assert [type(reply) for reply in leader.replies] == [Written, Values]
+
+
+def test_batch_that_waits_for_a_checkpoint_is_started_in_its_short_turn() -> None:
+    _, leader, _, _ = settled()
+    leader.holds_back = True
+    assert (leader.turn(put(1, b"1")), leader.steps) == ("short", ["background work"])

@@ -70,6 +70,7 @@ def payload(index: int, *, size: int = 10) -> bytes:
 def finished(flusher: Flush, ticket: int) -> int:
     """Poll as the event loop does, until the ticket is done or an error is raised."""
     while (done := flusher.done()) < ticket:
+        flusher.signal()
         assert is_readable(flusher, WAIT_S), f"ticket {ticket} is not done after {WAIT_S} s"
     return done
 
@@ -107,6 +108,7 @@ def test_checkpoint_keeps_its_place_between_batches(flusher: Flush, log: Log, tm
 
 def test_done_clears_the_wakeup(flusher: Flush) -> None:
     ticket = flusher.submit(payload(1))
+    flusher.signal()
     assert is_readable(flusher, WAIT_S)
     assert flusher.done() == ticket
     assert not is_readable(flusher, 0)

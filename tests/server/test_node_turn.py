@@ -37,8 +37,8 @@ def process(tmp_path: Path) -> Iterator[NodeProcess]:
 def test_clock_is_read_after_last_message_is_received(process: NodeProcess, monkeypatch: pytest.MonkeyPatch) -> None:
     steps: list[str] = []
 
-    def receive(socket: zmq.Socket[bytes], check: None, poller: Poller) -> list[tuple[bytes, bytes]]:
-        frames = receive_all_from_router(socket, check, poller)
+    def receive(socket: zmq.Socket[bytes], check: None, poller: Poller, most: int) -> list[tuple[bytes, bytes]]:
+        frames = receive_all_from_router(socket, check, poller, most)
         steps.append(f"received {len(frames)}")
         return frames
 
@@ -97,8 +97,8 @@ def test_message_that_arrives_during_a_turn_is_received_next(
         list[int](),
     )
 
-    def receive(socket: zmq.Socket[bytes], check: None, poller: Poller) -> list[tuple[bytes, bytes]]:
-        frames = receive_all_from_router(socket, check, poller)
+    def receive(socket: zmq.Socket[bytes], check: None, poller: Poller, most: int) -> list[tuple[bytes, bytes]]:
+        frames = receive_all_from_router(socket, check, poller, most)
         received.append(len(frames))
         if frames and sum(received) == 1:
             client.send(codec.encode(StatsRequest(1)))

@@ -139,6 +139,7 @@ def test_checkpoints_continue_under_constant_load(tmp_path: Path) -> None:
         now_ms += 1
         assert now_ms < 20_000, owner.calls
         while store._in_flight is not None and not store.flushed():
+            store.flusher.signal()
             is_readable(store.flusher, 1)
         store.write(Effects(log=LOGGED), now_ms)
         store.run_background_work(owner, now_ms)

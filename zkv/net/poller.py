@@ -9,6 +9,7 @@ the next wait, but only if the socket was ready or was sent on.
 import select
 import selectors
 import time
+from collections.abc import Callable
 from typing import Final, Protocol, cast
 
 import zmq
@@ -21,6 +22,7 @@ _EVENTS: Final = int(zmq.EVENTS)
 _IN: Final = int(zmq.POLLIN)
 _READABLE: Final = selectors.EVENT_READ  # the same value as EPOLLIN
 _UPDATE_S: Final = 0.02
+_get_option: Final = cast(Callable[[Socket, int], int], zmq.Socket.get)
 
 
 class File(Protocol):
@@ -76,6 +78,7 @@ class Poller:
         self._unreliable: set[Socket] = set()  # may have messages although their descriptors do not signal
         self._by_name: set[Socket] = set()  # sockets that are connected by host name
         self._update_at_s = 0.0
+        self.was_empty = False  # no message waited before the last `ready`
 
     def fileno(self) -> int:
         """The descriptor that an event loop may wait for."""
@@ -112,7 +115,7 @@ class Poller:
     def recheck(self) -> set[Socket]:
         """The sockets with messages that their descriptor may not signal. If none, the descriptors are reliable."""
         if self._unreliable:
-            self._unreliable = {socket for socket in self._unreliable if has_message(socket)}
+            self._unreliable = set(filter(has_message, self._unreliable))
         return self._unreliable
 
     def ready(self, most_ms: int) -> set[Source]:
@@ -123,6 +126,7 @@ class Poller:
         if self._by_name:
             self._update_addresses()
         waiting = self.recheck()
+        self.was_empty = not waiting
         found: set[Source] = {*waiting}
         for descriptor, _ in self._files.poll(0 if waiting else most_ms / 1_000):
             source = self._sources[descriptor]
@@ -146,4 +150,5 @@ class Poller:
 
 def has_message(socket: Socket) -> bool:
     """Whether a message can be received now."""
-    return bool(cast(int, socket.getsockopt(_EVENTS)) & _IN)
+    events: int = _get_option(socket, _EVENTS)
+    return events & _IN != 0

@@ -42,6 +42,15 @@ class SendBuffer:
         """Whether a message of this size may be sent. If no tracked message is unsent, any size may."""
         return not self._tracked or not self.has_unsent() or self.bytes + size <= self.bytes_max
 
+    def take_untracked(self, size: int) -> bool:
+        """Count a message that needs no check and no tracking, in place of `admits`, `frame` and `sent`."""
+        untracked_bytes = self._untracked_bytes + size
+        if self._tracked or untracked_bytes >= limits.SEND_BUFFER_TRACKED_BYTES:
+            return False
+        self.touched, self._untracked_bytes = True, untracked_bytes
+        self.bytes += size
+        return True
+
     def frame(self, body: bytes) -> bytes | zmq.Frame:
         """The message to send, tracked if one is due."""
         if self._untracked_bytes + len(body) < limits.SEND_BUFFER_TRACKED_BYTES:
@@ -81,11 +90,16 @@ class ClientSendBuffers:
         if buffer is None:
             buffer = self._buffers[receiver] = SendBuffer(_CLIENT_BYTES_MAX)
             self.bytes += buffer.bytes
+        if buffer.take_untracked(size := len(body)):
+            self.bytes += size
+            if not socket_io.send_to_peer(self._socket, receiver, body):
+                self.dropped += 1
+            return
         buffer.bytes_max = (
             _CLIENT_BYTES_MAX if self.bytes < limits.SEND_BUFFER_BYTES_MAX else limits.SEND_BUFFER_BYTES_MIN
         )
         before = buffer.bytes
-        if buffer.admits(len(body)) and socket_io.send_to_peer(self._socket, receiver, frame := buffer.frame(body)):
+        if buffer.admits(size) and socket_io.send_to_peer(self._socket, receiver, frame := buffer.frame(body)):
             buffer.sent(frame)
             if buffer.bytes > _CLIENT_BYTES_MAX // 2:
                 self.slow_clients.add(receiver)

@@ -6,22 +6,27 @@ are more, the socket is read until it is empty.
 """
 
 from collections.abc import Callable
+from typing import Final
 
 import zmq
+import zmq.backend
 
 from zkv.limits import DRAIN_BYTES_MAX, RECEIVE_BYTES
 from zkv.net.poller import Poller, has_message
 from zkv.net.sockets import DRAIN_MAX, MORE_NOW, NOW
 
 Socket = zmq.Socket[bytes]
+# `Socket.send` is Python code around this function, for options of other socket types. A Frame is never copied.
+_send: Final[Callable[[Socket, bytes | zmq.Frame, int], object]] = zmq.backend.Socket.send
 
 
 def receive_all_from_router(
     socket: Socket,
     check: Callable[[bytes, zmq.Frame], bytes | None] | None = None,
     poller: Poller | None = None,
+    most: int = DRAIN_MAX,
 ) -> list[tuple[bytes, bytes]]:
-    """Returns (routing id, body) of each waiting message, at most DRAIN_MAX messages and about DRAIN_BYTES_MAX bytes.
+    """Returns (routing id, body) of each waiting message, at most `most` messages and about DRAIN_BYTES_MAX bytes.
 
     Messages with more frames than a routing id and a body are dropped. `check` returns the body of a frame of a
     peer; None: drop the message. `poller` learns whether the socket is empty.
@@ -30,7 +35,7 @@ def receive_all_from_router(
     size, is_empty = 0, False
     recv = socket.recv
     try:
-        for number in range(DRAIN_MAX):
+        for number in range(most):
             if number == 1 and not has_message(socket):
                 is_empty = True
                 break
@@ -79,21 +84,21 @@ def receive_all(socket: Socket) -> list[bytes]:
 def send_to_peer(socket: Socket, peer: bytes, body: bytes | zmq.Frame) -> bool:
     """Send to one peer of a ROUTER. Returns False if the peer has disconnected or its queue is full."""
     try:
-        socket.send(peer, MORE_NOW)
+        _send(socket, peer, MORE_NOW)
     except zmq.Again:
         return False
     except zmq.ZMQError as error:
         if error.errno != zmq.EHOSTUNREACH:
             raise
         return False
-    socket.send(body, NOW, copy=type(body) is bytes)
+    _send(socket, body, NOW)
     return True
 
 
 def send_nowait(socket: Socket, body: bytes | zmq.Frame) -> bool:
     """Send on a DEALER. Returns False if it is not connected or its queue is full."""
     try:
-        socket.send(body, NOW, copy=type(body) is bytes)
+        _send(socket, body, NOW)
     except zmq.Again:
         return False
     return True

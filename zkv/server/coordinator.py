@@ -131,6 +131,7 @@ class CoordinatorProcess:
 
     def receive(self) -> tuple[Iterator[tuple[bytes, IncomingMessage | PeerFrame | GroupMessage]], bool]:
         """Wait until a socket or the disk is ready, then receive everything."""
+        self.store.flusher.signal()
         ready = self._poller.ready(self._poll_ms)
         self._has_input = bool(ready)
         self.log(self._connections.update(ready))

@@ -60,7 +60,11 @@ class Flush(Protocol):
         ...
 
     def fileno(self) -> int:
-        """Return a file descriptor that is readable if a call has finished since the last `done`."""
+        """Return a file descriptor that is readable if a call has finished since the last `done`; see `signal`."""
+        ...
+
+    def signal(self) -> None:
+        """Call this before waiting for `fileno`. A flush in `submit` signals only now: `done` mostly comes first."""
         ...
 
     def done(self) -> int:
@@ -125,6 +129,9 @@ class InlineFlusher:
     def fileno(self) -> int:
         return self._wakeup.fileno()
 
+    def signal(self) -> None:
+        """Each call has set the event."""
+
     def done(self) -> int:
         self._wakeup.clear()
         if self._error is not None:
@@ -173,6 +180,7 @@ class Flusher:
         self._clock = clock
         self._wakeup = _WakeupEvent()
         self._wakeup_is_set = False
+        self._needs_signal = False  # a flush in `submit` has ended since the last `done`
         self._jobs: SimpleQueue[tuple[Callable[[bytes], None], bytes, int, bool] | None] = SimpleQueue()
         self._awaited: SimpleQueue[int] = SimpleQueue()  # finished tickets for which `submit` waits or has waited
         self._submitted = 0
@@ -198,7 +206,13 @@ class Flusher:
     def fileno(self) -> int:
         return self._wakeup.fileno()
 
+    def signal(self) -> None:
+        if self._needs_signal:
+            self._needs_signal = False
+            self._wake()
+
     def done(self) -> int:
+        self._needs_signal = False
         if self._wakeup_is_set:
             self._wakeup_is_set = False
             self._wakeup.clear()
@@ -221,6 +235,7 @@ class Flusher:
         self._submitted += 1
         is_short = idle and not is_long and self._cost_s < self._inline_below_s
         if is_short and not self.has_other_clients:
+            self._needs_signal = True
             self._execute(job, payload, self._submitted)
         else:
             self._jobs.put((job, payload, self._submitted, is_short))
@@ -239,9 +254,15 @@ class Flusher:
         while (call := self._jobs.get()) is not None:
             job, payload, ticket, is_awaited = call
             if self._error is None and ticket > self._dropped_up_to:
-                self._execute(job, payload, ticket)
+                self._execute_and_wake(job, payload, ticket)
             if is_awaited:
                 self._awaited.put(ticket)
+
+    def _execute_and_wake(self, job: Callable[[bytes], None], payload: bytes, ticket: int) -> None:
+        try:
+            self._execute(job, payload, ticket)
+        finally:
+            self._wake()
 
     def _execute(self, job: Callable[[bytes], None], payload: bytes, ticket: int) -> None:
         started_s = self._clock()
@@ -260,6 +281,7 @@ class Flusher:
         except BaseException as error:  # a bug: report it, or the batch would stay in flight for ever
             self._error = FlushFailed(f"{type(error).__name__}: {error}")
             raise
-        finally:
-            self._wakeup.set()
-            self._wakeup_is_set = True  # set last: `done` then always finds an event to clear
+
+    def _wake(self) -> None:
+        self._wakeup.set()
+        self._wakeup_is_set = True  # set last: `done` then always finds an event to clear

@@ -8,7 +8,7 @@ from zkv.core.loop_delay import LoopDelay
 from zkv.core.multiraft.round_trips import RoundTrips
 from zkv.core.node.stats.request_latencies import RequestLatencies
 
-_WAIT_S_MAX: Final = 0.15  # longer than any turn and the sleep after it
+_TURN_S: Final = 0.02  # longer than nearly all turns
 
 
 class NodeLatencies:
@@ -30,7 +30,7 @@ class NodeLatencies:
 
     def wait_ms(self, wait_ms: int) -> int:
         """Return how long the loop may sleep, `wait_ms` at most."""
-        if self._loop_delay.due_s - self._requests.turn_began_s > _WAIT_S_MAX:
+        if self._loop_delay.due_s - self._requests.turn_began_s > wait_ms / 1_000 + _TURN_S:
             return wait_ms
         return self._loop_delay.wait_ms(wait_ms, time.perf_counter())
 

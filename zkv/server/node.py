@@ -120,12 +120,13 @@ class NodeProcess:
         self._maintain_at_ms = 0
         self._active_clients: set[bytes] = set()
         self._client_count_at_ms = 0
-        self._has_input = self._snapshots_paused = self._is_loaded = False
+        self._has_input = self._is_loaded = self._expects_one = False
         self._continuations = 0  # how often the present turn was continued with further messages
         self._conditions = NodeConditions(client_id_birth_max(wall_ms()))
         self._now_ms = 0
         self._turn_started_s = 0.0
         self._busy_background_at_ms = 0
+        self._only_router: set[Source] = {self.router}
         self._frequent_sources: set[Source] = {self.router, self.store.flusher}
         for source in self._frequent_sources:
             self._poller.add(source)
@@ -154,10 +155,11 @@ class NodeProcess:
     def turn(self) -> None:
         """Run one turn, then background work."""
         self._transferred = run_turn(self.node, self, stopping=self._stopping_since is not None)
-        now, idle = self._now_ms, not self._has_input
         if self.node.is_short and not self._needs_turn:
-            self._poll_ms = self._latencies.wait_ms(max(self.node.next_ms() - now, 0))
+            wait_ms = self.node.next_ms() - self._now_ms
+            self._poll_ms = self._latencies.wait_ms(wait_ms) if wait_ms > 0 else 0
             return
+        now, idle = self._now_ms, not self._has_input
         if now >= self._maintain_at_ms or idle:
             self._maintain(now)
         if not idle and now >= self._busy_background_at_ms:
@@ -198,26 +200,36 @@ class NodeProcess:
 
     def receive(self) -> Received:
         """Wait until a socket or the disk is ready, then receive everything."""
+        self.store.flusher.signal()
         ready = self._poller.ready(self._poll_ms)
+        self._turn_started_s = self._latencies.begin_turn()
+        if ready == self._only_router:
+            self._has_input = True
+            return Received(self._receive_requests(), (), ())
         self._has_input = bool(ready) or self.node.is_short  # the full turn after a short one is not idle
-        others = ready - self._frequent_sources
-        if others:
+        self._is_loaded = False
+        has_others = not ready <= self._frequent_sources
+        if has_others:
             self.log(self._connections.update(ready))
             if self._access is not None:
                 self.log(self._access.answer(ready))
-        self._turn_started_s = self._latencies.begin_turn()
-        self._snapshots_paused = self._throttle.begin()
-        self._is_loaded = False
-        requests: Iterable[tuple[bytes, ClientMessage | PeerFrame]] = ()
-        if self.router in ready:
-            check = self._access.check if self._access is not None else None
-            frames = socket_io.receive_all_from_router(self.router, check, self._poller)
-            self._is_loaded = _LOADED_BYTES <= sum([len(body) for _, body in frames]) <= limits.DRAIN_BYTES_MAX
-            requests = self._decode_requests(frames)
-        if not others:
+        requests = self._receive_requests() if self.router in ready else ()
+        if not has_others:
             return Received(requests, (), ())
         from_coordinator, broadcasts = self.link.drain(ready)
         return Received(requests, self._decode_replies(from_coordinator), self._decode_broadcasts(broadcasts))
+
+    def _receive_requests(self) -> Iterable[tuple[bytes, ClientMessage | PeerFrame]]:
+        """While messages arrive one by one, the look for a second one follows the turn: it is a system call."""
+        check = self._access.check if self._access is not None else None
+        most = 1 if self._expects_one and self._poller.was_empty else sockets.DRAIN_MAX
+        frames = socket_io.receive_all_from_router(self.router, check, self._poller, most)
+        size = len(frames[0][1]) if len(frames) == 1 else sum([len(body) for _, body in frames])
+        self.gauges.received += len(frames)
+        self.gauges.received_bytes += size
+        self._is_loaded = _LOADED_BYTES <= size <= limits.DRAIN_BYTES_MAX
+        self._expects_one = len(frames) <= 1 and size < _LOADED_BYTES and not self.store.flusher.has_other_clients
+        return self._decode_requests(frames)
 
     def has_more(self) -> bool:
         """Whether more messages wait and this turn has room. Looked at only after large frames: they show load."""
@@ -233,13 +245,11 @@ class NodeProcess:
         return self._now_ms
 
     def conditions(self) -> NodeConditions:
-        """The state of the process, for this turn."""
-        return self._conditions._replace(snapshots_paused=True) if self._snapshots_paused else self._conditions
+        """The state of the process, at the start of a full turn."""
+        return self._conditions._replace(snapshots_paused=True) if self._throttle.begin() else self._conditions
 
     def _decode_requests(self, frames: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, ClientMessage | PeerFrame]]:
         for peer, body in frames:
-            self.gauges.received += 1
-            self.gauges.received_bytes += len(body)
             try:
                 message = codec.decode_to_node(body)
             except BadFrame:
@@ -282,10 +292,10 @@ class NodeProcess:
             self.reply(client, msgspec.structs.replace(message, replies=message.replies[:middle]))
             self.reply(client, msgspec.structs.replace(message, replies=message.replies[middle:]))
             return
+        self.receivers.send(client, body)
+        self._poller.sent(self.router)
         self.gauges.answered += 1
         self.gauges.answered_bytes += len(body)
-        self._poller.sent(self.router)
-        self.receivers.send(client, body)
 
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
         """Send one frame to each of these nodes."""

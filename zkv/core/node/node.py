@@ -207,10 +207,12 @@ class Node:
 
     def from_client(self, origin: bytes, message: ClientMessage) -> None:
         """Handle one frame of a client of this node."""
+        if isinstance(message, RequestFrame):
+            self._frames.submit(message, origin, self.cluster)
+            self.counts["RequestFrame"] = self.counts.get("RequestFrame", 0) + 1
+            return
         self._count(message)
         match message:
-            case RequestFrame():
-                self._frames.submit(message, origin, self.cluster)
             case Login() | UserRequest():
                 replies, request = self._frames.submit_for_user(message, origin, self.cluster)
                 self._out.answers += [(origin, reply) for reply in replies]

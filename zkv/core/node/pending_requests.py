@@ -35,8 +35,11 @@ def to_clients(
     answers: dict[ReplyRoute, list[GroupReply]], map_version: int, me: NodeId
 ) -> list[tuple[bytes, Message]]:
     """Remove the replies to this node's own clients from `answers`. Returns one frame for each client."""
-    own = [route for route in answers if not route.node]
-    return [(route.origin, ReplyFrame(map_version, me, tuple(answers.pop(route)))) for route in own]
+    frames: list[tuple[bytes, Message]] = []
+    for route in [*answers]:
+        if not route.node:
+            frames.append((route.origin, ReplyFrame(map_version, me, tuple(answers.pop(route)))))
+    return frames
 
 
 def to_leaders(

@@ -203,6 +203,9 @@ class ShardStateMachine:
     def read(self, keys: tuple[bytes, ...]) -> list[bytes | None] | None:
         """The stored rows under these user keys, as of the last finished turn. None: a key is outside the range."""
         partition, end = self.partition, self.descriptor.end
+        if len(keys) == 1:
+            key = partition(keys[0])
+            return [self.rows.engine.get(self.rows.spaces.row_key(key))] if self.descriptor.owns(key) else None
         partition_keys = [partition(key) for key in keys]
         if min(partition_keys) < self.descriptor.start or (end and max(partition_keys) >= end):
             return None

@@ -6,7 +6,7 @@ are more, the socket is read until it is empty.
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, cast
 
 import zmq
 import zmq.backend
@@ -17,7 +17,7 @@ from zkv.net.sockets import DRAIN_MAX, MORE_NOW, NOW
 
 Socket = zmq.Socket[bytes]
 # `Socket.send` is Python code around this function, for options of other socket types. A Frame is never copied.
-_send: Final[Callable[[Socket, bytes | zmq.Frame, int], object]] = zmq.backend.Socket.send
+_send: Final = cast(Callable[[Socket, bytes | zmq.Frame, int], object], zmq.backend.Socket.send)
 
 
 def receive_all_from_router(

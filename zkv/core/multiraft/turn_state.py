@@ -50,11 +50,6 @@ _NO_EFFECTS = Effects()
 class EffectsStore(Protocol):
     """The disk of a process: log and engine."""
 
-    @property
-    def holds_back(self) -> bool:
-        """Whether the last batch waits for a checkpoint. The background work of this turn must start both."""
-        ...
-
     def write(self, effects: Effects, now_ms: int) -> None:
         """Write `Effects.log` and start its flush."""
         ...

@@ -25,11 +25,20 @@ class Received(NamedTuple):
     broadcasts: Iterable[MapDelta | MapVersion | CoordinatorAddresses]
 
 
+class NodeStore(EffectsStore, Protocol):
+    """The disk of a node."""
+
+    @property
+    def holds_back(self) -> bool:
+        """Whether the last batch waits for a checkpoint. The background work of this turn must start both."""
+        ...
+
+
 class NodeIo(Protocol):
     """The network, disk and clock of a node's process. No method waits for a peer, a client or a flush."""
 
     @property
-    def store(self) -> EffectsStore: ...
+    def store(self) -> NodeStore: ...
 
     def receive(self) -> Received:
         """Everything that has arrived by now."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec,
 
 from zkv.client import guards
 from zkv.client.arguments import Given, KeyFile, deadline_after
-from zkv.client.async_io import AsyncIo
+from zkv.client.async_io import AsyncIo, Call
 from zkv.client.async_locks import AsyncLock
 from zkv.client.async_queues import AsyncQueue
 from zkv.client.async_tables import AsyncTable
@@ -67,7 +67,7 @@ def _steps(
 class AsyncClient:
     """A Client for one event loop; `connect_async` returns it. Calls are awaited; blocks and loops take `async`.
 
-    It has no `pipeline`: the requests of one iteration of the event loop are sent together. A cancelled call may still
+    It has no `pipeline`: concurrent requests are sent together, and a lone one at once. A cancelled call may still
     take effect. A forked child can use the client in one new event loop.
     """
 
@@ -297,6 +297,11 @@ class _PendingResult(Generic[T]):
         if not self._result.done():
             self._io.check_caller()
         return asyncio.shield(self._result).__await__()
+
+
+def call_of(client: AsyncClient) -> Call:
+    """The function that submits a request with a callback, for gateways."""
+    return client._io.call
 
 
 async def connect_async(

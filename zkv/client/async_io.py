@@ -6,23 +6,29 @@ read (see `Poller`). So each turn ends with another check.
 Requests wait in an inbox until the next send. So a `__del__` method or signal handler may submit one at any point. When
 results have arrived, the next send follows the tasks that they resume. So the new requests of these tasks leave
 together, with those that waited for a reply.
+
+A lone request skips the inbox and the turns: it leaves at once, and the sockets' reader ends it (`ShortCalls`).
 """
 
 import asyncio
 import weakref
 from collections import deque
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from zkv.client import guards
 from zkv.client.socket_loop import SocketLoop
-from zkv.core.client.request import Request
+from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.results import Finished
+from zkv.core.client.short_calls import CALLS_MAX
 from zkv.errors import Forked, ZkvError
 from zkv.net.clock import now_ms
 
 T = TypeVar("T")
 _TIMER_S_MAX: Final = 3_600.0
-Submitted = tuple[Request[object], object, int, int]  # ..., future, deadline_ms, submitted_ms
+Submitted = tuple[Request[object], object, int, int]  # ..., future or Done, deadline_ms, submitted_ms
+Done = Callable[[object], None]  # gets the result or the ZkvError
+Call = Callable[[KeyRequest[Any], int, Done], None]  # see `AsyncIo.call`
 
 
 class AsyncIo:
@@ -36,9 +42,12 @@ class AsyncIo:
         self._sending: asyncio.Handle | None = None  # the scheduled call of `_send`
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due_s = 0.0  # `TimerHandle.when` is missing in uvloop
+        self._short = sockets.short_calls
+        self._short_timer: asyncio.TimerHandle | None = None
+        self._is_working = False  # on the sockets or the router; a request of a signal handler or callback must wait
         self._is_closed = False
         self._is_unreferenced = False
-        self._loop.add_reader(sockets.poller.fileno(), self._receive)
+        self._loop.add_reader(sockets.poller.fileno(), self._read)
         self._sending = self._loop.call_soon(self._send)
 
     def check_caller(self) -> None:
@@ -52,13 +61,35 @@ class AsyncIo:
             raise guards.other_loop()
 
     def ask(self, request: Request[T], deadline_ms: int, now: int) -> "asyncio.Future[T]":
-        """Submit a request at the next send. Raises InvalidRequest as `check_caller`."""
+        """Submit a request. Raises InvalidRequest as `check_caller`."""
         self.check_caller()
         future: asyncio.Future[T] = asyncio.Future(loop=self._loop)  # faster than `create_future`
-        self._inbox.append((request, future, deadline_ms, now))
+        self._start(request, future, deadline_ms, now, 1)  # a task can have further requests in this iteration
+        return future
+
+    def call(self, request: KeyRequest[Any], timeout_ms: int, done: Done) -> None:
+        """As `ask`, without a future, for callbacks of the event loop. `done` is called later, and must not raise."""
+        if self._is_closed:
+            raise guards.closed()
+        now = now_ms()
+        self._start(request, done, now + timeout_ms, now, CALLS_MAX)
+
+    def _start(self, request: Request[object], token: object, deadline_ms: int, now: int, open_max: int) -> None:
+        if self._sending is None and not self._is_working and isinstance(request, KeyRequest):
+            self._is_working = True
+            try:
+                is_sent = self._sockets.send_short(request, token, deadline_ms, now, open_max)
+                if is_sent and self._sockets.poller.recheck():
+                    self._loop.call_soon(self._read)
+            finally:
+                self._is_working = False
+                if self._short_timer is None and self._short.open:
+                    self._set_short_timer(now)
+            if is_sent:
+                return
+        self._inbox.append((request, token, deadline_ms, now))
         if self._sending is None:
             self._sending = self._loop.call_soon(self._send)
-        return future
 
     def in_this_process(self) -> "AsyncIo":
         """This object, or in a forked child a new one with its own connections, for the child's event loop."""
@@ -82,10 +113,12 @@ class AsyncIo:
         if self._loop.is_running() and asyncio._get_running_loop() is not self._loop:
             raise guards.other_loop()
         self._is_closed = True
-        if self._timer is not None:
-            self._timer.cancel()
+        for timer in (self._timer, self._short_timer):
+            if timer is not None:
+                timer.cancel()
         if not self._loop.is_closed():
             self._loop.remove_reader(self._sockets.poller.fileno())
+            self._short.hand_over(now_ms())
             self._submit_inbox()
             for token, outcome in self._sockets.router.abandon():
                 set_outcome(token, outcome)
@@ -113,18 +146,52 @@ class AsyncIo:
         self._is_unreferenced = True
         self._receive()
 
+    def _read(self) -> None:
+        """A socket is readable. Usually it has the reply to a short call, if there is one."""
+        if not self._short.open or self._is_closed or self._process.is_forked_child:
+            self._receive()
+            return
+        finished: list[Finished] = []
+        self._is_working = True
+        try:
+            is_usual = self._sockets.receive_short(finished)
+        finally:
+            self._is_working = False
+        for token, outcome in finished:
+            set_outcome(token, outcome)
+        if not is_usual:
+            self._receive()
+        elif not self._is_closed:
+            self._is_working = True
+            if self._sockets.poller.recheck():
+                self._loop.call_soon(self._read)
+            self._is_working = False
+
+    def _set_short_timer(self, now: int) -> None:
+        self._short_timer = self._loop.call_later((self._short.next_ms() - now) / 1_000, self._short_timer_ended)
+
+    def _short_timer_ended(self) -> None:
+        self._short_timer, now = None, now_ms()
+        if now >= self._short.next_ms():
+            self._receive()
+        elif self._short.open:
+            self._set_short_timer(now)
+
     def _receive(self) -> None:
         """Receive, and return results. Then send: at once, or after the tasks that the results resume."""
         if self._is_closed or self._process.is_forked_child:
             return
         sockets = self._sockets
         now = now_ms()
+        self._is_working = True
         try:
+            self._short.hand_over(now)
             now = sockets.receive(sockets.poller.ready(0))
-            has_results = self._return_results()
+            has_results = self._return_results(now)
         finally:
+            self._is_working = False
             self._set_timer(now)  # also after an exception, so that every call ends by its deadline
-        if has_results:
+        if has_results and now < self._short.batching_until_ms:
             if self._sending is not None:
                 self._sending.cancel()
             self._sending = self._loop.call_soon(self._send)
@@ -138,13 +205,18 @@ class AsyncIo:
             return
         sockets = self._sockets
         now = now_ms()
+        self._is_working = True
         try:
+            self._short.hand_over(now)
+            if len(self._inbox) > 1:
+                self._short.note_batch(now)
             self._submit_inbox()
             sockets.send(now)
-            self._return_results()
+            self._return_results(now)
             if sockets.poller.recheck():
                 self._loop.call_soon(self._receive)
         finally:
+            self._is_working = False
             self._set_timer(now)
         if self._is_unreferenced and not self._inbox and not sockets.router.unfinished:
             self.close()
@@ -155,9 +227,10 @@ class AsyncIo:
             request, future, deadline_ms, submitted_ms = inbox.popleft()
             submit(request, future, deadline_ms, submitted_ms)
 
-    def _return_results(self) -> bool:
+    def _return_results(self, now: int) -> bool:
         """Set the results that have arrived. Returns whether there were any."""
         finished = self._sockets.finished()
+        self._short.router_finished(finished, now)
         for token, outcome in finished:
             set_outcome(token, outcome)
         return bool(finished)
@@ -174,11 +247,12 @@ class AsyncIo:
 
 
 def set_outcome(token: object, outcome: object) -> None:
-    """Give the future of a request its result or error."""
-    assert isinstance(token, asyncio.Future)
-    if token.done():
+    """Give the future or the callback of a request its result or error."""
+    if not isinstance(token, asyncio.Future):
+        token(outcome)  # type: ignore[operator]  # a Done
+    elif token.done():
         return  # the caller was cancelled
-    if isinstance(outcome, ZkvError):
+    elif isinstance(outcome, ZkvError):
         token.set_exception(outcome)
     else:
         token.set_result(outcome)

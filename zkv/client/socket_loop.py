@@ -17,9 +17,10 @@ from zkv.client.guards import Collected
 from zkv.client.handshakes import NO_KEYS, OTHER_KEYS, SecuredPorts
 from zkv.client.links import Link, OpenSockets
 from zkv.core.client.attempts import NEVER
-from zkv.core.client.request import Request
+from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router
+from zkv.core.client.short_calls import ShortCalls
 from zkv.core.protocol.connection_string import Credentials, parse_target
 from zkv.core.protocol.key_migration import secured_address
 from zkv.errors import BadFrame, InvalidRequest, StartError
@@ -61,6 +62,7 @@ class SocketLoop:
         self.router = Router(
             addresses, direct=direct, rng=SystemRandom(), wall_ms=wall_ms(), now_ms=now, credentials=credentials
         )
+        self.short_calls = ShortCalls(self.router)
         self.poller, self.context = self._open.poller, self._open.context
         self.bad_frames = 0
         self._links, self._subscribers = self._open.links, self._open.subscribers
@@ -142,6 +144,36 @@ class SocketLoop:
                 router.send_failed(address, message, now)
         if self._followed_changes != router.endpoints.changes or router.endpoints.to_reconnect or now >= self._retry_ms:
             self._update_connections()
+
+    def send_short(self, request: KeyRequest[object], token: object, deadline_ms: int, now: int, open_max: int) -> bool:
+        """Send a request at once; see `ShortCalls.begin`. False: submit it, which also reports a malformed one."""
+        calls, count = self.short_calls, len(self.short_calls.open)
+        try:
+            message = calls.begin(request, token, deadline_ms, now, open_max)
+            if message is not None and (link := self._links.get(calls.address)) is not None:
+                self.poller.sent(link.dealer)
+                if socket_io.send_nowait(link.dealer, codec.encode(message)):
+                    return True
+        except _MALFORMED:
+            pass
+        if len(calls.open) > count:
+            calls.not_sent()
+        return False
+
+    def receive_short(self, finished: list[Finished]) -> bool:
+        """Read one message from the node of the latest short call; see `ShortCalls.receive`."""
+        link = self._links.get(self.short_calls.address)
+        if link is None:
+            return False
+        self.poller.sent(link.dealer)  # as a send does, this can clear the signal
+        try:
+            message = codec.decode_to_client(link.dealer.recv(sockets.NOW))
+        except zmq.Again:
+            return not self.poller.ready(0)
+        except BadFrame:
+            self.bad_frames += 1
+            return False
+        return self.short_calls.receive(link.address, message, now_ms(), finished)
 
     def close(self, *, clean: bool = True) -> None:
         """Close every socket."""

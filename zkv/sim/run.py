@@ -166,8 +166,8 @@ class Run:
         self._tables.append(name)
         return name
 
-    def go(self) -> None:
-        """Do the whole run. Raises InvariantViolation, or any error of the simulated processes."""
+    def start(self) -> None:
+        """Start all processes, and create what the loads need."""
         self.world.log(f"seed {self.report.seed}: {', '.join(self.swarm.kinds)}")
         self.cluster.start(alone_ms=self._alone_ms)
         newcomers = self.world.rng("newcomers")
@@ -179,6 +179,10 @@ class Run:
             self.gateways = Gateways(self.world, self.swarm, self._plan.gateways, self._new_program, self.report)
             self.gateways.add_faults(self.injector)
             self.gateways.prepare()
+
+    def go(self) -> None:
+        """Do the whole run. Raises InvariantViolation, or any error of the simulated processes."""
+        self.start()
         for number in range(self._plan.bursts):
             if number:
                 self._quiet_period()

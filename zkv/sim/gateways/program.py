@@ -6,8 +6,9 @@ from functools import partial
 from typing import Any, cast
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_io import AsyncIo, set_outcome
-from zkv.core.client.request import Request
+from zkv.client.async_io import AsyncIo, Done, set_outcome
+from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.short_calls import CALLS_MAX
 from zkv.errors import ZkvError
 from zkv.net.machine import Machine
 from zkv.sim.environment.world import SECOND, describe_error
@@ -25,6 +26,7 @@ class Program:
         self.process = process
         self.name = process.name
         self._fail = fail
+        process.has_lanes = False
         self._begin()
         process.watch = lambda: self.loop.run_ready()
 
@@ -68,9 +70,21 @@ class _Io:
 
     def ask(self, request: Request[Any], deadline_ms: int, now_ms: int) -> "asyncio.Future[Any]":
         future = self._loop.create_future()
-        if not self._loop.is_ended:
-            self._process.send_admin(request, deadline_ms - now_ms, partial(set_outcome, future))
+        self._start(request, deadline_ms - now_ms, partial(set_outcome, future), 1)
         return future
+
+    def call(self, request: KeyRequest[Any], timeout_ms: int, done: Done) -> None:
+        self._start(request, timeout_ms, partial(self._call_back, done), CALLS_MAX)
+
+    def _call_back(self, done: Done, outcome: object) -> None:
+        if not self._loop.is_ended:
+            self._loop.call_soon(done, outcome)
+
+    def _start(self, request: Request[Any], timeout_ms: int, done: Done, open_max: int) -> None:
+        if self._loop.is_ended:
+            return
+        if not isinstance(request, KeyRequest) or not self._process.send_short(request, timeout_ms, done, open_max):
+            self._process.send_admin(request, timeout_ms, done)
 
 
 class _Client(AsyncClient):

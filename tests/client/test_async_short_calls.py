@@ -1,0 +1,99 @@
+"""Lone requests of the asyncio client leave at once. The router adopts them if their first attempt does not succeed."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+
+import pytest
+
+import zkv
+from tests.client.fake_server import FakeServer
+from tests.core.client.fake_shards import REPLY_LOST, REQUEST_LOST
+from zkv import requests
+from zkv.client.aio import call_of
+from zkv.core.client import short_calls
+from zkv.core.client.request import WRITE, KeyRequest
+from zkv.core.client.short_path import IDS_PER_PATH
+from zkv.core.shard.commands import MAJORITY, Put, WriteGroup
+
+
+@pytest.fixture
+def server() -> Iterator[FakeServer]:
+    with FakeServer() as server:
+        yield server
+
+
+def run(server: FakeServer, work: Callable[[zkv.AsyncClient], Awaitable[None]]) -> None:
+    async def connected() -> None:
+        async with await zkv.connect_async(server.coordinator) as client:
+            is_short = False
+            while not is_short:
+                read = client.ask(requests.get("k"))
+                is_short = bool(client._io._short.open)
+                await read
+            while client._io._sending is not None:
+                await asyncio.sleep(0)
+            await work(client)
+
+    asyncio.run(connected())
+
+
+def test_lone_requests_take_the_short_path_in_one_session(server: FakeServer) -> None:
+    groups: list[WriteGroup] = []
+
+    async def work(client: zkv.AsyncClient) -> None:
+        server.fault = lambda address, group: groups.append(group)
+        assert [await client.increment("k") for _ in range(50)] == [*range(1, 51)]
+
+    run(server, work)
+    short = [group for group in groups if group.id > IDS_PER_PATH]
+    assert len(short) >= 45
+    assert len({group.client for group in short}) == 1
+
+
+@pytest.mark.parametrize("fault", [REQUEST_LOST, REPLY_LOST])
+def test_router_repeats_a_short_write_without_a_reply_once(server: FakeServer, fault: str) -> None:
+    async def work(client: zkv.AsyncClient) -> None:
+        server.fault = lambda address, group: None if group.retry else fault
+        assert await client.increment("k") == 1
+        server.fault = lambda address, group: None
+        assert await client.increment("k") == 2
+
+    run(server, work)
+
+
+def test_close_does_not_deny_the_effect_of_a_short_write(server: FakeServer) -> None:
+    async def work(client: zkv.AsyncClient) -> None:
+        server.fault = lambda address, group: REPLY_LOST
+        outcomes: list[object] = []
+        call_of(client)(requests.put("k", "v"), 5_000, outcomes.append)
+        assert client._io._short.open
+        await client.close()
+        assert [(type(one), one.effect) for one in outcomes] == [(zkv.Unavailable, "unknown")]
+
+    run(server, work)
+
+
+def test_many_callbacks_have_few_sessions_and_frames(server: FakeServer) -> None:
+    groups: list[WriteGroup] = []
+
+    async def work(client: zkv.AsyncClient) -> None:
+        server.fault = lambda address, group: groups.append(group)
+        results = [asyncio.get_running_loop().create_future() for _ in range(200)]
+        for result in results:
+            call_of(client)(requests.increment("k"), 5_000, result.set_result)
+        assert sorted(await asyncio.gather(*results)) == [*range(1, 201)]
+
+    run(server, work)
+    assert len({group.client for group in groups}) == short_calls.CALLS_MAX + 1
+    assert len(groups) < 50
+
+
+@pytest.mark.parametrize("item", ["no operation", Put(b"k", object())])
+def test_malformed_lone_request_fails_alone(server: FakeServer, item: object) -> None:
+    async def work(client: zkv.AsyncClient) -> None:
+        request = KeyRequest(WRITE, "default", MAJORITY, (item,), lambda raw, reply: raw, 10)
+        assert not client._io._sockets.send_short(request, None, 10**15, 10**14, 1)
+        assert (request.deadline_ms, client._io._short.open) == (0, {})
+        assert await client.increment("k") == 1
+
+    run(server, work)

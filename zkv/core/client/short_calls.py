@@ -1,0 +1,112 @@
+"""The lone requests of an event loop. Each takes a ShortPath over the router's own connection (rule 58).
+
+The router adopts a call after LOOK_MS, or as soon as it has other work. While requests come in batches, none takes a
+short path: in the router's queues they share their groups and frames.
+"""
+
+from typing import Any, Final
+
+from zkv.core.client.attempts import NEVER
+from zkv.core.client.request import KeyRequest
+from zkv.core.client.results import Finished
+from zkv.core.client.router import Router, ToClient
+from zkv.core.client.short_path import LOOK_MS, UNUSUAL, Handover, ShortPath
+from zkv.core.message import Message
+from zkv.core.protocol.frames import ReplyFrame
+
+CALLS_MAX: Final = 8  # at one time, with those that the router has adopted; each path is a session in the shards
+BATCHING_MS: Final = 5  # after a batch
+
+_Call = tuple[ShortPath, object, int]  # ..., token, sent_ms
+
+
+class ShortCalls:
+    """`open`: the calls that the router does not know, by the id of their group, the oldest first.
+
+    `address`: the receiver of the latest one. `batching_until_ms`: no call begins before. No two calls share a token.
+    """
+
+    def __init__(self, router: Router) -> None:
+        self.open: dict[int, _Call] = {}
+        self.address = ""
+        self.batching_until_ms = 0
+        self._router = router
+        self._free: list[ShortPath] = []
+        self._adopted: dict[int, ShortPath] = {}  # by the identity of the token
+
+    def begin(
+        self, request: KeyRequest[Any], token: object, deadline_ms: int, now_ms: int, open_max: int
+    ) -> Message | None:
+        """The message to send to `address`. None: submit the request. With `open_max` open calls, a batch begins."""
+        if now_ms < self.batching_until_ms or deadline_ms - now_ms < LOOK_MS:
+            return None
+        free = self._free
+        if len(self.open) >= open_max or (not free and len(self.open) + len(self._adopted) >= CALLS_MAX):
+            self.note_batch(now_ms)
+            return None
+        if not free:
+            free.append(self._router.short_path())
+        path = free[-1]
+        group = path.begin(request, deadline_ms, now_ms)
+        if group is None:
+            return None
+        self.open[path.id] = (free.pop(), token, now_ms)
+        self.address = path.address
+        return path.frame((group,))
+
+    def not_sent(self) -> None:
+        """The message of the latest call could not be sent. Submit its request."""
+        path = self.open.popitem()[1][0]
+        path.not_sent()
+        self._free.append(path)
+
+    def note_batch(self, now_ms: int) -> None:
+        """Several requests were submitted together, or have ended together."""
+        self.batching_until_ms = now_ms + BATCHING_MS
+
+    def receive(self, address: str, message: ToClient, now_ms: int, finished: list[Finished]) -> bool:
+        """Add the results of the calls that have ended. False: the router has got the rest, and needs a turn."""
+        if type(message) is not ReplyFrame:
+            self.hand_over(now_ms)
+            self._router.receive(address, message, now_ms)
+            return False
+        is_usual = True
+        for reply in message.replies:
+            call = self.open.get(reply.id)
+            if call is None:
+                is_usual = False
+                self._router.receive(address, ReplyFrame(message.map_version, message.node, (reply,)), now_ms)
+                continue
+            path, token, _ = call
+            result = path.end(reply, message)
+            del self.open[reply.id]
+            if result is UNUSUAL:
+                is_usual = False
+                self._submit(path, path.hand_over(reply, message, is_lost=False), token, now_ms)
+            else:
+                self._free.append(path)
+                finished.append((token, result))
+        return is_usual
+
+    def next_ms(self) -> int:
+        """When `hand_over` is due."""
+        return next(iter(self.open.values()))[2] + LOOK_MS if self.open else NEVER
+
+    def hand_over(self, now_ms: int) -> None:
+        """Let the router adopt all open calls. It waits for their replies, and returns their tokens."""
+        calls, self.open = self.open, {}
+        for path, token, _ in calls.values():
+            self._submit(path, path.hand_over(None, None, is_lost=False), token, now_ms)
+
+    def router_finished(self, finished: list[Finished], now_ms: int) -> None:
+        """The router has ended these requests. Until then, a write on its path would end the retries of a call."""
+        if len(finished) > 1:
+            self.note_batch(now_ms)
+        for token, _ in finished if self._adopted else ():
+            path = self._adopted.pop(id(token), None)
+            if path is not None:
+                self._free.append(path)
+
+    def _submit(self, path: ShortPath, handover: Handover, token: object, now_ms: int) -> None:
+        self._adopted[id(token)] = path
+        self._router.submit(handover, token, handover.request.deadline_ms, now_ms)

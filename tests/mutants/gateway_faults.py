@@ -141,7 +141,7 @@ FAULTS = (
         "stored time of expiry is ignored",
         "44",
         "a key lives on after an outage or a restore",
-        (Edit(_REDIS + "data/rows.py", "return 0 < _expires_ms(row) <= at_ms", "return False"),),
+        (Edit(_REDIS + "data/rows.py", "return 0 < expiry_of(row) <= at_ms", "return False"),),
         include=("redis model", "quiet"),
     ),
     Mutant(

@@ -20,7 +20,7 @@ from zkv.net import machine
 SLICE_BYTES: Final = 16 * 1024  # parsed at once at most
 _OBJECT_BYTES: Final = 64  # the memory of a slice beside its content
 _UNREAD_BYTES: Final = 64 * 1024  # with more, the socket is not read
-_UNCOUNTED_BYTES: Final = 2 * 1024  # a usual command is too small to be worth counting
+UNCOUNTED_BYTES: Final = 2 * 1024  # a usual command is too small to be worth counting
 _PARTS_PER_TURN: Final = 8
 _LINGER_S: Final = 2.0  # without input; then a client that was still sending has had time to read the last reply
 
@@ -383,7 +383,7 @@ class Connection(asyncio.Protocol, ABC):
     def _count_memory(self) -> None:
         """Bring the budget up to date. If it has grown above a limit, close this connection or others."""
         held = self._unread_bytes + self._unsent.size + self._buffered_bytes + self._state_bytes + self._command_bytes()
-        if held <= _UNCOUNTED_BYTES and not self.held_bytes:
+        if held <= UNCOUNTED_BYTES and not self.held_bytes:
             return
         growth = (held if self._is_member else 0) - self.held_bytes
         self.held_bytes += growth

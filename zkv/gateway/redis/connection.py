@@ -11,7 +11,7 @@ from zkv.errors import InvalidRequest
 from zkv.gateway import client_log
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.client_log import UnexpectedError
-from zkv.gateway.connections.connection import Connection
+from zkv.gateway.connections.connection import UNCOUNTED_BYTES, Connection
 from zkv.gateway.connections.registry import ConnectionSet
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.execution import error_reply
@@ -20,10 +20,12 @@ from zkv.gateway.redis.plain_strings import PlainBatch, is_get, outcome_of
 from zkv.gateway.redis.replies import RedisError, encode
 from zkv.gateway.redis.sessions import transfers
 from zkv.gateway.redis.sessions.session import Session, Wire, command_names
+from zkv.gateway.redis.short_commands import ShortCommands
 from zkv.net import machine
 
 _PENDING_COMMANDS: Final = 1_000  # with more, or with more bytes, further input is not parsed yet
 _PENDING_BYTES: Final = 4 * 1024 * 1024
+_LONE_BYTES: Final = UNCOUNTED_BYTES // 2
 _NO_LOGIN: Final = "the command is too large for a client without a login"
 
 Start = Callable[[int, int, Iterable[Words | RedisError]], PlainBatch | None]  # see PlainStrings.start
@@ -32,15 +34,23 @@ Start = Callable[[int, int, Iterable[Words | RedisError]], PlainBatch | None]  #
 class RedisConnection(Connection):
     """`new_session` makes the state of the connection.
 
-    `start` starts the commands at the front of a pipeline that need no execution.
+    `start` starts the commands at the front of a pipeline that need no execution, and `short` a lone one.
     """
 
     _session: Session
 
-    def __init__(self, connections: ConnectionSet, new_session: Callable[[Wire], Session], start: Start) -> None:
+    def __init__(
+        self,
+        connections: ConnectionSet,
+        new_session: Callable[[Wire], Session],
+        start: Start,
+        short: ShortCommands | None,
+    ) -> None:
         super().__init__(connections)
         self._new_session = new_session
         self._start = start
+        self._short = short
+        self._began_s = 0.0  # of the short command in progress
         self._pending: deque[Words | RedisError] = deque()
         self._parser = CommandParser(self._pending, transfers.takes_value)
         self._pending_bytes = 0
@@ -135,6 +145,20 @@ class RedisConnection(Connection):
 
     # Input ----------------------------------------------------------------------------------------------------------
 
+    def data_received(self, data: bytes) -> None:
+        """A small command of an idle connection needs neither slices nor a share of the budget."""
+        is_idle = self._has_input and self.can_write and not (self._pending or self._unread or self._task)
+        words = self._parser.only_command(data) if is_idle and len(data) < _LONE_BYTES else None
+        if words is None:
+            super().data_received(data)
+            return
+        self.active_s = machine.monotonic_s()
+        self._pending.append(words)
+        try:
+            self._begin_next()
+        except Exception as error:
+            self._break_off(self.unexpected(error))
+
     def _wants_input(self) -> bool:
         if self._parser.value is not None:
             return self._parser.value.incoming.wants_input
@@ -186,7 +210,10 @@ class RedisConnection(Connection):
             self._remove(1)
             if not self._pending:
                 return
-        if self._to_execute or not self._start_plain():
+        self._begin_next()
+
+    def _begin_next(self) -> None:
+        if self._to_execute or not (self._start_short() or self._start_plain()):
             self._task = self._loop.create_task(self._run())
             self._task.add_done_callback(self._ended)
 
@@ -221,6 +248,25 @@ class RedisConnection(Connection):
         """The commands that may be started together."""
         return self._pending if self._together_max is None else islice(self._pending, self._together_max)
 
+    def _start_short(self) -> bool:
+        """Start the only pending command, if it is a short one."""
+        short, session, words = self._short, self._session, self._pending[0]
+        if len(self._pending) > 1 or short is None or type(words) is not list or not session.is_plain:
+            return False
+        self._began_s = machine.monotonic_s()
+        self._is_waiting = self.can_write and short.start(session, words, self._short_ended)
+        return self._is_waiting
+
+    def _short_ended(self, reply: bytes | None) -> None:
+        """Write the reply, and continue. Without a reply, execute the command."""
+        self._is_waiting = False
+        if reply is None:
+            self._to_execute = 1
+        else:
+            self._answer([reply])
+            self._metrics.add(self._session.command, outcome_of(reply), machine.monotonic_s() - self._began_s)
+        self._go_on()
+
     def _start_plain(self) -> bool:
         """Start the pending commands that need no execution. They need no task either, which saves a third."""
         if not self._session.is_plain or not self.can_write:
@@ -249,6 +295,9 @@ class RedisConnection(Connection):
             for (name, outcome), count in batch.counts(replies).items():
                 self._metrics.add(name, outcome, seconds, count)
             self._answer(replies)
+        self._go_on()
+
+    def _go_on(self) -> None:
         if self._pending or self._parser.value is not None:
             self.advance()
         else:

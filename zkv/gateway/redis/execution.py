@@ -60,11 +60,11 @@ class Executor:
         self.large_replies = LargeReplies()
         self._relay = relay
         self._subscribers = subscribers
-        self._new_keys = NewKeys()
+        self.new_keys = NewKeys()
         self._scripts = KnownScripts(rows, SYSTEM_DATABASE)
         self._lua = lua
         self._long_executions = asyncio.Semaphore(limits.LONG_EXECUTIONS)
-        self._queues = KeyQueues(self._commit)
+        self.queues = KeyQueues(self._commit)
         self._script_queues = KeyQueues(self._commit_scripts)
 
     async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
@@ -93,7 +93,7 @@ class Executor:
             batch.list_keys()
         keys = _lock_order(batch.keys)
         if not batch.flags & RUNS_SCRIPT:
-            return await self._wait_for_keys(self._queues, keys, batch)
+            return await self._wait_for_keys(self.queues, keys, batch)
         named = [one for call in batch.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
         try:
             scripts = await self._scripts.current(chain.from_iterable(named)) if named else Scripts()
@@ -126,7 +126,7 @@ class Executor:
 
     async def _commit_scripts(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
         """Commit batches with scripts when no other command changes their keys."""
-        locks = ScriptLocks(self._queues, _lock_order({key for one in batches if one.writes for key in one.keys}))
+        locks = ScriptLocks(self.queues, _lock_order({key for one in batches if one.writes for key in one.keys}))
         try:
             await locks.lock()
             return await self._commit(batches, locks)
@@ -211,11 +211,11 @@ class Executor:
     async def _used_rows(self, batches: Sequence[CommandBatch]) -> UsedRows:
         calls = batches[0].calls if len(batches) == 1 else [call for batch in batches for call in batch.calls]
         if not batches[0].writes:  # only batches that write share a commit
-            used = UsedRows(None, self._new_keys, ("", 0))
+            used = UsedRows(None, self.new_keys, ("", 0))
         else:
             name = calls[0].command.name
             script = calls[0].arguments[0] if name.startswith("eval") else b""
-            used = UsedRows(self.recent, self._new_keys, (name, crc32(script)))
+            used = UsedRows(self.recent, self.new_keys, (name, crc32(script)))
         if not _is_blind(calls) or batches[0].watched:
             wanted: dict[RowAddress, object] = {}
             for batch in batches:
@@ -297,8 +297,13 @@ def _has_changed(view: View, watched: Versions) -> bool:
 
 def _refuse_all(batches: Sequence[CommandBatch], error: ZkvError) -> list[list[Reply]]:
     for batch in batches:
-        batch.outage = error if isinstance(error, Unavailable | Timeout) else None
+        batch.outage = error if is_outage(error) else None
     return [batch.refuse(error_reply(error)) for batch in batches]
+
+
+def is_outage(error: ZkvError) -> bool:
+    """Whether the cluster did not reply."""
+    return isinstance(error, Unavailable | Timeout)
 
 
 def _is_blind(calls: Sequence[Call]) -> bool:

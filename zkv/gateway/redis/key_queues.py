@@ -42,10 +42,16 @@ class KeyQueues:
         self.waiting[key].append(_Waiter(batch, result, machine.monotonic_s()))
         return result
 
+    def try_lock(self, key: Hashable) -> bool:
+        """Take the key, unless another command has it."""
+        if key in self.waiting:
+            return False
+        self.waiting[key] = deque()
+        return True
+
     async def lock(self, key: Hashable) -> None:
         """Wait until no other command has the key. Raises Unavailable."""
-        if key not in self.waiting:
-            self.waiting[key] = deque()
+        if self.try_lock(key):
             return
         turn = self.join(key, None)
         try:

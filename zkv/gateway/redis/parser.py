@@ -91,6 +91,14 @@ class CommandParser:
         self.unfinished_bytes = len(self._rest) + (self._missing and self._size + WORD_BYTES * (len(self._words) + 1))
         return max(before + size + WORD_BYTES * self._added_words - self.unfinished_bytes, 0)
 
+    def only_command(self, data: bytes) -> Words | None:
+        """The words, if the data is exactly one usual command. None: `feed` it."""
+        lines = data.split(b"\r\n")
+        if self.unfinished_bytes or len(data) >= len(_HEADS) or _LINES.get(lines[0]) != len(lines) - 1 or lines[-1]:
+            return None
+        words = lines[2::2]
+        return words if _have_lengths(words, lines, 1) else None
+
     def end_value(self, word: bytes) -> bytes:
         """Put a word in place of `value`, which is complete. Returns the bytes to feed next."""
         assert self.value is not None

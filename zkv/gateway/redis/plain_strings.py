@@ -25,11 +25,11 @@ from zkv.gateway.redis.data.rows import KEY_BYTES_MAX, encode_string, head_key
 from zkv.gateway.redis.data.store import RowAddress
 from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.replies import OK, WRONG_TYPE, RedisError, bulk, encode
-from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.tables import TABLES, table_name
 from zkv.gateway.redis.write_groups import WriteGroups
 from zkv.limits import BATCH_BYTES_MAX, SMALL_WORK_BYTES
 
-_GET: Final = frozenset((b"GET", b"get"))  # in other letters, it is executed like all commands
+GET: Final = frozenset((b"GET", b"get"))  # in other letters, it is executed like all commands
 _SET: Final = frozenset((b"SET", b"set"))
 _UNITS_MS: Final = {b"EX": 1_000, b"ex": 1_000, b"PX": 1, b"px": 1, b"PXAT": 0, b"pxat": 0}  # 0: a time of day
 _TIME_DIGITS_MAX: Final = 13
@@ -37,7 +37,7 @@ _BATCH_BYTES_MAX: Final = BATCH_BYTES_MAX // 2
 _VALUE_AT: Final = ROW_HEADER_BYTES + r.HEADER_BYTES  # in a row as it is in a reply
 _WITHOUT_TTL: Final = encode_string(b"")  # the header of a string that does not expire
 _OK: Final = encode(OK, 2)
-_NULLS: Final = {version: encode(None, version) for version in (2, 3)}
+NULLS: Final = {version: encode(None, version) for version in (2, 3)}
 _WRONG_TYPE: Final = encode(RedisError(WRONG_TYPE), 2)
 
 Words = Sequence[bytes]
@@ -79,7 +79,7 @@ class PlainBatch:
         except ZkvError as error:
             if isinstance(error, NoSuchTable) and self._stored is None:
                 return [self._null] * self._count
-            if isinstance(error, NoSuchTable | Conflict | NotPossible) and error.effect == "none":
+            if may_execute_after(error):
                 return None
             if isinstance(error, QuotaExceeded) and error.effect == "none" and {*(self._stored or ())} != {_OK}:
                 return None  # the GETs between the SETs work
@@ -163,7 +163,7 @@ class PlainStrings:
         for words in pipeline:
             if type(words) is not list or size > _BATCH_BYTES_MAX or not room:
                 break
-            if len(words) == 2 and words[0] in _GET and len(words[1]) <= KEY_BYTES_MAX:
+            if len(words) == 2 and words[0] in GET and len(words[1]) <= KEY_BYTES_MAX:
                 key = head_key(words[1])
                 if not writes:
                     reads.append(key)
@@ -187,17 +187,14 @@ class PlainStrings:
                 stored.append(_OK)
             size += len(key) + OPERATION_BYTES
             room -= 1
-        count, null = len(reads) + len(stored), _NULLS[version]
+        count, null = len(reads) + len(stored), NULLS[version]
         if not count or ((alternates or expiries) and count < limits.PLAIN_COMMANDS_MIN):
             return None
         if writes:
             return PlainBatch(self._write(table_name(database), writes, expiries, size), count, null, stored)
         if count > 1:
             return PlainBatch(asyncio.ensure_future(self._read(database, reads, null)), count, null)
-        read: KeyRequest[object] = KeyRequest(
-            READ, table_name(database), LINEARIZABLE, (reads[0],), _READERS[version], size
-        )
-        read.keeps_headers = True
+        read = get_request(database, reads[0], version)
         return PlainBatch(self._client.ask(read, timeout_s=limits.REQUEST_S), count, null)
 
     def _write(
@@ -229,7 +226,7 @@ class PlainStrings:
             reader.close()
         if reader.is_full:
             return []
-        return _replies(first, null)
+        return get_replies(first, null)
 
     async def _are_unchanged(self, database: int, rows: Mapping[bytes, bytes | None]) -> bool:
         versions = {RowAddress(database, key): unpack_row(row).version if row else 0 for key, row in rows.items()}
@@ -246,9 +243,23 @@ def _first_rows(rows: list[bytes | None]) -> tuple[list[bytes | None], int]:
     return rows[: last + 1], sizes[last]
 
 
+def get_request(database: int, key: bytes, version: int) -> KeyRequest[list[bytes] | None]:
+    """The request of one GET for this head row. Its result is that of `get_replies`."""
+    read: KeyRequest[list[bytes] | None] = KeyRequest(
+        READ, TABLES[database], LINEARIZABLE, (key,), _READERS[version], len(key) + OPERATION_BYTES
+    )
+    read.keeps_headers = True
+    return read
+
+
+def may_execute_after(error: ZkvError) -> bool:
+    """Whether an execution can help after this error. A write that may have had an effect never runs again."""
+    return isinstance(error, NoSuchTable | Conflict | NotPossible) and error.effect == "none"
+
+
 def is_get(words: Words | RedisError) -> bool:
     """Whether a command is a plain GET."""
-    return type(words) is list and len(words) == 2 and words[0] in _GET
+    return type(words) is list and len(words) == 2 and words[0] in GET
 
 
 def _expiry_of_set(words: Words) -> int | None:
@@ -277,7 +288,7 @@ def outcome_of(reply: bytes) -> str:
     return "error" if reply.startswith(b"-") else "ok"
 
 
-def _replies(rows: Iterable[bytes | None], null: bytes) -> list[bytes] | None:
+def get_replies(rows: Iterable[bytes | None], null: bytes) -> list[bytes] | None:
     """The replies of GET for stored rows. None: an execution must delete an expired key, or read a large string."""
     replies: list[bytes] = []
     for row in rows:
@@ -297,10 +308,10 @@ def _replies(rows: Iterable[bytes | None], null: bytes) -> list[bytes] | None:
 
 
 def _reader(null: bytes) -> Callable[[bytes | None, ReplyInfo], list[bytes] | None]:
-    return lambda row, reply: _replies((row,), null)
+    return lambda row, reply: get_replies((row,), null)
 
 
-_READERS: Final = {version: _reader(null) for version, null in _NULLS.items()}
+_READERS: Final = {version: _reader(null) for version, null in NULLS.items()}
 
 
 def _written(version: int, reply: ReplyInfo) -> int:

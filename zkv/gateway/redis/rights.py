@@ -10,10 +10,9 @@ from zkv.gateway.redis.commands.needs import INSPECT, LISTEN, MANAGE
 from zkv.gateway.redis.commands.registry import Command
 from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED
 from zkv.gateway.redis.replies import RedisError
-from zkv.gateway.redis.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, table_name
+from zkv.gateway.redis.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, TABLES
 
 WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is disabled."
-_TABLES: Final = tuple(map(table_name, range(SYSTEM_DATABASE + 1)))
 
 
 class Rights:
@@ -63,12 +62,12 @@ class Rights:
         if not self.is_admitted:
             self._require_rules()
             raise RedisError("NOAUTH Authentication required.")
-        self._require(need.right, (_TABLES[database],) if need.tables is None else need.tables, command.name)
+        self._require(need.right, (TABLES[database],) if need.tables is None else need.tables, command.name)
 
     def require_read(self, database: int) -> None:
         """Check that the client may read a database. Each user may read the scripts. Raises RedisError."""
         if self.access.has_users and not (database == SYSTEM_DATABASE and self.is_admitted):
-            self._require(Right.READ, (_TABLES[database],))
+            self._require(Right.READ, (TABLES[database],))
 
     def require_write(self, database: int, key: bytes = b"") -> None:
         """Check that the client may change a database, or this key of it. Raises RedisError.
@@ -80,7 +79,7 @@ class Rights:
             return
         is_script = database == SYSTEM_DATABASE and (key.startswith(STORED) or key == FLUSHED)
         if not (is_script and any(map(self.may_use, range(DATABASES)))):
-            self._require(Right.WRITE, (_TABLES[database],))
+            self._require(Right.WRITE, (TABLES[database],))
 
     def require_channels(self, right: Right) -> None:
         """Check that the client may listen (READ) or publish (WRITE). Raises RedisError."""
@@ -89,15 +88,15 @@ class Rights:
     def require_admin(self, name: str) -> None:
         """Check that the client administers all databases, for the command `name`. Raises RedisError."""
         if self.access.has_users:
-            self._require(Right.ADMIN, _TABLES[:DATABASES], name)
+            self._require(Right.ADMIN, TABLES[:DATABASES], name)
 
     def may_read(self, database: int) -> bool:
         """Whether the client may read a database."""
-        return self.access.permits(self.login, Right.READ, _TABLES[database])
+        return self.access.permits(self.login, Right.READ, TABLES[database])
 
     def may_use(self, database: int) -> bool:
         """Whether the client may read and write a database."""
-        return self.access.permits(self.login, Right.WRITE, _TABLES[database])
+        return self.access.permits(self.login, Right.WRITE, TABLES[database])
 
     def may_listen(self) -> bool:
         """Whether the client may get messages of channels."""

@@ -3,7 +3,8 @@
 import asyncio
 from collections.abc import Callable, Sequence
 
-from zkv.client.aio import AsyncClient
+from zkv.client.aio import AsyncClient, call_of
+from zkv.client.async_io import Call
 from zkv.gateway.access.access import Access
 from zkv.gateway.background import keep_running
 from zkv.gateway.redis.cluster_rows import ClusterRows
@@ -20,6 +21,7 @@ from zkv.gateway.redis.scripts.workers import LocalWorker, Worker, WorkerProcess
 from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions import descriptions
 from zkv.gateway.redis.sessions.session import Session, Sessions, Wire
+from zkv.gateway.redis.short_commands import ShortCommands
 from zkv.gateway.redis.sweeper import Sweeper
 from zkv.gateway.redis.table_drops import TableDrops
 from zkv.gateway.service import Listener
@@ -30,7 +32,7 @@ COMMAND_MODULES = (descriptions,)  # it imports all commands
 class RedisServer:
     """All connections of Redis clients.
 
-    `start`: see RedisConnection. `relay` None: there are no other gateways.
+    `start`: see RedisConnection. `relay` None: there are no other gateways. `call` None: no command is a short one.
     """
 
     def __init__(
@@ -43,6 +45,7 @@ class RedisServer:
         relay: Relay | None = None,
         access: Access | None = None,
         new_worker: Callable[[], Worker] = LocalWorker,
+        call: Call | None = None,
     ) -> None:
         self._access = access or Access()
         self._access.on_change.append(self._review_rights)
@@ -52,13 +55,14 @@ class RedisServer:
         self.lua = Lua(new_worker)
         self._executor = Executor(rows, self._relay, self._channels.count, self.lua)
         self._start = start
+        self._short = None if call is None else ShortCommands(call, self._executor)
         self.connections = self._access.connections.of("redis")
         self._sessions = Sessions()
         self._info = ServerInfo(port, lambda: len(self.connections), MaxMemory(rows))
 
     def connection(self) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
-        return RedisConnection(self.connections, self.new_session, self._start)
+        return RedisConnection(self.connections, self.new_session, self._start, self._short)
 
     def close(self) -> None:
         """Close all connections at once."""
@@ -101,6 +105,7 @@ class RedisService:
             relay=self._peers,
             access=access,
             new_worker=new_worker,
+            call=call_of(client),
         )
         self._sweeper = Sweeper(client, rows)
         self._drops = TableDrops(client)

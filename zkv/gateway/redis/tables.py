@@ -12,11 +12,12 @@ from zkv.gateway.redis import limits
 DATABASES: Final = 16
 SYSTEM_DATABASE: Final = 16  # has the scripts and functions; clients cannot select it
 CHANNELS_TABLE: Final = "redis-channels"
+TABLES: Final = tuple([f"redis-{database}" for database in range(SYSTEM_DATABASE + 1)])
 
 
 def table_name(database: int) -> str:
     """The table of a database."""
-    return f"redis-{database}"
+    return TABLES[database]
 
 
 async def create_table(client: AsyncClient, table: str) -> None:

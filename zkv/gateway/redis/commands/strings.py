@@ -5,7 +5,7 @@ from typing import Final
 from zkv.documents.meter import each
 from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
-from zkv.gateway.redis.commands.flags import BLIND
+from zkv.gateway.redis.commands.flags import BLIND, ONE_STRING
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options, expiry_ms
 from zkv.gateway.redis.commands.registry import (
@@ -23,6 +23,7 @@ from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply, above
 
 _REDIS_STRING_BYTES: Final = 512 * 1024 * 1024  # above it, Redis refuses too
 _EXPIRY: Final = ("EX", "PX", "EXAT", "PXAT")
+_SETS: Final = BLIND | ONE_STRING
 _SECOND: Final = range(1, 2)  # argument
 _THIRD: Final = range(2, 3)
 _OF_PAIRS: Final = range(1, limits.COMMAND_WORDS_MAX, 2)
@@ -34,7 +35,7 @@ def get(c: Context, key: bytes) -> Reply:
     return c.shown(c.any_string(key))
 
 
-@command("set", -3, first_key, "Write a string", right=WRITE, flags=BLIND, values=_SECOND)
+@command("set", -3, first_key, "Write a string", right=WRITE, flags=_SETS, values=_SECOND)
 def set_(c: Context, key: bytes, value: bytes, *words: bytes) -> Reply:
     """SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
     options = Options(words)
@@ -64,7 +65,7 @@ def set_(c: Context, key: bytes, value: bytes, *words: bytes) -> Reply:
     return old if gets else OK
 
 
-@command("setnx", 3, first_key, "Write a string unless the key exists", right=WRITE, values=_SECOND)
+@command("setnx", 3, first_key, "Write a string unless the key exists", right=WRITE, flags=ONE_STRING, values=_SECOND)
 def setnx(c: Context, key: bytes, value: bytes) -> Reply:
     """SETNX key value"""
     if c.find(key) is not None:
@@ -73,21 +74,21 @@ def setnx(c: Context, key: bytes, value: bytes) -> Reply:
     return 1
 
 
-@command("setex", 4, first_key, "Write a string with a TTL in seconds", right=WRITE, flags=BLIND, values=_THIRD)
+@command("setex", 4, first_key, "Write a string with a TTL in seconds", right=WRITE, flags=_SETS, values=_THIRD)
 def setex(c: Context, key: bytes, seconds: bytes, value: bytes) -> Reply:
     """SETEX key seconds value"""
     c.set(key, string_of(value), expiry_ms("setex", "EX", seconds, c.now_ms))
     return OK
 
 
-@command("psetex", 4, first_key, "Write a string with a TTL in milliseconds", right=WRITE, flags=BLIND, values=_THIRD)
+@command("psetex", 4, first_key, "Write a string with a TTL in milliseconds", right=WRITE, flags=_SETS, values=_THIRD)
 def psetex(c: Context, key: bytes, milliseconds: bytes, value: bytes) -> Reply:
     """PSETEX key milliseconds value"""
     c.set(key, string_of(value), expiry_ms("psetex", "PX", milliseconds, c.now_ms))
     return OK
 
 
-@command("getset", 3, first_key, "Write a string and return the old one", right=WRITE, values=_SECOND)
+@command("getset", 3, first_key, "Write a string and return the old one", right=WRITE, flags=ONE_STRING, values=_SECOND)
 def getset(c: Context, key: bytes, value: bytes) -> Reply:
     """GETSET key value"""
     old = get(c, key)
@@ -148,25 +149,25 @@ def _check_pairs(name: str, pairs: tuple[bytes, ...]) -> None:
         raise RedisError(wrong_arity(name))
 
 
-@command("incr", 2, first_key, "Add 1 to an integer", right=WRITE)
+@command("incr", 2, first_key, "Add 1 to an integer", right=WRITE, flags=ONE_STRING)
 def incr(c: Context, key: bytes) -> Reply:
     """INCR key"""
     return _increment(c, key, 1)
 
 
-@command("decr", 2, first_key, "Subtract 1 from an integer", right=WRITE)
+@command("decr", 2, first_key, "Subtract 1 from an integer", right=WRITE, flags=ONE_STRING)
 def decr(c: Context, key: bytes) -> Reply:
     """DECR key"""
     return _increment(c, key, -1)
 
 
-@command("incrby", 3, first_key, "Add to an integer", right=WRITE)
+@command("incrby", 3, first_key, "Add to an integer", right=WRITE, flags=ONE_STRING)
 def incrby(c: Context, key: bytes, by: bytes) -> Reply:
     """INCRBY key by"""
     return _increment(c, key, n.integer(by))
 
 
-@command("decrby", 3, first_key, "Subtract from an integer", right=WRITE)
+@command("decrby", 3, first_key, "Subtract from an integer", right=WRITE, flags=ONE_STRING)
 def decrby(c: Context, key: bytes, by: bytes) -> Reply:
     """DECRBY key by"""
     number = n.integer(by)
@@ -191,7 +192,7 @@ def _increment(c: Context, key: bytes, by: int) -> int:
     return number
 
 
-@command("incrbyfloat", 3, first_key, "Add to a decimal number", right=WRITE)
+@command("incrbyfloat", 3, first_key, "Add to a decimal number", right=WRITE, flags=ONE_STRING)
 def incrbyfloat(c: Context, key: bytes, by: bytes) -> Reply:
     """INCRBYFLOAT key by"""
     value = c.string(key)

@@ -113,10 +113,11 @@ def now_ms() -> int:
 
 def has_expired(row: bytes, at_ms: int) -> bool:
     """Whether a head row has expired. The cluster deletes it later, and much later after an outage or a restore."""
-    return 0 < _expires_ms(row) <= at_ms
+    return 0 < expiry_of(row) <= at_ms
 
 
-def _expires_ms(row: bytes) -> int:
+def expiry_of(row: bytes) -> int:
+    """Return the expiry time of a head row, in ms since the epoch; 0: it has none."""
     return int.from_bytes(row[1:HEADER_BYTES], "big")
 
 
@@ -143,7 +144,7 @@ def put_head(row_key: bytes, row: bytes, at_ms: int) -> Put | PutWithTtl:
 
 def ttl_ms(row: bytes, at_ms: int) -> int:
     """Return the TTL of a head row that is written at this time; 0: none."""
-    expires_ms = _expires_ms(row)
+    expires_ms = expiry_of(row)
     return expires_ms and min(max(expires_ms - at_ms, 1), TTL_MS_MAX)
 
 
@@ -154,7 +155,7 @@ def is_string(row: bytes) -> bool:
 
 def decode_head(row: bytes, fetch: Fetch) -> Head:
     """Decode a head row that is no marker. `fetch` returns the items of a page that has a row of its own."""
-    expires_ms = _expires_ms(row)
+    expires_ms = expiry_of(row)
     if row[0] == _STRING:
         return Head(row[HEADER_BYTES:], expires_ms, b"")
     kind = _TYPES[row[0]]

@@ -105,9 +105,13 @@ class Catalogue:
 
     def find(self, namespace: Namespace) -> Steps[Collection | None]:
         """The collection as it is cached: the caller checks its versions. None is never from the cache."""
-        self.authority.require(Right.READ, namespace)
-        known = self._collections.get(namespace)
+        known = self.known(namespace)
         return known if known is not None else (yield from self.current(namespace))
+
+    def known(self, namespace: Namespace) -> Collection | None:
+        """As `find`, without a request. None: the collection is not cached."""
+        self.authority.require(Right.READ, namespace)
+        return self._collections.get(namespace)
 
     def find_to_write(self, namespace: Namespace) -> Steps[Collection | None]:
         """See `find`."""

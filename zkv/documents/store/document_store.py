@@ -154,15 +154,19 @@ class DocumentStore:
         `let` defines variables for expressions in `filter` and `projection`.
         """
         self._state.catalogue.authority.require(Right.READ, namespace)  # the cursor opens it only with its first batch
-        collation = self._state.collation
-        is_by_id = len(filter) == 1 and "_id" in filter and is_plain(filter) and collation is None
-        encoded = single_id(filter) if is_by_id and not (sort or projection or skip or hint or let) else None
-        if encoded is not None:
-            return IdCursor(self._state, namespace, encoded)
-        variables = self._variables(let)
+        by_id = None if sort or projection or skip or hint or let else self.find_by_id(namespace, filter)
+        if by_id is not None:
+            return by_id
+        variables, collation = self._variables(let), self._state.collation
         matches = Matches(self._state, namespace, Query(filter, sort, skip, limit, hint, variables, collation))
         return FindCursor(matches, compile_projection(projection, matches.filter, variables) if projection else None)
         yield  # a generator, as all steps are
+
+    def find_by_id(self, namespace: Namespace, filter: Mapping[str, Any]) -> IdCursor | None:
+        """The cursor of `find` with only this filter. None: the filter is more than one plain `_id`."""
+        is_by_id = len(filter) == 1 and "_id" in filter and is_plain(filter) and self._state.collation is None
+        encoded = single_id(filter) if is_by_id else None
+        return None if encoded is None else IdCursor(self._state, namespace, encoded)
 
     def count(
         self,

@@ -1,8 +1,11 @@
 """Finds the document with an `_id`. That is the most frequent query, so it has as few steps as possible."""
 
+from collections.abc import Mapping
+
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store import requests
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.catalogue import is_current
+from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.headers import is_header
 from zkv.documents.store.keys import INDEXES
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
@@ -31,18 +34,42 @@ class IdCursor:
         self.is_exhausted = True
         return found
 
+    def only_read(self) -> "IdRead | None":
+        """The one read that usually suffices, in place of `next_batch`. None: the collection is not cached."""
+        collection = self._state.catalogue.known(self._namespace)
+        return None if collection is None else IdRead(self._state, collection, self._encoded_id)
+
     def _read(self, opened: OpenCollection) -> Steps[list[bytes]]:
         """The document, if there is one."""
-        collection = opened.collection
-        bucket = collection.bucket(self._encoded_id)
-        key, index_key = document_key(collection, bucket, self._encoded_id), collection.prefixes[bucket] + INDEXES
-        rows = yield requests.read_rows([index_key, key])
-        yield from opened.confirm(bucket, rows[index_key])
-        row: Row | None = rows[key]
+        read = IdRead(self._state, opened.collection, self._encoded_id)
+        rows = yield read.request
+        yield from opened.confirm(read.bucket, rows[read.index_key])
+        if (batch := read.whole_batch(rows)) is not None:
+            return batch
+        found, _ = yield from complete_some(opened, [Stored(read.bucket, self._encoded_id, rows[read.key])])
+        return [stored.row.value for stored in found]
+
+
+class IdRead:
+    """`request` reads the row of a document, and the index row of its bucket."""
+
+    def __init__(self, state: StoreState, collection: Collection, encoded_id: bytes) -> None:
+        self._state = state
+        self._collection = collection
+        self.bucket = bucket = collection.bucket(encoded_id)
+        self.key, self.index_key = document_key(collection, bucket, encoded_id), collection.prefixes[bucket] + INDEXES
+        self.request = requests.read_rows([self.index_key, self.key])
+
+    def checked_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
+        """As `whole_batch`, but also None if the collection has changed."""
+        return self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
+
+    def whole_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
+        """The document, if there is one. None: it is a large one."""
+        row = rows[self.key]
         if row is None:
             return []
         if is_header(row.value):
-            found, _ = yield from complete_some(opened, [Stored(bucket, self._encoded_id, row)])
-            return [stored.row.value for stored in found]
-        self._state.recent.add(key, row)  # an update often follows, and then needs no read
+            return None
+        self._state.recent.add(self.key, row)  # an update often follows, and then needs no read
         return [row.value]

@@ -10,11 +10,12 @@ from zkv.documents.store.collection import Namespace
 from zkv.documents.store.reading.bounds import hint_of
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
+from zkv.errors import NoSuchTable
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.cursors import OpenCursor
 from zkv.gateway.mongo.declarations import Needs, command
-from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, HINT, INTEGER, TEXT, Fields, array_of
+from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, GENERIC_FIELDS, HINT, INTEGER, TEXT, Fields, array_of
 from zkv.gateway.mongo.footprints import with_growth
 from zkv.gateway.mongo.splicing import cursor_reply
 
@@ -27,6 +28,7 @@ _FIND_FIELDS: Final[Fields] = {
     **dict.fromkeys(_FIND_UNSUPPORTED, FLAG),
     "hint": HINT,
 }
+_BY_ID_FIELDS: Final = frozenset(("find", "filter", "limit", "singleBatch", *GENERIC_FIELDS))
 _COUNT_FIELDS: Final[Fields] = {
     **dict.fromkeys(("query", "collation"), DOCUMENT),
     **dict.fromkeys(("skip", "limit"), INTEGER),
@@ -38,8 +40,11 @@ _COUNT_FIELDS: Final[Fields] = {
 @command("find", right=Needs.READ, fields=_FIND_FIELDS, is_in_transactions=True)
 async def find(call: Call) -> Reply:
     """Return the first documents that match, and a cursor for the rest."""
+    body = call.command
+    if call.transaction is None and body.keys() <= _BY_ID_FIELDS and (reply := await _find_by_id(call)):
+        return reply
     call.refuse(*_FIND_UNSUPPORTED)
-    body, namespace = call.command, call.namespace
+    namespace = call.namespace
     found = call.store.find(
         namespace,
         filter=call.document("filter"),
@@ -51,6 +56,21 @@ async def find(call: Call) -> Reply:
         let=call.document("let"),
     )
     return await first_batch(call, found, body, namespace)
+
+
+async def _find_by_id(call: Call) -> Reply | None:
+    """Reply after one read, which needs neither steps nor a meter. None: the command needs more."""
+    namespace = call.namespace
+    call.number("limit", 0)  # refuses a negative one
+    cursor = call.store.find_by_id(namespace, call.document("filter"))
+    if cursor is None or (read := cursor.only_read()) is None:
+        return None
+    timeout_s = min(call.allowance.next_timeout_s(), limits.REQUEST_S)
+    try:
+        batch = read.checked_batch(await call.gateway.client.ask(read.request, timeout_s=timeout_s))
+    except NoSuchTable:
+        return None
+    return None if batch is None else cursor_reply(str(namespace), 0, batch)
 
 
 async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, Any], source: Namespace) -> Reply:

@@ -161,6 +161,12 @@ MERGE_BYTES = 16 * 1024 * 1024  # larger shards are not merged
 HOT_MS = 20_000  # a shard above SPLIT_REQUESTS for this long is split
 COLD_MS = 3_600_000  # neighbours that are small and idle for this long are merged
 
+# Leaders of nodes that compete for the cores of a machine gather on one of them.
+GATHER_REQUESTS = 100  # per second; with fewer, the nodes of a machine are at rest
+GATHER_AFTER_MS = 2_000  # of competition
+GATHER_HOLD_MS = 90_000  # without competition; then the leaders spread again
+IDLE_CPU_REPORT_MS = 10_000  # between two reports of a node at rest
+
 # Disk.
 LOG_SEGMENT_BYTES = 32 * 1024 * 1024
 LOG_CHECKPOINT_BYTES = 64 * 1024 * 1024  # log size since the last checkpoint that triggers the next one

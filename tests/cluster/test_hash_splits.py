@@ -60,6 +60,7 @@ def test_cursors_and_backups_survive_splits_by_size_and_merges(cluster: Cluster,
 
 def test_writes_with_a_ttl_split_a_redis_database_until_each_node_leads(cluster: Cluster) -> None:
     with cluster.client(timeout_s=30) as client, redis.Redis.from_url(cluster.redis_url) as gateway:
+        client.ask(admin.set_gathering(is_on=False)).result()
         client.ask(admin.set_load_split(20, 0)).result()
         numbers = count()
 

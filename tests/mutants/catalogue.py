@@ -6,6 +6,7 @@ from tests.mutants import (
     disk_faults,
     expiry_faults,
     gateway_faults,
+    gathering_faults,
     guard_faults,
     large_value_faults,
     queue_faults,
@@ -31,4 +32,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *guard_faults.FAULTS,
     *queue_faults.FAULTS,
     *large_value_faults.FAULTS,
+    *gathering_faults.FAULTS,
 )

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from random import Random
 
 import zkv
+from zkv.core.client.admin import set_gathering
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.partitioner import HASH_SLOTS
 from zkv.core.shardmap.slots import slots_of
@@ -139,6 +140,7 @@ def main() -> int:
     parser.add_argument("--within-s", type=float, default=240.0, help="for each step")
     options = parser.parse_args()
     with Cluster(_FIRST_NODES) as cluster, cluster.client() as client, cluster.client() as watcher:
+        client.ask(set_gathering(is_on=False)).result()  # the nodes stand for separate machines
         load = Load(client, options)
         for first in range(0, options.rows, 1_000):
             load.write(range(first, min(first + 1_000, options.rows)), 0)

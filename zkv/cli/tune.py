@@ -35,8 +35,7 @@ def tune(
         typer.Option(metavar="BYTES|off", help="Split shards of range tables above this size: at least 64 KiB."),
     ] = None,
     merge: Annotated[
-        str | None,
-        typer.Option(metavar="BYTES|off", help="Merge cold neighbours up to this size."),
+        str | None, typer.Option(metavar="BYTES|off", help="Merge cold neighbours up to this size.")
     ] = None,
     hot: Annotated[
         str | None,
@@ -46,12 +45,14 @@ def tune(
         ),
     ] = None,
     hot_for: Annotated[
-        float | None,
-        typer.Option(metavar="SECONDS", min=0, help="Time above --hot before a shard is split."),
+        float | None, typer.Option(metavar="SECONDS", min=0, help="Time above --hot before a shard is split.")
     ] = None,
     cold: Annotated[
         float | None,
         typer.Option(metavar="SECONDS", min=0, help="Time with few requests before small neighbours merge."),
+    ] = None,
+    gather: Annotated[
+        Literal["on", "off"] | None, typer.Option(help="Move leaders to one of the nodes that compete for cores.")
     ] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
@@ -63,6 +64,7 @@ def tune(
     the command shows them. The grace period begins again when another coordinator becomes leader.
 
     Splits by load need two nodes and --balance on. Neighbours merge only below a quarter of --split and of --hot.
+    Leaders gather only with --balance on.
 
     Example: zkv tune --balance off --grace 300
     Example: zkv tune --split off --hot 5000
@@ -81,6 +83,8 @@ def tune(
         requests.append(admin.set_load_split(split_requests, hot_for))
     if cold is not None:
         requests.append(admin.set_merge_delay(cold))
+    if gather is not None:
+        requests.append(admin.set_gathering(is_on=gather == "on"))
     with o.connected(address, timeout) as client:
         for request in requests:
             client.ask(request).result()
@@ -104,6 +108,7 @@ def _tuning_of(client: zkv.Client) -> dict[str, object]:
         "merge_bytes": view.threshold("merge_bytes"),
         "hot_s": None if (hot_ms := view.threshold("hot_ms")) is None else hot_ms / 1_000,
         "cold_s": None if (cold_ms := view.threshold("cold_ms")) is None else cold_ms / 1_000,
+        "gather": None if (gathers := view.threshold("gathers")) is None else "on" if gathers else "off",
     }
 
 

@@ -1,5 +1,7 @@
 """Sentences that explain where keys, shards and replicas are, and which changes are running."""
 
+from collections.abc import Collection
+
 from zkv.core.coordinator.schedulers.hash_borders import serving_nodes
 from zkv.core.coordinator.schedulers.merges import bytes_together_max
 from zkv.core.placement.shard_counts import spread_size
@@ -49,6 +51,7 @@ class Explanations:
         if info.state == ShardState.DROPPING:
             return [*lines, "the table was dropped: the replicas are being deleted"]
         lines += [self._placement(table, info), self._view.live.leader_text(info)]
+        lines += self._gathering([voter.node for voter in info.membership.voters])
         lines += [
             self._lost_replica(info, voter.node) for voter in info.membership.voters if not is_live(self._map, voter)
         ]
@@ -67,11 +70,20 @@ class Explanations:
             f"{f'zone {node.zone}' if node.zone else 'its own zone'}",
             f"it has {row['shards']} replicas, {row['leaders']} of them leaders",
         ]
-        lines += self._share(NodeId(name))
+        lines += self._share(NodeId(name)) + self._gathering([name])
         if node.state == NodeState.DOWN:
             lines.append(self._failure(NodeId(name)))
         rows = [row for row in self._view.operator_rows() if name in (row["from"], row["to"])]
         return lines + self._operators(rows, "no operator is running for this node")
+
+    def _gathering(self, nodes: Collection[str]) -> list[str]:
+        return [
+            f"the leaders of {', '.join(one.others)} gather on {one.home}, because the nodes compete for the cores of "
+            f"their machine ({one.why}); they spread after {one.spread_in_ms / 1_000:.0f} s without that, or after "
+            "`zkv tune --gather off`"
+            for one in self._view.coordinator.gathered
+            if not {one.home, *one.others}.isdisjoint(nodes)
+        ]
 
     def _operators(self, rows: list[Row], none: str) -> list[str]:
         if not self._view.has_coordinator:
@@ -95,7 +107,7 @@ class Explanations:
             if any(table.partitioner == Partitioner.RANGE for table in self._map.tables.values()):
                 lines.append(_load_text("bytes in range tables", load.bytes, load.bytes_in_shares, load.bytes_off))
             requests = load.requests, load.requests_in_shares, load.requests_off
-            lines.append(_load_text("requests/s as leader", *requests))
+            lines += [] if self._gathering([name]) else [_load_text("requests/s as leader", *requests)]
         if not self._map.tuning.balance:
             lines.append("the balancer is off (`zkv tune --balance on`)")
         return lines
@@ -151,7 +163,8 @@ class Explanations:
     def _hot(self, info: ShardDescriptor) -> str:
         status = self._view.coordinator
         if not status.hot_above:
-            return "; automatic splits by load are off"
+            is_useless = status.gathered and self._view.threshold("split_requests")
+            return "; no split by load while leaders gather" if is_useless else "; automatic splits by load are off"
         if info.shard in status.hot_keys:
             what = "key group" if self._map.tables[info.table].delimiter else "key"
             return f", above {status.hot_above:.0f}; a split cannot help because one {what} gets most requests"

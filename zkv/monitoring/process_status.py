@@ -62,6 +62,15 @@ class ShardLoad(msgspec.Struct, frozen=True):
     stays_ms: int = 0
 
 
+class GatheredLeaders(msgspec.Struct, frozen=True):
+    """The leaders of the `others` gather on `home`. Without further competition, that ends in `spread_in_ms`."""
+
+    home: str
+    others: tuple[str, ...]
+    why: str
+    spread_in_ms: int
+
+
 class CoordinatorStatus(msgspec.Struct, frozen=True):
     """The fields of a coordinator's status that the commands use."""
 
@@ -75,6 +84,7 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     hot_above: float = 0.0
     hot_keys: tuple[int, ...] = ()
     one_group: tuple[int, ...] = ()
+    gathered: tuple[GatheredLeaders, ...] = ()
     quotas: dict[str, dict[str, int | str]] = {}
 
 

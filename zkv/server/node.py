@@ -35,6 +35,7 @@ from zkv.net.poller import Poller, Source, has_message
 from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.audit import AuditLog
 from zkv.server.coordinator_link import CoordinatorLink
+from zkv.server.cpu_meter import CpuMeter
 from zkv.server.key_migration import KeyMigration
 from zkv.server.latencies import NodeLatencies
 from zkv.server.metrics import NodeMetrics
@@ -111,6 +112,7 @@ class NodeProcess:
         )
         self.link = CoordinatorLink(self.context, settings.join, self._poller)
         self._run_queue = RunQueueDelay()
+        self.node.registration.cpu.read_times = CpuMeter(self._run_queue.total_s).read
         self._throttle = SnapshotThrottle(self.node.snapshot_streams, self._run_queue)
         self._map_version: tuple[int, int, tuple[str, ...]] = (-1, -1, ())
         self._stopping_since: int | None = None

@@ -18,6 +18,7 @@ from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.errors import NoSuchTable, ZkvError
 from zkv.sim.checkers.convergence import leaked_bytes, map_differences, replica_errors, unconverged
+from zkv.sim.checkers.gathered_leaders import GatheringChecker
 from zkv.sim.checkers.raft_invariants import RaftInvariants
 from zkv.sim.environment.world import MS, SECOND, InvariantViolation, World, describe_error
 from zkv.sim.faults.availability import STABLE_US, AvailabilityScenario, AvailabilityTest, draw_tests
@@ -39,6 +40,7 @@ from zkv.sim.faults.swarm import draw, small_limits
 from zkv.sim.gateways.part import Gateways, traced_log
 from zkv.sim.gateways.swarm import with_gateways
 from zkv.sim.load_checks import check_loads
+from zkv.sim.machines import draw_machines
 from zkv.sim.plan import Plan
 from zkv.sim.processes.client import SimClient
 from zkv.sim.processes.cluster import Cluster
@@ -111,6 +113,10 @@ class Run:
         self.cluster.on_map_lost = self.checkers.map_lost
         self._alone_ms = draw_single_node_ms(self.world.rng("lonely start"), plan.without) if plan.elastic else 0
         self._hot_shards = draw_hot_shard_settings(self.world.rng("hot shards"), plan.without) if plan.elastic else None
+        self._machines = draw_machines(self.world, plan)
+        if self._machines is not None:
+            self.limits |= self._machines.limits
+            self.checkers.gathering = GatheringChecker(self._machines.machine_of)
         for coordinator in self.cluster.coordinators:
             if plan.elastic:
                 coordinator.initial_settings = draw_cluster_settings(self.world.rng("tuning"), swarm.kinds)
@@ -133,6 +139,8 @@ class Run:
     def _register(self, node: SimNode) -> None:
         self._processes[node.name] = node
         self.checkers.add(node)
+        if self._machines is not None:
+            self._machines.add(node)
 
     def _join(self) -> SimNode:
         """Start a new node, which registers itself."""

@@ -68,6 +68,7 @@ def run_tour(rows: int, folder: Path, report: Report, advance: Advance) -> Findi
     folder.mkdir(parents=True, exist_ok=True)
     report("start", "starting a coordinator and three nodes, each a process with its own data directory")
     with Cluster(3) as cluster, cluster.client() as client:
+        client.ask(admin.set_gathering(is_on=False)).result()  # the nodes stand for separate machines
         tour = _Tour(cluster, client, rows, folder, report)
         tour.write(advance)
         tour.show_placement()

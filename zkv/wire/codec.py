@@ -20,6 +20,7 @@ from zkv.core.protocol.coordinator_group import (
     RemovedFromGroup,
 )
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
+from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
 from zkv.core.protocol.quotas import QuotaAnswer, UseReply, UseReport
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
@@ -29,7 +30,7 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 ToNode: TypeAlias = ClientFrame | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion
-StatsReport = m.ShardStatsReport | m.StatsWithFastWrites
+StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport
 NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | UseReport
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
 SessionFrame = m.Hello | Login | UserRequest

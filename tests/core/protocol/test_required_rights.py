@@ -16,6 +16,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
 from zkv.core.protocol.frames import RequestFrame
+from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
@@ -78,6 +79,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.ChangeNode(1, NODE, "drain"), ADMINS),
     (m.CancelOperator(1, 1), ADMINS),
     (m.ChangeSettings(1), ADMINS),
+    (SetGathering(1, is_on=False), ADMINS),
     (ChangeCoordinators(1, "add", COORDINATOR), ADMINS),
     (m.RecoverMap(1, 1), ADMINS),
     (m.RecoverShard(1, SHARD, NODE), ADMINS),

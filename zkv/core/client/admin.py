@@ -12,6 +12,7 @@ from zkv.core.client.request import AdminRequest
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
+from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
 from zkv.core.shardmap.creation_options import with_options
@@ -104,6 +105,11 @@ def set_quota(
 def quotas() -> AdminRequest[QuotaAnswer]:
     """Read all quotas. A coordinator of release 0.2.0 has none."""
     return AdminRequest(QuotaRequest(0))
+
+
+def set_gathering(*, is_on: bool) -> AdminRequest[None]:
+    """Set whether the leaders of nodes that compete for the cores of a machine move to one of them."""
+    return AdminRequest(SetGathering(0, is_on))
 
 
 def set_merge_size(size: int) -> AdminRequest[None]:

@@ -16,11 +16,16 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
+_NEEDS: Final[dict[type, tuple[str, int]]] = {  # the protocol that the coordinator must have for a command
+    SetQuota: ("quotas", versions.QUOTAS_SINCE),
+    SetGathering: ("gathered leaders", versions.GATHERING_SINCE),
+}
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
 CONNECT_MS: Final = 500  # how long a request for statistics waits for missing connections
@@ -257,7 +262,7 @@ class AdminCalls:
             coordinator = self._endpoints.coordinator() or coordinator
         if isinstance(command, PolicyRequest):
             command = PolicyRequest(0, self._rules.version)
-        elif isinstance(command, m.DropTable | SetQuota | QuotaRequest) and not coordinator.protocol:
+        elif isinstance(command, m.DropTable | SetQuota | QuotaRequest | SetGathering) and not coordinator.protocol:
             self._outbox.add_message(coordinator.address, m.Hello(0, versions.PROTOCOL_VERSION, 0))
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its Welcome is on the way, or was lost
             return
@@ -265,8 +270,8 @@ class AdminCalls:
             self._results.complete(call.request.token, QuotaAnswer(0, ()))
             self._forget(call)
             return
-        elif isinstance(command, SetQuota) and coordinator.protocol < versions.QUOTAS_SINCE:
-            what = f"quotas need protocol {versions.QUOTAS_SINCE} everywhere: upgrade the coordinators first"
+        elif (needs := _NEEDS.get(type(command))) is not None and coordinator.protocol < needs[1]:
+            what = f"{needs[0]} need protocol {needs[1]} everywhere: upgrade the coordinators first"
             self._end(call, errors.NotPossible(what, effect="unknown" if call.maybe_applied else "none"))
             return
         elif isinstance(command, m.DropTable):

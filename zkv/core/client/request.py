@@ -8,6 +8,7 @@ from zkv import limits
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
+from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, LARGE_VALUES_SINCE, PARTS_SINCE, TRANSACTIONS_SINCE
@@ -39,6 +40,7 @@ AdminCommand = (
     | m.RecoverShard
     | MoveReplica
     | MoveLeadership
+    | SetGathering
     | SetQuota
     | QuotaRequest
     | PolicyRequest

@@ -3,14 +3,16 @@
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyChange, PolicyRequest, UserRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
+from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota, UseReport
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
-ChangeMessage = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators
+ChangeMessage = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | SetGathering
 PendingMessage = TableMessage | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
 AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard
-NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | m.ShardStatsReport | m.UnreachablePeers | UseReport
+NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport
+NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer
 ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | QuotaRequest | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest

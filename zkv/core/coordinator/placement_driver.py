@@ -30,6 +30,8 @@ from zkv.core.coordinator.operators.replace import update_creating_shards
 from zkv.core.coordinator.operators.split import update_descriptors, update_split_plans
 from zkv.core.coordinator.recovery.cluster_search import ClusterSearch
 from zkv.core.coordinator.recovery.unplanned_changes import complete_unplanned_changes
+from zkv.core.coordinator.schedulers.gathering import Gathering
+from zkv.core.coordinator.schedulers.home_transfers import HomeTransfers
 from zkv.core.coordinator.schedulers.leaders import LeaderScheduler
 from zkv.core.coordinator.schedulers.merges import MergeScheduler
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
@@ -44,6 +46,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo, NotLeader
+from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, UseReport
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
@@ -91,6 +94,8 @@ class PlacementDriver:
         self.node_registry = NodeRegistry(state, self.liveness, self.reports, self.maps)
         self.dispatcher = OrderDispatcher(state, self.reports, self.liveness, self.node_registry.lost_replicas)
         self.leader_scheduler = LeaderScheduler()
+        self.gathering = Gathering(state)
+        self._home_transfers = HomeTransfers(self.liveness)
         self.split_scheduler = SplitScheduler()
         self.merge_scheduler = MergeScheduler()
         self.replica_scheduler = ReplicaScheduler(state, self.liveness)
@@ -160,6 +165,7 @@ class PlacementDriver:
         self.liveness.start()
         self.reachability.clear()
         self.reports.clear()
+        self.gathering.clear()
         self.split_scheduler.clear()
         self.merge_scheduler.clear()
         self.table_sizes.clear()
@@ -202,16 +208,24 @@ class PlacementDriver:
         self.reachability.update(self.state.map.shards_on)
         is_changed = self._has_changes or self.liveness.differs(self.state.map.nodes.values())
         self._has_changes = is_changed or self._has_pending_work()
-        if not self.leader_scheduler.is_due(now_ms):
+        self.gathering.update(now_ms)
+        self._transfer_leaders(now_ms)
+
+    def _transfer_leaders(self, now_ms: int) -> None:
+        """Order the transfers that gather or balance leaders."""
+        homes, scheduler, balance = self.gathering.homes, self.leader_scheduler, self.replica_scheduler.range_balance
+        scheduler.homes = balance.homes = self.split_scheduler.homes = homes
+        is_gathering = self._home_transfers.is_due(homes)
+        if not is_gathering and not scheduler.is_due(now_ms):
             return
         busy = {plan.shard for plan in self.state.operators.values()} | shards_in_merge(self.state.merges.values())
         busy |= {plan.shard for plan in self.state.splits.values()}
-        balance = self.replica_scheduler.range_balance
-        transfers, by_requests = balance.leader_transfers, balance.busy_hash_shards
-        order = self.leader_scheduler.next_order(self.state.map, now_ms, busy, transfers, by_requests)
-        connection = self.liveness.connections.get(order[0]) if order is not None else None
-        if order is not None and connection is not None:
-            self._outbox.append((connection.source, order[1]))
+        order = scheduler.next_order(self.state.map, now_ms, busy, balance.leader_transfers, balance.busy_hash_shards)
+        orders = [order] if order is not None else []
+        if is_gathering:
+            orders += self._home_transfers.orders(self.state.map, homes, busy | scheduler.pinned(now_ms))
+        connections = self.liveness.connections
+        self._outbox += [(connections[node].source, command) for node, command in orders if node in connections]
 
     def propose(self) -> list[bytes]:
         """Return the map command for the group's log. Empty: nothing changes, or one is in progress."""
@@ -280,7 +294,8 @@ class PlacementDriver:
 
     def events(self) -> list[str]:
         """Return the log lines since the last call."""
-        return self.search.events() + self._event_log.drain() + self.node_registry.drain_events()
+        events = self.search.events() + self._event_log.drain()
+        return events + self.node_registry.drain_events() + self.gathering.drain_events()
 
     def _handle(self, source: bytes, message: AdmittedMessage) -> None:
         match message:
@@ -301,6 +316,8 @@ class PlacementDriver:
                 self._outbox.append((source, QuotaAnswer(message.id, self.table_sizes.quotas())))
             case UseReport():
                 self._outbox += [(source, self.table_sizes.record(source, message))] if self._leading else []
+            case CpuReport():
+                self.gathering.record(message, self.liveness.now_ms)
             case m.UnreachablePeers():
                 self.reachability.record(message)
             case m.Register() | m.NodeHeartbeat() | m.ReplicaDeleted():
@@ -324,6 +341,7 @@ class PlacementDriver:
             case m.Register():
                 self._outbox.extend(self.node_registry.register(source, message))
                 self.table_sizes.node_registered(source)
+                self.gathering.node_registered(message.node)
             case m.NodeHeartbeat():
                 self._outbox.extend(self.node_registry.heartbeat(source, message))
                 self.first_versions.record(message)
@@ -379,6 +397,7 @@ class PlacementDriver:
             **self.split_scheduler.statistics(self.state),
             **(self.search.findings(self.liveness.now_ms) if not self.state.map.version else {}),
             **self.table_sizes.statistics(),
+            **self.gathering.statistics(),
             **self._gauges(),
         }
         yield len(shards)
@@ -412,6 +431,7 @@ class PlacementDriver:
         is_stable, now_ms = self.replica_scheduler.is_stable, self.liveness.now_ms
         update_tables(changeset, self.requests.tables, self.default_table, now_ms, is_stable=is_stable)
         self.requests.quotas.apply_to(changeset)
+        self.requests.gathering.apply_to(changeset)
         return changeset.command()
 
     def _node_view(self, changeset: Changeset) -> NodeView:

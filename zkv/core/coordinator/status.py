@@ -81,7 +81,7 @@ def coordinator_stats(
     """Return the statistics by name. `messages` counts received messages by type since the start of the process."""
     shard_map = state.map
     reporters = reachability.reporters_by_node()
-    tuning = structs.asdict(shard_map.tuning) | state.thresholds._asdict()
+    tuning = structs.asdict(shard_map.tuning) | state.thresholds._asdict() | {"gathers": state.gathers}
     return {
         "role": "coordinator",
         "leading": leading,

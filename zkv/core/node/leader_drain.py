@@ -20,7 +20,12 @@ class LeaderDrain:
         self._host = host
         self._transferred_ms: dict[ShardId, int] = {}
         self._disk = (False, False)  # full, stalled; as of the last scan
-        self._scan_at_ms = 0
+        self._scan_at_ms = self._recent_until_ms = 0
+
+    @property
+    def is_recent(self) -> bool:
+        """Whether a transfer was started within _RETRY_MS."""
+        return self._host.now_ms < self._recent_until_ms
 
     def set_disk_state(self, *, full: bool, was_full: bool, hangs: bool = False) -> None:
         """Handle the state of the disk. `hangs`: a flush takes too long.
@@ -69,6 +74,7 @@ class LeaderDrain:
         if now_ms - self._transferred_ms.get(hosted.shard, -_RETRY_MS) < _RETRY_MS:
             return
         self._transferred_ms[hosted.shard] = now_ms
+        self._recent_until_ms = now_ms + _RETRY_MS
         replica = self._host.activate(hosted)
         by_match = sorted(replica.progress(), key=lambda peer: peer[1])
         for target, _ in reversed(by_match):

@@ -33,6 +33,7 @@ from zkv.core.node.registration import CoordinatorSession, NodeIdentity
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.rolled_back import check_rolled_back, notify_rolled_back
 from zkv.core.node.split_proposer import SplitProposer
+from zkv.core.node.stats.cpu_reporter import CpuReporter
 from zkv.core.node.stats.request_sampler import RequestSampler
 from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.node.stats.shard_stats import ShardStatsCollector, shard_figures
@@ -129,7 +130,8 @@ class Node:
         self.transactions = TransactionResolver(self.host, sender, self.service)
         self.snapshot_streams = SnapshotStreams(self.host, self.row_counter.bytes_of, self.links.protocol_of)
         self.sizes = ShardStatsCollector(self.host, self.row_counter, self.request_sampler, lambda: self.follower.map)
-        self.registration = CoordinatorSession(identity, self.sizes, DeletedVersions(rows))
+        cpu = CpuReporter(identity.node, self.requests_served, self._can_lead)
+        self.registration = CoordinatorSession(identity, self.sizes, DeletedVersions(rows), cpu)
         self.counts: dict[str, int] = {}
         self._gauges = gauges
         self.access = UserAccess(rng, rows, self.host, self.follower)
@@ -417,6 +419,13 @@ class Node:
             "shards": shard_figures(self.host, self.row_counter),
             **self._gauges(),
         }
+
+    def requests_served(self) -> int:
+        """The reads and writes of clients since the start."""
+        return self.service.reads.served + self.pending.writes_applied
+
+    def _can_lead(self) -> bool:
+        return not self.service.disk_full and not self._leader_drain.is_recent
 
     @property
     def _map_version(self) -> int:

@@ -13,6 +13,7 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.node.deleted_versions import DeletedVersions
+from zkv.core.node.stats.cpu_reporter import CpuReporter
 from zkv.core.node.stats.shard_stats import ShardStatsCollector
 from zkv.core.protocol import versions
 from zkv.core.protocol.messages import (
@@ -55,7 +56,9 @@ class CoordinatorSession:
         identity: NodeIdentity,
         shard_stats: ShardStatsCollector,
         deleted_versions: DeletedVersions,
+        cpu: CpuReporter,
     ) -> None:
+        self.cpu = cpu
         self.identity = identity
         self.deleted_versions = deleted_versions
         self.registered = False
@@ -97,7 +100,8 @@ class CoordinatorSession:
         if not new and now_ms < self._send_at_ms:
             return []
         self._send_at_ms = now_ms - now_ms % limits.REGISTER_MS + limits.REGISTER_MS
-        return [self._heartbeat(changed, new), *self._deletion_reports(), *self._stats_report(now_ms)]
+        cpu = self.cpu.due(now_ms) if self.coordinator_protocol >= versions.GATHERING_SINCE else []
+        return [*cpu, self._heartbeat(changed, new), *self._deletion_reports(), *self._stats_report(now_ms)]
 
     @property
     def has_contact(self) -> bool:
@@ -127,6 +131,7 @@ class CoordinatorSession:
     def on_registered(self, protocol: int) -> None:
         """The coordinator has accepted this node and its reports. `protocol`: the coordinator's version."""
         self.coordinator_protocol = protocol
+        self.cpu.registered()
         self.registered = self.was_accepted = True
         self._first_number = self._number + 1
         # A late Register overwrites the reports that were sent after it, so all of them are sent again.

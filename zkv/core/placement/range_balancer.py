@@ -42,6 +42,7 @@ class BalancerShard(NamedTuple):
 
     `requests`: recent average, per second. `requests_long`: average over about the cool-down. `is_free`: may be moved.
     `is_on_ring`: it belongs to a hash table, so its replicas stay and its bytes do not count.
+    `barred`: nodes that do not get it for its requests, because leaders gather on one of its voters.
     """
 
     shard: ShardId
@@ -52,6 +53,7 @@ class BalancerShard(NamedTuple):
     requests_long: float
     is_free: bool = True
     is_on_ring: bool = False
+    barred: frozenset[NodeId] = frozenset()
 
     def moved(self, source: NodeId, target: NodeId) -> "BalancerShard":
         """Return the shard after a replica move. If that replica leads, the leadership moves with it."""
@@ -305,7 +307,7 @@ class _Decision:
     def _other_scale_allows(self, shard: BalancerShard, source: NodeId, target: NodeId, scale: LoadScale) -> bool:
         """Return whether the move does no harm by the other measure. The leadership moves with its replica."""
         if scale is not self.by_bytes:
-            return self.by_bytes.allows(source, target, _size(shard))
+            return target not in shard.barred and self.by_bytes.allows(source, target, _size(shard))
         return shard.leader != source or self.by_requests_long.allows(source, target, _requests_long(shard))
 
     def _can_transfer(self, shard: BalancerShard, source: NodeId) -> bool:
@@ -362,7 +364,8 @@ class _Decision:
         for shard in shards:
             size = _requests(shard)
             for voter in shard.voters:
-                if voter == source or voter not in self._receiving or not scale.off & {source, voter}:
+                may_lead = voter in self._receiving and voter not in shard.barred
+                if voter == source or not may_lead or not scale.off & {source, voter}:
                     continue
                 after = (scale.fullness_after(source, voter, size), scale.fullness(voter))
                 if after < least and size <= scale.size_max(source, voter):

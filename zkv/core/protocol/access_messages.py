@@ -14,6 +14,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.frames import RequestFrame
+from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 
@@ -92,7 +93,7 @@ PolicyChange = PutUser | RemoveUser | ChangeGrant
 DropFrame = m.DropTable | m.DropTableById
 TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeFrame = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | m.RecoverMap | m.RecoverShard
-SettingFrame = ChangeFrame | SetQuota | QuotaRequest
+SettingFrame = ChangeFrame | SetQuota | QuotaRequest | SetGathering
 AdminFrame = TableFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyRequest | PolicyChange
 ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | AdminFrame
 

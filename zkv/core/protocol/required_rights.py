@@ -15,6 +15,7 @@ from zkv.core.protocol.coordinator_group import (
     RemovedFromGroup,
 )
 from zkv.core.protocol.frames import PeerFrame, RequestFrame
+from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota, UseReport
@@ -55,6 +56,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.ChangeNode: Right.ADMIN,
     m.CancelOperator: Right.ADMIN,
     m.ChangeSettings: Right.ADMIN,
+    SetGathering: Right.ADMIN,
     ChangeCoordinators: Right.ADMIN,
     m.RecoverMap: Right.ADMIN,
     m.RecoverShard: Right.ADMIN,
@@ -76,6 +78,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.StatsWithFastWrites: Sender.SERVER,
     m.UnreachablePeers: Sender.SERVER,
     UseReport: Sender.SERVER,
+    CpuReport: Sender.SERVER,
     PeerFrame: Sender.SERVER,
     SetKeyStep: Sender.SERVER,
     CoordinatorHello: Sender.SERVER,

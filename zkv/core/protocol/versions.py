@@ -27,6 +27,7 @@ EXPIRY_IN_ROWS_SINCE: Final = 4  # first version with expiry times in rows, and 
 PARTS_SINCE: Final = 4  # first version with transactions that have several parts for each shard
 LARGE_VALUES_SINCE: Final = 4  # first version with values in pieces
 SHORT_REGISTRATION_SINCE: Final = 4  # first version whose nodes accept a registration without the map
+GATHERING_SINCE: Final = 4  # first version with reports of CPU use, and gathered leaders
 FAST_WRITES_SINCE: Final = 4  # first version whose coordinators split a large shard for its rate of writes
 GRANTS_SINCE: Final = 4  # first version whose leaders grant keys to read caches
 APART_MAX: Final = 1

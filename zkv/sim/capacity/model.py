@@ -8,6 +8,7 @@ from msgspec import structs
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor, members_of
@@ -119,6 +120,8 @@ class ModelCluster:
         node.number += 1
         reports = tuple([self._report(node, replica) for replica in node.changed if replica in node.replicas])
         messages = [m.NodeHeartbeat(info.node, info.incarnation, node.number, reports), *node.deleted]
+        if node.number % 2:  # a busy node, on a machine of its own
+            messages.append(CpuReport(info.node, info.incarnation, 2.0, 1.0, 1.0, 0.0, _REQUESTS_MAX))
         node.changed, node.deleted = {}, []
         bodies = [codec.encode(message) for message in messages]
         if now_ms >= node.stats_at_ms:

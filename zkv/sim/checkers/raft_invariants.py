@@ -12,6 +12,7 @@ After every turn:
 - Each operation is applied once (`exactly_once`).
 - A group never has fewer voters than at first, and removes no healthy replica too early (`replica_removal`).
 - No follower misses a change of the shard map, and each key is in exactly one shard (`shard_map`).
+- Gathered leaders do not oscillate (`gathered_leaders`).
 
 At the end, all replicas and maps are equal, and all cluster changes are complete (`convergence`).
 
@@ -37,6 +38,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ReplicaId, ShardId
 from zkv.sim.checkers.coordinator_indexes import IndexChecker
 from zkv.sim.checkers.exactly_once import AppliedOnce
+from zkv.sim.checkers.gathered_leaders import GatheringChecker
 from zkv.sim.checkers.replica_removal import RemovalChecker
 from zkv.sim.checkers.shard_map import MapChecker
 from zkv.sim.environment.storage import SimulatedDataDir
@@ -104,6 +106,7 @@ class RaftInvariants:
         self._removals = RemovalChecker(state, self._nodes)
         self.maps = MapChecker()
         self._indexes = IndexChecker()
+        self.gathering: GatheringChecker | None = None  # if nodes share machines
 
     def add(self, node: SimNode) -> None:
         """Check this node from now on."""
@@ -135,6 +138,8 @@ class RaftInvariants:
         self._check_replicas(coordinator, coordinator.host)
         self.maps.coordinator(coordinator.name, coordinator.core.state.map)
         self._indexes.check(coordinator.name, coordinator.core.driver)
+        if self.gathering is not None and coordinator.leads[0]:
+            self.gathering.check((coordinator.name, coordinator.starts, coordinator.leads[1]), coordinator.core.driver)
 
     def _check_replicas(self, process: Server, host: MultiRaft[M]) -> None:
         run = self._process_runs.get(process.name)

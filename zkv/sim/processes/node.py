@@ -7,6 +7,7 @@ from zkv.core.multiraft.multiraft import LostStateError, MultiRaft, PeerAddress
 from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.node import CoordinatorMessage, Node
 from zkv.core.node.registration import NodeIdentity
+from zkv.core.node.stats.cpu_reporter import CpuTimes
 from zkv.core.node.turn import Received, run_turn
 from zkv.core.protocol import versions
 from zkv.core.protocol.coordinator_group import NotLeader
@@ -61,6 +62,7 @@ class SimNode(StatefulProcess):
     ) -> None:
         super().__init__(world, network, name, clock, machine)
         self.zone = zone
+        self.cpu_times: Callable[[], CpuTimes | None] = lambda: None  # see `zkv.sim.machines`
         self._join = join
         self.address = f"{name}:1"
         self._coordinators: tuple[str, ...] = ()  # from the last shard map
@@ -91,6 +93,7 @@ class SimNode(StatefulProcess):
             self._refuse(str(error), permanent=True)
             return
         self.node.request_sampler.every, self.node.sizes.rates.known_ms = SAMPLED_EVERY, RATES_KNOWN_MS
+        self.node.registration.cpu.read_times = self.cpu_times
         self._stopping_ms = None
         self.choice, self._coordinators = CoordinatorSelector(self._join()), ()
         self.began()

@@ -5,6 +5,7 @@ from typing import Any
 
 from zkv.core.coordinator.admin.coordinators import CoordinatorRequests
 from zkv.core.coordinator.admin.first_versions import FirstVersions
+from zkv.core.coordinator.admin.gathering import GatheringRequests
 from zkv.core.coordinator.admin.merges import MergeRequests
 from zkv.core.coordinator.admin.moves import MoveRequests
 from zkv.core.coordinator.admin.nodes import NodeRequests
@@ -24,6 +25,7 @@ from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import ChangeGrant, PutUser, RemoveUser
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
+from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
 from zkv.core.raft.ready import Rng
@@ -51,6 +53,7 @@ class AdminRequests:
         self.moves = MoveRequests(state, replica_scheduler, leader_scheduler, view)
         self.users = UserRequests(state, rng)
         self.quotas = QuotaRequests(state)
+        self.gathering = GatheringRequests(state)
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
             self.splits,
@@ -60,6 +63,7 @@ class AdminRequests:
             self.moves,
             self.users,
             self.quotas,
+            self.gathering,
         )
 
     def __len__(self) -> int:
@@ -68,7 +72,7 @@ class AdminRequests:
     def set_protocols(self, protocols: Callable[[], Mapping[str, int]]) -> None:
         """`protocols` returns the protocol version of each process, see `stated_protocols`."""
         self.tables.protocols = self.tables.first_versions.protocols = self.moves.protocols = protocols
-        self.quotas.protocols = protocols
+        self.quotas.protocols = self.gathering.protocols = protocols
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
         """Keep a request until its reply is due. Return an error if there are too many."""
@@ -83,6 +87,8 @@ class AdminRequests:
                 return self.moves.submit(source, message, now_ms)
             case SetQuota():
                 return self.quotas.submit(source, message, now_ms)
+            case SetGathering():
+                return self.gathering.submit(source, message, now_ms)
             case ChangeCoordinators():
                 return self.coordinators.submit(source, message, now_ms)
             case PutUser() | RemoveUser() | ChangeGrant():

@@ -21,6 +21,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
+from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.quotas import UseReport
 from zkv.core.protocol.versions import MAP_RECOVERY_SINCE
 from zkv.core.raft.ready import Rng
@@ -100,7 +101,9 @@ class ClusterSearch:
                     return [(source, m.AdminError(message.id, "NotPossible", reason, EFFECT_NONE))]
                 self._chosen, self._look_at_ms = message.cluster, 0
                 self._keep(source, message)
-            case m.ShardStatsReport() | m.ReplicaDeleted() | m.UnreachablePeers() | UseReport() | m.MapRequest():
+            case m.ShardStatsReport() | m.UnreachablePeers() | UseReport() | CpuReport():
+                pass
+            case m.ReplicaDeleted() | m.MapRequest():
                 pass  # nodes and clients repeat a request for the map
             case _:
                 what = f"coordinator {self.name} has no shard map and waits for nodes (see `zkv recover map`)"

@@ -2,6 +2,7 @@
 
 Leaders of range tables and of busy shards of hash tables are balanced by requests, see `range_balance`. The others are
 balanced by count, and so are all if balancing is off. A node that leads nothing gets a shard of a hash table first.
+No node gets a shard that the home of its machine could lead, see `gathering`.
 """
 
 from collections import Counter, deque
@@ -9,6 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from zkv.core.coordinator.schedulers.gathering import Homes, barred_leaders
 from zkv.core.placement.range_balancer import ReplicaMove
 from zkv.core.placement.slices import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import TransferLeader
@@ -24,7 +26,7 @@ TRANSFER_EVERY_MS: Final = 1_000
 RETRY_MS: Final = 30_000  # a shard gets no second transfer within this time, whatever the outcome of the first
 PIN_MS: Final = 120_000  # the same after an administrator has chosen the leader
 
-_Transfer = tuple[ShardDescriptor, Member]  # a shard and its next leader
+Transfer = tuple[ShardDescriptor, Member]  # a shard and its next leader
 
 
 @dataclass(slots=True)
@@ -36,12 +38,15 @@ class LeaderScheduler:
     """
 
     enabled: bool = True
+    homes: Homes = field(default_factory=dict)
+    last_order: tuple[NodeId, TransferLeader] | None = None
     _stable_from_ms: int = 0
     _next_ms: int = 0
     _paused_until_ms: dict[ShardId, int] = field(default_factory=dict)
+    _pinned_until_ms: dict[ShardId, int] = field(default_factory=dict)
     _basis: object = None  # the inputs of the last search
-    _search: SlicedWork[list[_Transfer]] = field(default_factory=SlicedWork)
-    _found: list[_Transfer] = field(default_factory=list)
+    _search: SlicedWork[list[Transfer]] = field(default_factory=SlicedWork)
+    _found: list[Transfer] = field(default_factory=list)
 
     def nodes_changed(self, now_ms: int) -> None:
         """Wait CALM_MS before the next transfer, because a node joined, left or returned."""
@@ -50,7 +55,12 @@ class LeaderScheduler:
 
     def pin(self, shard: ShardId, now_ms: int) -> None:
         """Balance without this shard for PIN_MS, because an administrator has chosen its leader."""
-        self._paused_until_ms[shard] = now_ms + PIN_MS
+        self._paused_until_ms[shard] = self._pinned_until_ms[shard] = now_ms + PIN_MS
+
+    def pinned(self, now_ms: int) -> set[ShardId]:
+        """Return the shards with a leader that an administrator has chosen."""
+        self._pinned_until_ms = {shard: end for shard, end in self._pinned_until_ms.items() if now_ms < end}
+        return set(self._pinned_until_ms)
 
     def is_due(self, now_ms: int) -> bool:
         """Whether `next_order` may return a command."""
@@ -71,9 +81,9 @@ class LeaderScheduler:
         """
         if not self.is_due(now_ms):
             return None
-        basis = (shard_map, shard_map.version, by_requests)
+        basis = (shard_map, shard_map.version, by_requests, self.homes)
         if basis != self._basis and self._search.steps is None:
-            self._basis, self._search.steps = basis, _transfers(shard_map, by_requests)
+            self._basis, self._search.steps = basis, _transfers(shard_map, by_requests, self.homes)
         if self._search.steps is not None:
             found = self._search.advance()
             if found is None:
@@ -81,19 +91,28 @@ class LeaderScheduler:
             self._found = found
         self._next_ms = now_ms + TRANSFER_EVERY_MS
         self._paused_until_ms = {shard: end for shard, end in self._paused_until_ms.items() if now_ms < end}
+        self.last_order = self._first_found(shard_map, now_ms, busy) or _next_transfer(
+            shard_map, busy, transfers or deque(), self.homes
+        )
+        return self.last_order
+
+    def _first_found(
+        self, shard_map: ShardMap, now_ms: int, busy: Collection[ShardId]
+    ) -> tuple[NodeId, TransferLeader] | None:
         for info, target in self._found:
             leader = info.leader_member() if shard_map.shards.get(info.shard) == info else None
-            if info.shard not in self._paused_until_ms and info.shard not in busy and leader is not None:
+            is_free = info.shard not in self._paused_until_ms and info.shard not in busy
+            if is_free and leader is not None and target in _candidates(info, self.homes):
                 self._paused_until_ms[info.shard] = now_ms + RETRY_MS
                 return leader.node, TransferLeader(info.shard, target.replica)
-        return _next_transfer(shard_map, busy, transfers or deque())
+        return None
 
 
-def _transfers(shard_map: ShardMap, by_requests: Collection[ShardId]) -> Steps[list[_Transfer]]:
-    return (yield from _first_leaders(shard_map)) + (yield from _transfers_by_count(shard_map, by_requests))
+def _transfers(shard_map: ShardMap, by_requests: Collection[ShardId], homes: Homes) -> Steps[list[Transfer]]:
+    return (yield from _first_leaders(shard_map)) + (yield from _transfers_by_count(shard_map, by_requests, homes))
 
 
-def _first_leaders(shard_map: ShardMap) -> Steps[list[_Transfer]]:
+def _first_leaders(shard_map: ShardMap) -> Steps[list[Transfer]]:
     """Return transfers to nodes that lead nothing although their fair share is a shard or more, the best first."""
 
     def leaders_of(part: Sequence[ShardDescriptor]) -> list[NodeId]:
@@ -108,27 +127,27 @@ def _first_leaders(shard_map: ShardMap) -> Steps[list[_Transfer]]:
     weight = sum(node.weight for node in nodes)
     wanting = {node.node for node in idle if len(shards) * node.weight >= weight}
 
-    def search(part: Sequence[ShardDescriptor]) -> list[_Transfer]:
+    def search(part: Sequence[ShardDescriptor]) -> list[Transfer]:
         return [
             (info, voter)
             for info in part
             for voter in info.membership.voters
-            if voter.node in wanting and (leader := _movable_leader(shard_map, info)) and led[leader.node] > 1
+            if voter.node in wanting and (leader := movable_leader(shard_map, info)) and led[leader.node] > 1
         ]
 
     found = yield from in_slices(shards if wanting else (), search)
     return sorted(found, key=lambda transfer: (-led[leader_of(transfer[0])], transfer[0].shard))
 
 
-def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId]) -> Steps[list[_Transfer]]:
+def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId], homes: Homes) -> Steps[list[Transfer]]:
     """Return the transfers from the nodes with most leaders to voters that lead at least two fewer."""
     excess = (yield from excess_leaders(shard_map, by_requests)) or {}
     most = max(excess.values(), default=0)
 
-    def search(part: Sequence[ShardDescriptor]) -> Iterator[_Transfer]:
+    def search(part: Sequence[ShardDescriptor]) -> Iterator[Transfer]:
         for info in part:
-            if excess.get(leader_of(info)) == most and _movable_leader(shard_map, info):
-                target = min(info.membership.voters, key=lambda voter: (excess.get(voter.node, most), voter.node))
+            if excess.get(leader_of(info)) == most and movable_leader(shard_map, info):
+                target = min(_candidates(info, homes), key=lambda voter: (excess.get(voter.node, most), voter.node))
                 yield from [(info, target)] if most - excess.get(target.node, most) >= 2 else []
 
     return (yield from in_slices(_balanced_by_count(shard_map, by_requests) if most > 1 else (), search))
@@ -164,7 +183,7 @@ def _balanced_by_count(shard_map: ShardMap, by_requests: Collection[ShardId]) ->
 
 
 def _next_transfer(
-    shard_map: ShardMap, busy: Collection[ShardId], transfers: "deque[ReplicaMove]"
+    shard_map: ShardMap, busy: Collection[ShardId], transfers: "deque[ReplicaMove]", homes: Homes
 ) -> tuple[NodeId, TransferLeader] | None:
     """Return the first transfer that is still valid. It is removed, and so are all before it."""
     while transfers:
@@ -172,14 +191,22 @@ def _next_transfer(
         info = shard_map.shards.get(transfer.shard)
         if info is None or transfer.shard in busy:
             continue
-        leader, voters = _movable_leader(shard_map, info), info.membership.voters
+        leader, voters = movable_leader(shard_map, info), _candidates(info, homes)
         target = next((voter for voter in voters if voter.node == transfer.target), None)
         if leader is not None and leader.node == transfer.source and target is not None:
             return leader.node, TransferLeader(transfer.shard, target.replica)
     return None
 
 
-def _movable_leader(shard_map: ShardMap, info: ShardDescriptor) -> Member | None:
+def _candidates(info: ShardDescriptor, homes: Homes) -> list[Member]:
+    """Return the voters that may have the leadership. A leader beside its home is left to `home_transfers`."""
+    barred = barred_leaders(homes, [voter.node for voter in info.membership.voters])
+    if leader_of(info) in barred:
+        return [voter for voter in info.membership.voters if voter.replica == info.leader]
+    return [voter for voter in info.membership.voters if voter.node not in barred]
+
+
+def movable_leader(shard_map: ShardMap, info: ShardDescriptor) -> Member | None:
     """Return the leader. None: there is none, the shard is not active, or a voter's node is down or leaving."""
     is_complete = all(_may_lead(shard_map, voter.node) for voter in info.membership.voters)
     return info.leader_member() if info.state == ShardState.ACTIVE and is_complete else None

@@ -11,7 +11,8 @@ each node can lead its fair share of the load, and no further.
 In a table with a delimiter, the split key moves to the beginning of a key group. A shard with one group is not split.
 The same holds for the slots of a hash table.
 
-A hot shard is not split if one key gets most of its requests, if there is one node, or if balancing is off.
+A hot shard is not split if one key gets most of its requests, if there is one node, or if balancing is off. Nodes
+whose leaders gather count as one.
 
 Reports for an outdated range version are ignored. A shard is therefore never split twice for one report, and each half
 needs reports of its own.
@@ -22,6 +23,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.operators.split import plan_split
+from zkv.core.coordinator.schedulers.gathering import Homes
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
@@ -44,6 +46,7 @@ class SplitScheduler:
 
     def __init__(self) -> None:
         self.latest: dict[ShardId, ShardStats] = {}
+        self.homes: Homes = {}
         # range version, and the times in ms of the first and last report above the threshold
         self._hot: dict[ShardId, tuple[int, int, int]] = {}
         # last known requests a second; after a split, the old value stands for both halves
@@ -131,7 +134,7 @@ class SplitScheduler:
         for size in sorted(map(self.latest.__getitem__, self._spreading), key=lambda size: (-size.bytes, size.shard)):
             if self._spreads(size, committed, changeset):
                 yield size, size.size_split_key, "its table needs more shards, so that each node gets a part"
-        if not bounds.split_requests or not changeset.tuning.balance:
+        if not bounds.split_requests or not changeset.tuning.balance or self._leading_nodes(committed) < 2:
             return
         hot = [self.latest[shard] for shard in self._hot if self._is_hot(self.latest[shard], bounds.hot_ms)]
         for size in sorted(hot, key=lambda size: (-size.requests, size.shard)):
@@ -203,9 +206,12 @@ class SplitScheduler:
         version, first_ms, last_ms = self._hot.get(size.shard, (-1, 0, 0))
         return version == size.range_version and last_ms - first_ms >= hot_ms and bool(size.load_split_key)
 
+    def _leading_nodes(self, shard_map: IndexedMap) -> int:
+        return shard_map.accepting_nodes - sum(map(len, self.homes.values()))
+
     def _hot_threshold(self, state: CoordinatorState) -> float:
         """Return the threshold for hot shards in requests a second. 0: off."""
-        nodes, asked = state.map.accepting_nodes, self._asked_sum
+        nodes, asked = self._leading_nodes(state.map), self._asked_sum
         return hot_above(state.thresholds.split_requests, asked, nodes) if state.map.tuning.balance else 0.0
 
 

@@ -54,6 +54,7 @@ class Changeset:
         self._forgotten: dict[TableId, None] = {}
         self._coordinators: tuple[CoordinatorInfo, ...] = ()
         self._quotas: Quotas | None = None
+        self._gathers: bool | None = None
         self._access: AccessPolicy | None = None
         self._version_floor: int | None = None
 
@@ -257,6 +258,10 @@ class Changeset:
         if version != self.version_floor:
             self._version_floor = version
 
+    def put_gathers(self, *, is_on: bool) -> None:
+        """Set whether leaders gather."""
+        self._gathers = is_on if is_on != self._state.gathers else None
+
     def put_quotas(self, quotas: Iterable[Quota]) -> None:
         """Replace all quotas. They get the version of this command."""
         tables = tuple(sorted(quotas, key=lambda quota: quota.name))
@@ -345,6 +350,7 @@ class Changeset:
             finished_merges=tuple(self._finished_merges),
             access=self._access,
             quotas=self._quotas,
+            gathers=self._gathers,
             version_floor=self._version_floor,
             **self._bounds,
         )

@@ -33,6 +33,8 @@ _MERGE: Final = b"cj"
 _ACCESS: Final = b"ca"
 _VERSION_FLOOR: Final = b"cv"
 _QUOTAS: Final = b"ck"
+_GATHERS: Final = b"cl"
+_FIELDS_OF_PROTOCOL_4: Final = 3  # the last ones of MapCommand
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recoveries of its map
@@ -123,6 +125,7 @@ class MapCommand(Message, frozen=True, gc=False):
     access: AccessPolicy | None = None
     version_floor: int | None = None
     quotas: Quotas | None = None
+    gathers: bool | None = None
 
     def bounds(self) -> dict[str, int]:
         """Return the changed thresholds by name."""
@@ -154,9 +157,10 @@ _access = msgspec.msgpack.Decoder(AccessPolicy)
 
 
 def encode_command(command: MapCommand) -> bytes:
-    """Encode a log entry. Without `version_floor` and `quotas`, coordinators of protocol version 3 can decode it."""
+    """Encode a log entry. Without the fields from `version_floor` on, coordinators of protocol 3 can decode it."""
     fields = msgspec.structs.astuple(command)
-    return encode(fields[:-2] if command.version_floor is None and command.quotas is None else fields)
+    is_old = all(field is None for field in fields[-_FIELDS_OF_PROTOCOL_4:])
+    return encode(fields[:-_FIELDS_OF_PROTOCOL_4] if is_old else fields)
 
 
 def decode_command(payload: bytes) -> MapCommand:
@@ -185,6 +189,7 @@ class CoordinatorState:
         self.thresholds = SplitMergeThresholds()
         self.access = AccessPolicy()
         self.quotas = Quotas()
+        self.gathers = True  # see `schedulers.gathering`
         self.version_floor: int | None = None  # see `first_versions`
 
     @classmethod
@@ -213,6 +218,8 @@ class CoordinatorState:
                     state.access = _access.decode(value)
                 case b"ck":
                     state.quotas = _quotas.decode(value)
+                case b"cl":
+                    state.gathers = bool(value[0])
                 case b"cv":
                     state.version_floor = int.from_bytes(value, "big")
                 case b"ct":
@@ -290,6 +297,8 @@ class CoordinatorState:
         self.thresholds = self.thresholds._replace(**command.bounds())
         self.access = command.access or self.access
         self.quotas = command.quotas or self.quotas
+        if command.gathers is not None:
+            self.gathers = command.gathers
         if command.version_floor is not None:
             self.version_floor = command.version_floor
         return True
@@ -333,6 +342,8 @@ class CoordinatorState:
         changes.update((prefixed_key(_MERGE, number), None) for number in command.finished_merges)
         if command.quotas is not None:
             changes[_QUOTAS] = encode(command.quotas)
+        if command.gathers is not None:
+            changes[_GATHERS] = bytes([command.gathers])
         if command.access is not None:
             changes[_ACCESS] = encode(command.access)
         if command.version_floor is not None:

@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from zkv.client.transaction import Transaction
     from zkv.core.access.rules import AccessRules
     from zkv.core.client import operations as requests
+    from zkv.core.client.cache.read_cache import CacheStatistics
     from zkv.core.client.changefeeds.changefeed import Change
     from zkv.core.client.codecs import Codec
     from zkv.core.client.operations import Receipt
@@ -101,6 +102,7 @@ __all__ = [
     "AsyncTransaction",
     "AsyncValueReader",
     "AsyncValueWriter",
+    "CacheStatistics",
     "Change",
     "ChangeIterator",
     "Client",
@@ -192,6 +194,7 @@ _NAMES: Final = {
     "zkv.client.tables": ("Table", "TableScan", "TableTransaction", "TableWatch"),
     "zkv.client.transaction": ("Transaction",),
     "zkv.core.access.rules": ("AccessRules",),
+    "zkv.core.client.cache.read_cache": ("CacheStatistics",),
     "zkv.core.client.changefeeds.changefeed": ("Change",),
     "zkv.core.client.codecs": ("Codec",),
     "zkv.core.client.operations": ("Receipt",),

@@ -140,6 +140,12 @@ GRACE_MS_MAX = 7 * 24 * 3_600_000  # how long a node may be down before its repl
 
 # Read caches. Above a limit, reads are served but not cached.
 CACHE_RENEW_MS = 150  # how often a cache renews its leases
+CACHE_IDLE_MS = 2_000  # a cache gives up the keys of a shard that it has not read for this long
+CACHE_BYTES_MIN = 4_096  # of a cache
+CACHE_ROW_BYTES = 384  # what a cache counts for a row, beside its key and value
+CACHE_HITS_MIN = 2  # a key that another client writes after fewer hits is not cached for CACHE_BYPASS_MS
+CACHE_BYPASS_MS = 10_000
+CACHE_BYPASSED_KEYS_MAX = 4_096  # often written keys that a cache remembers
 HOLDERS_PER_SHARD_MAX = 64  # caches that have keys of one shard
 GRANTS_PER_HOLDER_MAX = 100_000  # keys that one cache has from one node
 GRANT_BYTES_PER_NODE_MAX = 64 * 1024 * 1024  # of a node's records of cached keys, with 128 for each key

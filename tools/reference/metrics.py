@@ -6,6 +6,7 @@ from typing import Any
 
 from tools.reference.markdown import names, prose, table
 from zkv.core import prometheus
+from zkv.core.client.cache.read_cache import ReadCache
 from zkv.core.latency_histogram import LatencyHistogram
 
 _HISTOGRAM: dict[str, Any] = {"buckets": [], "sum_s": 0.0}
@@ -24,6 +25,7 @@ def paragraphs() -> Iterator[str]:
     prometheus.add_statuses(processes, {"node1": _NODE})
     prometheus.add_statuses(cluster, {"coordinator": _COORDINATOR})
     prometheus.add_requests(gateway, "http", 0, {("GET", "200"): 0}, LatencyHistogram())
+    prometheus.add_cache(gateway, ReadCache(0).statistics()._asdict())
     yield "Metrics"
     yield (
         "A gateway serves the metrics of all processes at `/metrics`, in the format of Prometheus. A node or "

@@ -13,6 +13,7 @@ from zkv.client.async_locks import AsyncLock
 from zkv.client.async_queues import AsyncQueue
 from zkv.client.async_tables import AsyncTable
 from zkv.client.async_transaction import AsyncTransaction, transact
+from zkv.client.cache import NO_CACHE, ClientCache
 from zkv.client.client import Client
 from zkv.client.files import AsyncValueReader, AsyncValueWriter, WriteOptions
 from zkv.client.iterators import AsyncChangeIterator, AsyncPrefetch
@@ -25,6 +26,7 @@ from zkv.client.socket_loop import open_sockets
 from zkv.client.twins import defined_by, twin_of
 from zkv.core.client import calls
 from zkv.core.client import operations as ops
+from zkv.core.client.cache.read_cache import MISS, CacheStatistics
 from zkv.core.client.changefeeds.changefeed import KEEP_S, Changefeed
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
@@ -54,6 +56,17 @@ def _request(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["AsyncCli
     return defined_by(call, method, calls.result_type(call))
 
 
+def _read(call: Callable[P, calls.ReadCall[T]]) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
+    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        request, timeout_s = call(*args, **kwargs)
+        if self._cache.is_on and (found := self._cache.answer(request, timeout_s)) is not MISS:
+            self._io.check_caller()
+            return found  # type: ignore[no-any-return]  # the type of the request determines it
+        return await self.ask(request, timeout_s=timeout_s)
+
+    return defined_by(call, method, calls.result_type(call))
+
+
 def _steps(
     call: Callable[Concatenate[calls.StepCalls, P], calls.StepsCall[T]],
 ) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
@@ -71,15 +84,19 @@ class AsyncClient:
     take effect. A forked child can use the client in one new event loop.
     """
 
-    def __init__(self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None) -> None:
+    _cache = NO_CACHE  # also in a subclass that shares the connections, and checks rights in `ask`
+
+    def __init__(
+        self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
+    ) -> None:
         self._timeout_ms = deadline_after(timeout_s, 0)
-        self._use(AsyncIo(open_sockets(addresses, direct=direct, keys=keys)))
+        self._use(AsyncIo(open_sockets(addresses, direct=direct, keys=keys, cache=cache)))
         self._documents: guards.PerProcess[DocumentStore] | None = None
 
     def _use(self, io: AsyncIo) -> None:
         self._collected = guards.Collected(io.release_function())
         self._unclosed = guards.Collected(guards.warn_unclosed)
-        self._io = io
+        self._cache, self._io = io.cache, io
 
     async def put(
         self,
@@ -99,15 +116,19 @@ class AsyncClient:
     async def get(
         self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
     ) -> bytes | None:
-        return await self.ask(ops.get(key, table=table, r=r), timeout_s=timeout_s)
+        request = ops.get(key, table=table, r=r)
+        if self._cache.is_on and (found := self._cache.answer(request, timeout_s)) is not MISS:
+            self._io.check_caller()
+            return found  # type: ignore[no-any-return]  # the type of the request determines it
+        return await self.ask(request, timeout_s=timeout_s)
 
-    get_entry = _request(calls.get_entry)
+    get_entry = _read(calls.get_entry)
     delete = _request(calls.delete)
     expire = _request(calls.expire)
     increment = _request(calls.increment)
     append = _request(calls.append)
     mput = _request(calls.mput)
-    mget = _request(calls.mget)
+    mget = _read(calls.mget)
     mdelete = _request(calls.mdelete)
     receipt = _request(calls.receipt)
     drop_table = _request(calls.drop_table)
@@ -264,6 +285,9 @@ class AsyncClient:
                 self._use(io)
         return io.ask(request, deadline_ms, now)
 
+    def cache_statistics(self) -> CacheStatistics:
+        return self._cache.statistics()
+
     def _fetch(self) -> Fetch[Any, Awaitable[Any]]:
         def ask(request: Request[T], *, timeout_s: float) -> Awaitable[T]:
             result = self.ask(request, timeout_s=timeout_s)
@@ -304,11 +328,16 @@ def call_of(client: AsyncClient) -> Call:
     return client._io.call
 
 
+def cache_of(client: AsyncClient) -> ClientCache:
+    """The read cache of a client, for the requests that gateways create."""
+    return client._cache
+
+
 async def connect_async(
-    *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None
+    *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
 ) -> AsyncClient:
     """Connect for the running event loop. See `connect` for the arguments and errors."""
-    client = AsyncClient(*addresses, timeout_s=timeout_s, direct=direct, keys=keys)
+    client = AsyncClient(*addresses, timeout_s=timeout_s, direct=direct, keys=keys, cache=cache)
     try:
         await client.shard_map()
     except BaseException:

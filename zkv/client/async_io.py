@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from zkv.client import guards
+from zkv.client.cache import ClientCache
 from zkv.client.socket_loop import SocketLoop
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.results import Finished
@@ -36,6 +37,7 @@ class AsyncIo:
 
     def __init__(self, sockets: SocketLoop) -> None:
         self._sockets = sockets
+        self.cache = ClientCache(sockets.router.cache)
         self._loop = asyncio.get_running_loop()
         self._process = guards.current_process()
         self._inbox: deque[Submitted] = deque()

@@ -24,6 +24,7 @@ from zkv.client.transaction import Transaction, transact
 from zkv.client.twins import defined_by
 from zkv.core.client import calls
 from zkv.core.client import operations as ops
+from zkv.core.client.cache.read_cache import MISS, CacheStatistics
 from zkv.core.client.changefeeds.changefeed import KEEP_S, Changefeed
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
@@ -56,6 +57,16 @@ def _request(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["Client",
     return defined_by(call, method, calls.result_type(call))
 
 
+def _read(call: Callable[P, calls.ReadCall[T]]) -> Callable[Concatenate["Client", P], T]:
+    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        request, timeout_s = call(*args, **kwargs)
+        if self._cache.is_on and (found := self._cache.answer(request, timeout_s)) is not MISS:
+            return found  # type: ignore[no-any-return]  # the type of the request determines it
+        return self._call(request, timeout_s)
+
+    return defined_by(call, method, calls.result_type(call))
+
+
 def _steps(
     call: Callable[Concatenate[calls.StepCalls, P], calls.StepsCall[T]],
 ) -> Callable[Concatenate["Client", P], T]:
@@ -79,9 +90,11 @@ class Client:
     Unfinished futures, locks, leases, iterators, snapshots and transactions of the parent raise Forked there.
     """
 
-    def __init__(self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None) -> None:
+    def __init__(
+        self, *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
+    ) -> None:
         self._timeout_ms = deadline_after(timeout_s, 0)
-        self._use(IoThread(open_sockets(addresses, direct=direct, keys=keys)))
+        self._use(IoThread(open_sockets(addresses, direct=direct, keys=keys, cache=cache)))
         self._documents: guards.PerProcess[DocumentStore] | None = None
         try:
             self.shard_map()
@@ -92,7 +105,7 @@ class Client:
     def _use(self, io: IoThread) -> None:
         self._collected = guards.Collected(partial(io.stop, wait=False))
         self._unclosed = guards.Collected(guards.warn_unclosed)
-        self._io = io
+        self._cache, self._io = io.cache, io
 
     def put(
         self,
@@ -120,15 +133,18 @@ class Client:
         self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
     ) -> bytes | None:
         """Return the value, or None. `r`: "linearizable", or "any" to read from any replica, perhaps a stale value."""
-        return self._call(ops.get(key, table=table, r=r), timeout_s)
+        request = ops.get(key, table=table, r=r)
+        if self._cache.is_on and (found := self._cache.answer(request, timeout_s)) is not MISS:
+            return found  # type: ignore[no-any-return]  # the type of the request determines it
+        return self._call(request, timeout_s)
 
-    get_entry = _request(calls.get_entry)
+    get_entry = _read(calls.get_entry)
     delete = _request(calls.delete)
     expire = _request(calls.expire)
     increment = _request(calls.increment)
     append = _request(calls.append)
     mput = _request(calls.mput)
-    mget = _request(calls.mget)
+    mget = _read(calls.mget)
     mdelete = _request(calls.mdelete)
     receipt = _request(calls.receipt)
     drop_table = _request(calls.drop_table)
@@ -344,6 +360,10 @@ class Client:
                 self._use(io)
         return io.ask(request, deadline_ms, now)
 
+    def cache_statistics(self) -> CacheStatistics:
+        """Return the hits, misses and size of the read cache in this process. It sends no request."""
+        return self._cache.statistics()
+
     def _call(self, request: KeyRequest[T], timeout_s: Duration | None) -> T:
         """Return the result of a request: from a lane if possible, else from the I/O thread."""
         now = now_ms()
@@ -373,7 +393,9 @@ class Client:
         self.close()
 
 
-def connect(*addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None) -> Client:
+def connect(
+    *addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, keys: KeyFile = None, cache: int = 0
+) -> Client:
     """Connect to the cluster that has a coordinator or a node at one of these addresses, and return the client.
 
     - `addresses`: "HOST:PORT[,HOST:PORT...]" or several strings. Or one connection string:
@@ -381,7 +403,8 @@ def connect(*addresses: Given, timeout_s: Duration = 5.0, direct: bool = True, k
       Without addresses: ZKV_ADDRESS, else the local cluster of `zkv up`; then ZKV_KEYS is the default of `keys`.
     - `timeout_s`: for calls without their own, above 0 and at most 600. `keys`: the key file of a secured cluster.
     - `direct` False: connect only to the given addresses; the node there forwards the requests.
+    - `cache`: the bytes of a read cache for `get`, `get_entry` and `mget`; 0: none. Its hits are linearizable.
 
     Raises Unavailable if no address replies within the timeout, and StartError if the key file cannot be read.
     """
-    return Client(*addresses, timeout_s=timeout_s, direct=direct, keys=keys)
+    return Client(*addresses, timeout_s=timeout_s, direct=direct, keys=keys, cache=cache)

@@ -11,6 +11,7 @@ from collections import deque
 from typing import Final, TypeVar, cast
 
 from zkv.client import guards
+from zkv.client.cache import ClientCache
 from zkv.client.future import ResultFuture, WakeupChain
 from zkv.client.lanes import Lanes
 from zkv.client.socket_loop import SocketLoop
@@ -33,6 +34,7 @@ class IoThread:
     def __init__(self, sockets: SocketLoop) -> None:
         """Raises StartError, and closes `sockets`, if the system cannot start a thread."""
         self._sockets = sockets
+        self.cache = ClientCache(sockets.router.cache)
         self.wakeups = WakeupChain(self._on_all_woken, self._withdraw)
         self._process = self.wakeups.process
         self._inbox: deque[Submitted] = deque()

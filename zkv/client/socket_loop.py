@@ -13,6 +13,7 @@ from typing import Final
 import zmq
 
 from zkv.client.arguments import Given, parse_addresses
+from zkv.client.cache import checked_capacity
 from zkv.client.guards import Collected
 from zkv.client.handshakes import NO_KEYS, OTHER_KEYS, SecuredPorts
 from zkv.client.links import Link, OpenSockets
@@ -21,6 +22,7 @@ from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router
 from zkv.core.client.short_calls import ShortCalls
+from zkv.core.message import Message
 from zkv.core.protocol.connection_string import Credentials, parse_target
 from zkv.core.protocol.key_migration import secured_address
 from zkv.errors import BadFrame, InvalidRequest, StartError
@@ -49,6 +51,7 @@ class SocketLoop:
         context: zmq.Context[Socket] | None = None,
         keys: KeyFile | Keys = None,
         credentials: Credentials | None = None,
+        cache: int = 0,
     ) -> None:
         """`context`: shared by several clients, which then share its I/O thread; the caller terminates it after them.
 
@@ -60,7 +63,13 @@ class SocketLoop:
         now = now_ms()
         credentials = self._credentials = credentials or PROCESS_KEYS.credentials
         self.router = Router(
-            addresses, direct=direct, rng=SystemRandom(), wall_ms=wall_ms(), now_ms=now, credentials=credentials
+            addresses,
+            direct=direct,
+            rng=SystemRandom(),
+            wall_ms=wall_ms(),
+            now_ms=now,
+            credentials=credentials,
+            cache=cache,
         )
         self.short_calls = ShortCalls(self.router)
         self.poller, self.context = self._open.poller, self._open.context
@@ -86,7 +95,13 @@ class SocketLoop:
         endpoints, keys = self.router.endpoints, sockets.keys_of(self._open.context)
         coordinators = [one.address for one in [*endpoints.by_address.values()] if one.role == "coordinator"]
         addresses = tuple(dict.fromkeys([*endpoints.seed_addresses, *(coordinators if endpoints.direct else ())]))
-        reopened = SocketLoop(addresses, direct=endpoints.direct, keys=keys, credentials=self._credentials)
+        reopened = SocketLoop(
+            addresses,
+            direct=endpoints.direct,
+            keys=keys,
+            credentials=self._credentials,
+            cache=self.router.cache.capacity,
+        )
         reopened.router.endpoints.expected_cluster = endpoints.cluster or endpoints.expected_cluster
         return reopened
 
@@ -133,8 +148,14 @@ class SocketLoop:
 
     def send(self, now: int) -> None:
         """Send the router's messages, and open or close connections if its addresses have changed."""
+        router = self.router
+        self._send_all(router.take_messages(now), now)
+        if self._followed_changes != router.endpoints.changes or router.endpoints.to_reconnect or now >= self._retry_ms:
+            self._update_connections()
+
+    def _send_all(self, messages: list[tuple[str, Message]], now: int) -> None:
         router, user = self.router, self.router.user
-        for address, message in router.take_messages(now):
+        for address, message in messages:
             link = self._links.get(address)
             if link is None:
                 router.send_failed(address, message, now)
@@ -142,8 +163,6 @@ class SocketLoop:
             self.poller.sent(link.dealer)
             if not socket_io.send_nowait(link.dealer, codec.encode(user.wrap(message) if user else message)):
                 router.send_failed(address, message, now)
-        if self._followed_changes != router.endpoints.changes or router.endpoints.to_reconnect or now >= self._retry_ms:
-            self._update_connections()
 
     def send_short(self, request: KeyRequest[object], token: object, deadline_ms: int, now: int, open_max: int) -> bool:
         """Send a request at once; see `ShortCalls.begin`. False: submit it, which also reports a malformed one."""
@@ -176,7 +195,9 @@ class SocketLoop:
         return self.short_calls.receive(link.address, message, now_ms(), finished)
 
     def close(self, *, clean: bool = True) -> None:
-        """Close every socket."""
+        """Release the keys of the cache, and close every socket."""
+        if self.router.cache.capacity:
+            self._send_all(self.router.last_messages(), now_ms())
         self._collected.cancel()
         self._open.close(clean=clean)
         self._owners = {}
@@ -279,10 +300,12 @@ class SocketLoop:
             self.poller.remove(source)
 
 
-def open_sockets(given: tuple[Given, ...], *, direct: bool, keys: KeyFile) -> SocketLoop:
+def open_sockets(given: tuple[Given, ...], *, direct: bool, keys: KeyFile, cache: int = 0) -> SocketLoop:
     """Raises InvalidRequest, StartError."""
     addresses, keys, credentials = target_of(given, keys)
-    return SocketLoop(addresses, direct=direct, keys=keys, credentials=credentials)
+    return SocketLoop(
+        addresses, direct=direct, keys=keys, credentials=credentials, cache=checked_capacity(cache, direct=direct)
+    )
 
 
 def target_of(given: tuple[Given, ...], keys: KeyFile) -> tuple[tuple[str, ...], KeyFile, Credentials | None]:

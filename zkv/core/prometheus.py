@@ -45,6 +45,13 @@ FIELDS: Final = (
     _Field("unread_bytes", "zkv_unread_reply_bytes", "gauge", "Replies that their clients have not read."),
     _Field("unread_dropped", "zkv_dropped_replies_total", "counter", "Replies to clients that did not read."),
 )
+_CACHE_FIELDS: Final = (
+    _Field("hits", "zkv_gateway_cache_hits_total", "counter", "Keys that the read cache has returned."),
+    _Field("misses", "zkv_gateway_cache_misses_total", "counter", "Keys that it has left to the cluster."),
+    _Field("invalidations", "zkv_gateway_cache_invalidations_total", "counter", "Keys dropped for other writers."),
+    _Field("keys", "zkv_gateway_cache_keys", "gauge", "Keys in the read cache."),
+    _Field("size_bytes", "zkv_gateway_cache_bytes", "gauge", "Size of the read cache."),
+)
 _LATENCIES: Final = {
     "read": ("zkv_read_duration_seconds", "From the arrival of a read at the leader to its reply."),
     "write": ("zkv_write_duration_seconds", "From the arrival of a write at the leader to its reply."),
@@ -122,6 +129,12 @@ def add_requests(
         metrics.add(name, "counter", meaning, count, protocol=protocol, command=command, outcome=outcome)
     name, meaning = "zkv_gateway_request_duration_seconds", "From the arrival of a request to its response."
     metrics.add_histogram(name, meaning, latencies.counts, latencies.sum_s, protocol=protocol)
+
+
+def add_cache(metrics: Metrics, statistics: Status) -> None:
+    """Add the read cache of a gateway, from the fields of its CacheStatistics."""
+    for field in _CACHE_FIELDS:
+        metrics.add(field.name, field.kind, field.meaning, statistics[field.key])
 
 
 def shards_without_leader(coordinator: Status) -> list[int]:

@@ -4,6 +4,7 @@ from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.session import SequenceRange
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.grants.messages import CachedRead
 from zkv.errors import Timeout, ZkvError
 
 NEVER = 1 << 62  # milliseconds
@@ -94,9 +95,22 @@ class Attempt:
 
     `superseded`: the parts were sent again. A late reply still counts; a missing reply has no consequence.
     `forwarding`: the node at `address` may have forwarded the group to the leader.
+    `cached_read`: the group, if it asks for grants.
     """
 
-    __slots__ = ("address", "count", "forwarding", "id", "info", "kind", "sent_ms", "spans", "superseded", "timeout_ms")
+    __slots__ = (
+        "address",
+        "cached_read",
+        "count",
+        "forwarding",
+        "id",
+        "info",
+        "kind",
+        "sent_ms",
+        "spans",
+        "superseded",
+        "timeout_ms",
+    )
 
     def __init__(
         self, number: int, kind: int, target: RequestTarget, info: ShardDescriptor, parts: list[SubRequest]
@@ -108,6 +122,7 @@ class Attempt:
         self.spans = [(part, len(part.items)) for part in parts]
         self.count = sum([count for _, count in self.spans]) if len(parts) > 1 else self.spans[0][1]
         self.superseded = False
+        self.cached_read: CachedRead | None = None
         self.sent_ms = 0
         self.timeout_ms = 0
 

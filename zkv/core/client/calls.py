@@ -25,6 +25,7 @@ from zkv.errors import TableExists
 P = ParamSpec("P")
 T = TypeVar("T")
 Call = tuple[Request[T], Duration | None]
+ReadCall = tuple[KeyRequest[T], Duration | None]
 StepsCall = tuple[Steps[T], Duration | None]
 
 
@@ -35,7 +36,7 @@ def result_type(call: Callable[..., Any]) -> object:
 
 def get_entry(
     key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
-) -> Call[VersionedValue | None]:
+) -> ReadCall[VersionedValue | None]:
     """Return the value with its version, its remaining TTL and a receipt, or None. `r`: as for `get`."""
     return ops.get_entry(key, table=table, r=r), timeout_s
 
@@ -116,7 +117,7 @@ def mput(
 
 def mget(
     keys: Iterable[Bytes], *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
-) -> Call[dict[bytes, bytes | None]]:
+) -> ReadCall[dict[bytes, bytes | None]]:
     """Read all keys, each on its own, and return key -> value or None. If some fail, the error has `.results`."""
     return ops.mget(keys, table=table, r=r), timeout_s
 

@@ -3,6 +3,7 @@
 from typing import Final
 
 from zkv.core.client.attempts import Attempt, SubRequest
+from zkv.core.client.cache.holder import rows_for
 from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.changefeeds.polls import change_page
 from zkv.core.client.endpoints import FOREIGN
@@ -37,6 +38,7 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.read_groups import IN_PIECES
+from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import NoSuchTable, QuotaExceeded
@@ -53,16 +55,19 @@ class ReplyHandler:
         self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
         self._in_flight, self._backoff = state.in_flight, state.backoff
         self._results, self._sessions = state.results, state.sessions
-        self._reads_in_pieces = state.reads_in_pieces
+        self._reads_in_pieces, self._holder = state.reads_in_pieces, state.holder
         self.unexpected = 0
 
     def handle(self, address: str, message: ReplyFrame, now_ms: int) -> None:
         """Handle all replies that one node sent in one turn."""
         self._map_cache.version_seen(message.map_version, address, now_ms)
         attempts = self._in_flight.attempts
-        sent_ms = now_ms
+        sent_ms, of_holder = now_ms, 0
         for reply in message.replies:
             attempt = attempts.get(reply.id)
+            if attempt is None and self._holder.receive(address, message.node, reply, now_ms):
+                of_holder += 1
+                continue
             if attempt is None and self._read_views.receive(reply, now_ms):
                 continue
             if (
@@ -76,7 +81,7 @@ class ReplyHandler:
             if attempt.kind not in (WAIT, WATCH):
                 sent_ms = min(sent_ms, attempt.sent_ms)
         endpoint = self._endpoints.by_address.get(address)
-        if endpoint is not None:
+        if endpoint is not None and of_holder < len(message.replies):
             endpoint.record_round_trip(now_ms - sent_ms)
 
     def _handle_one(self, attempt: Attempt, reply: GroupReply, node: str, now_ms: int) -> bool:
@@ -88,6 +93,12 @@ class ReplyHandler:
         if type(reply) is Written and attempt.kind == WRITE:
             results: tuple[object, ...] = reply.results
             info = ReplyInfo(shard, node, reply.holders, reply.committed, -1)
+        elif attempt.cached_read is not None and isinstance(reply, Values):
+            self._holder.store(attempt.cached_read, reply, attempt.sent_ms)
+            if any(map(has_header, reply.rows)) and self._need_pieces(attempt, now_ms):
+                return True
+            results = rows_for(attempt.spans[0][0].request.level, reply)
+            info = ReplyInfo(shard, node)
         elif type(reply) is Values and attempt.kind in (READ, PIECE):
             results = reply.rows
             info = ReplyInfo(shard, node, stale_ms=reply.stale_ms)
@@ -107,6 +118,17 @@ class ReplyHandler:
         if attempt.count != len(results):
             return False
         self._results.group_done(attempt, results, info)
+        return True
+
+    def _need_pieces(self, attempt: Attempt, now_ms: int) -> bool:
+        """A cached read has met a large value. Returns False if all callers accept its header."""
+        live = attempt.live_parts()
+        if all(part.request.keeps_headers for part in live):
+            return False
+        for part in live:
+            part.in_flight -= 1
+            if not attempt.superseded:
+                self._read_in_pieces(part, now_ms)
         return True
 
     def _wait_again(self, attempt: Attempt, now_ms: int) -> bool:

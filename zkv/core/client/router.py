@@ -56,6 +56,7 @@ class Router:
     `addresses`: coordinators or nodes, in order of preference. `direct` False: the client sends only to these
     addresses, and the first node among them forwards its requests. `wall_ms`: milliseconds since 1970, for the
     timestamp in the client id. With `credentials`, the owner sends what `user.wrap` returns for each message.
+    `cache`: the capacity of the read cache in bytes. The owner asks `cache.answer` before it submits a plain read.
     """
 
     def __init__(
@@ -67,8 +68,10 @@ class Router:
         wall_ms: int,
         now_ms: int,
         credentials: Credentials | None = None,
+        cache: int = 0,
     ) -> None:
-        state = ClientState(addresses, direct=direct, rng=rng, wall_ms=wall_ms, now_ms=now_ms)
+        state = ClientState(addresses, direct=direct, rng=rng, wall_ms=wall_ms, now_ms=now_ms, cache=cache)
+        self.cache, self._holder = state.cache, state.holder
         self.user = UserSession(credentials, rng) if credentials is not None else None
         self.map_cache, self.endpoints, self.sessions = state.map_cache, state.endpoints, state.sessions
         self._routing, self._results, self._outbox = state.routing, state.results, state.outbox
@@ -121,10 +124,14 @@ class Router:
         else:
             self._read_views.submit(request, now_ms)
 
-    def short_path(self) -> ShortPath:
-        """A new short path. Keep it for further calls: its first write creates a session in the shard."""
+    def short_path(self, *, shares_thread: bool = False) -> ShortPath:
+        """A new short path. Keep it for further calls: its first write creates a session in the shard.
+
+        `shares_thread`: it runs in the router's thread, so it can fill the read cache and release its keys.
+        """
+        holder = self._holder if shares_thread and self.cache.capacity else None
         self._short_paths += 1
-        return ShortPath(self._published, self.sessions, self._short_paths * IDS_PER_PATH)
+        return ShortPath(self._published, self.sessions, self._short_paths * IDS_PER_PATH, holder)
 
     def _adopt(self, call: Handover, now_ms: int) -> None:
         """Continue as if the router had sent the attempt."""
@@ -162,8 +169,14 @@ class Router:
     def abandon(self) -> list[Finished]:
         """End every request now, because the client closes. The errors state the effect as at a deadline."""
         ended = self.finished()
+        self._holder.close()
         self.tick(NEVER)
         return ended + [(token, _closed(result)) for token, result in self.finished()]
+
+    def last_messages(self) -> list[tuple[str, Message]]:
+        """The client closes: empty the cache, and return the releases, so that no write waits for its leases."""
+        self._holder.close()
+        return self._take_outbox()
 
     # Messages and connections -----------------------------------------------------------------------------------------
 
@@ -267,6 +280,8 @@ class Router:
         self._changefeeds.advance(now_ms)
         self._admin.tick(now_ms)
         self.endpoints.tick(now_ms)
+        if self._holder.leases:
+            self._holder.tick(now_ms)
         if self.user is not None and now_ms >= self._login_ms():
             self._log_in(self.user, now_ms)
         if self._can_request_map:
@@ -275,7 +290,7 @@ class Router:
     def next_ms(self) -> int:
         """When the next `tick` is due; NEVER if nothing is."""
         parts = (self._timeouts, self._admin, self._batcher, self._commits, self._read_views, self._changefeeds)
-        soonest = min([self.transfers.next_ms(), *[part.next_ms() for part in parts]])
+        soonest = min([self.transfers.next_ms(), self._holder.next_ms, *[part.next_ms() for part in parts]])
         map_ms = self.map_cache.next_ms() if self._can_request_map else self._login_ms()
         for moment in (map_ms, self.endpoints.next_ms()):
             if moment is not None and moment < soonest:
@@ -301,12 +316,15 @@ class Router:
             for part in parts:
                 needed = max(part.request.protocol, versions.TRANSACTIONS_SINCE)
                 self._timeouts.wait_for_node([part], versions.not_stated("the node", needed), now_ms)
+        return self._take_outbox()
+
+    # Internal -------------------------------------------------------------------------------------------------------
+
+    def _take_outbox(self) -> list[tuple[str, Message]]:
         shard_map = self.map_cache.map
         if shard_map is None:
             return self._outbox.take(0, 0)
         return self._outbox.take(shard_map.cluster, shard_map.version)
-
-    # Internal -------------------------------------------------------------------------------------------------------
 
     @property
     def _can_request_map(self) -> bool:
@@ -404,6 +422,7 @@ class Router:
         if down:
             self._timeouts.nodes_down(down, now_ms)
         self._timeouts.leaders_moved(shard_map, now_ms)
+        self._holder.follow_map(shard_map)
         self._routing.refresh(now_ms)
         self._timeouts.wake(now_ms)
         self._admin.map_changed(now_ms)

@@ -45,7 +45,7 @@ class ShortCalls:
             self.note_batch(now_ms)
             return None
         if not free:
-            free.append(self._router.short_path())
+            free.append(self._router.short_path(shares_thread=True))
         path = free[-1]
         group = path.begin(request, deadline_ms, now_ms)
         if group is None:

@@ -10,8 +10,10 @@ from typing import Any, Final
 
 from zkv import limits
 from zkv.core.client.attempts import Attempt, SubRequest
+from zkv.core.client.cache.holder import Holder, rows_for
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.request import (
+    CACHED,
     LINEARIZABLE,
     READ,
     WITH_TTL,
@@ -31,7 +33,9 @@ from zkv.core.protocol.versions import TRANSACTIONS_SINCE
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, ExtendTtl, IncrementWithTtl, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, GetWithTtl, ReadGroup, Rejected, Values, WriteGroup, Written
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants
 from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shardmap.partitioner import hash_partition
 from zkv.ids import ClientId, ShardId
 
@@ -64,12 +68,16 @@ class ShortPath:
 
     `address` and `id`: the receiver and the id of the latest group. After a handover, the next call should wait until
     the router has ended this one. A later write makes the shard refuse retries of the earlier one.
+    Without a `holder`, it leaves the reads that fill the cache to the router.
     """
 
     __slots__ = (
+        "_cached_read",
         "_client",
+        "_holder",
         "_info",
         "_known",
+        "_release",
         "_request",
         "_route",
         "_routes",
@@ -83,9 +91,11 @@ class ShortPath:
     _request: KeyRequest[Any]
     _info: ShardDescriptor
     _route: Route
+    _cached_read: CachedRead  # of a request with the flag CACHED
 
-    def __init__(self, source: RouteSource, sessions: ClientSessions, first_id: int) -> None:
-        self._source, self._sessions = source, sessions
+    def __init__(self, source: RouteSource, sessions: ClientSessions, first_id: int, holder: Holder | None) -> None:
+        self._source, self._sessions, self._holder = source, sessions, holder
+        self._release: ReleaseGrants | None = None  # it precedes the next group
         self._routes = source.routes
         self._known: dict[ShardId, Route] = {}  # by `_routes`
         self._client = b""  # the id of the session, from the first write on
@@ -131,6 +141,8 @@ class ShortPath:
     def frame(self, groups: tuple[Group, ...]) -> Message:
         """The message for `address`, with the token of the login. It can have the groups of other paths, too."""
         routes = self._routes
+        if self._release is not None:
+            groups, self._release = (self._release, *groups), None
         frame = RequestFrame(routes.cluster, routes.map_version, groups, self._route.forwarding)
         return frame if routes.token is None else UserRequest(routes.token, frame)
 
@@ -139,12 +151,17 @@ class ShortPath:
         request = self._request
         if frame.map_version > self._routes.map_version:
             return UNUSUAL  # the router requests the newer map
-        if type(reply) is Values and request.kind == READ and len(reply.rows) == 1:
+        if type(reply) is Values and request.kind == READ and request.level < CACHED and len(reply.rows) == 1:
             return request.convert(reply.rows[0], ReplyInfo(self._info.shard, frame.node, (), True, reply.stale_ms))
         if type(reply) is Written and request.kind == WRITE and len(reply.results) == 1:
             info = ReplyInfo(self._info.shard, frame.node, reply.holders, reply.committed, -1)
             return request.convert(reply.results[0], info)
-        return UNUSUAL
+        if not isinstance(reply, Values) or request.kind != READ or len(reply.rows) != 1 or has_header(reply.rows[0]):
+            return UNUSUAL
+        if self._holder is None or request.level < CACHED:
+            return UNUSUAL
+        self._holder.store(self._cached_read, reply, request.submitted_ms)
+        return request.convert(rows_for(request.level, reply)[0], ReplyInfo(self._info.shard, frame.node))
 
     def is_waiting(self, now_ms: int) -> bool:
         """Whether to wait longer for the reply. Not after the timeout of the attempt, or for another leader."""
@@ -166,6 +183,8 @@ class ShortPath:
         if type(reply) is Rejected and reply.floor:  # the shard has evicted the session (rule 13)
             self._client = self._sessions.id_above(reply.floor, request.submitted_ms)
         attempt = Attempt(self.id, request.kind, RequestTarget(route.address, route.forwarding), self._info, [part])
+        if request.kind == READ and request.level & CACHED:
+            attempt.cached_read = self._cached_read
         own = ReplyFrame(frame.map_version, frame.node, (reply,)) if frame is not None and reply is not None else None
         return Handover(attempt, route, own, is_lost=is_lost)
 
@@ -181,6 +200,8 @@ class ShortPath:
         items: Any = request.items
         number, is_plain = self.id + 1, type(request) is KeyRequest
         if request.kind == READ:
+            if is_plain and request.level & CACHED:
+                return self._read_for_cache(request, info, route, budget_ms)
             if is_plain and request.level == WITH_TTL and route.protocol >= TRANSACTIONS_SINCE:
                 return GetWithTtl(number, info.shard, info.range_version, budget_ms, False, items)
             return None
@@ -192,10 +213,29 @@ class ShortPath:
             self._client = self._sessions.id_above(b"", now_ms)
         self._sequence = first = self._sequence + 1
         shard, version, client = info.shard, info.range_version, self._client
+        if self._holder is not None:
+            self._release = self._holder.before_write(shard, items)
         if is_plain:
             return WriteGroup(number, shard, version, budget_ms, client, first, first, MAJORITY, False, items)
         batches = (AtomicBatch(first, items),)
         return AtomicGroup(number, shard, version, budget_ms, client, first, MAJORITY, False, batches)
+
+    def _read_for_cache(
+        self, request: KeyRequest[Any], info: ShardDescriptor, route: Route, budget_ms: int
+    ) -> Group | None:
+        """Only the router opens a lease. If the shard grants nothing, the request loses its flag."""
+        holder, number = self._holder, self.id + 1
+        lease = holder.leases.get(info.shard) if holder is not None else None
+        if holder is None or lease is None or lease.address != route.address or route.forwarding:
+            return None
+        keys: Any = request.items
+        read = holder.read(lease, info.range_version, number, budget_ms, keys)
+        if read is not None:
+            self._cached_read = read
+            return read
+        request.level -= CACHED
+        kind_of_read = GetWithTtl if request.level == WITH_TTL else ReadGroup
+        return kind_of_read(number, info.shard, info.range_version, budget_ms, False, keys)
 
 
 def is_current(routes: Routes, table: str, info: ShardDescriptor, route: Route) -> bool:

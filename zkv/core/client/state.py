@@ -1,6 +1,8 @@
 """The state of one client: what it knows of the cluster, and every request that has not ended."""
 
 from zkv.core.client.attempts import SubRequest
+from zkv.core.client.cache.holder import Holder
+from zkv.core.client.cache.read_cache import ReadCache
 from zkv.core.client.endpoints import Endpoints
 from zkv.core.client.map_cache import MapCache
 from zkv.core.client.results import Results
@@ -23,7 +25,9 @@ class ClientState:
 
     __slots__ = (
         "backoff",
+        "cache",
         "endpoints",
+        "holder",
         "in_flight",
         "map_cache",
         "outbox",
@@ -35,13 +39,17 @@ class ClientState:
         "sessions",
     )
 
-    def __init__(self, addresses: tuple[str, ...], *, direct: bool, rng: Rng, wall_ms: int, now_ms: int) -> None:
+    def __init__(
+        self, addresses: tuple[str, ...], *, direct: bool, rng: Rng, wall_ms: int, now_ms: int, cache: int = 0
+    ) -> None:
         self.rng = rng
         self.map_cache = MapCache()
         self.endpoints = Endpoints(addresses, direct=direct, now_ms=now_ms)
         self.results = Results()
         self.reads_in_pieces: list[tuple[SubRequest | PageRequest, int]] = []
         self.outbox = Outbox()
+        self.cache = ReadCache(cache)
+        self.holder = Holder(self.cache, self.outbox, rng)
         self.routing = ShardRouting(self.map_cache, self.results)
         self.in_flight = InFlight()
         self.probes = WaitProbes(self.in_flight)

@@ -1,7 +1,7 @@
 """The state of the cluster for monitoring: `/healthz` and `/metrics`."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from importlib.resources import files
 from typing import Final
@@ -9,6 +9,7 @@ from typing import Final
 from zkv.client.aio import AsyncClient
 from zkv.core import prometheus
 from zkv.core.client.admin import Statistics, status
+from zkv.core.client.cache.read_cache import CacheStatistics
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.messages import Response, to_json
 from zkv.gateway.http.routes import Route
@@ -28,7 +29,8 @@ def shared_statuses(client: AsyncClient) -> Statuses:
 class Overview:
     """The handlers of paths that describe the cluster or the gateway."""
 
-    def __init__(self, statuses: Statuses, routes: Sequence[Route]) -> None:
+    def __init__(self, statuses: Statuses, routes: Sequence[Route], cache: Callable[[], CacheStatistics]) -> None:
+        self._cache = cache
         self._routes = routes
         self._statuses = statuses
 
@@ -55,6 +57,7 @@ class Overview:
         prometheus.add_statuses(metrics, await self._statuses.get())
         for protocol, own in sorted(METRICS.items()):
             prometheus.add_requests(metrics, protocol, own.connections, own.counts, own.latencies)
+        prometheus.add_cache(metrics, self._cache()._asdict())
         return Response(200, metrics.text().encode(), prometheus.CONTENT_TYPE)
 
     def description(self, call: Call) -> Response:

@@ -84,7 +84,7 @@ _OF_TABLES = (
 def routes(client: AsyncClient) -> list[Route]:
     """All routes of the API. `openapi.json` adds their schemas."""
     statuses, found = shared_statuses(client), list(_OF_TABLES)
-    overview, dashboard = Overview(statuses, found), Dashboard(statuses, client.shard_map)
+    overview, dashboard = Overview(statuses, found, client.cache_statistics), Dashboard(statuses, client.shard_map)
     found += [
         Route(
             "GET",

@@ -33,7 +33,7 @@ class SimLanes:
         self._router, self._rng = router, rng
         self._share = rng.choice(_SHARES)
         self._has_own_sockets = rng.random() < 0.7
-        self._free = [router.short_path() for _ in range(_PATHS)]
+        self._free = [router.short_path(shares_thread=not self._has_own_sockets) for _ in range(_PATHS)]
         self._calls: dict[int, _Call] = {}  # by group id
         self._given_up: set[int] = set()  # ids whose replies do not reach the router
         self._handed_over: dict[object, ShortPath] = {}  # by token

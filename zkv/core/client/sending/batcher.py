@@ -8,10 +8,12 @@ from typing import Final, cast
 
 from zkv import limits
 from zkv.core.client.attempts import Attempt, SubRequest
+from zkv.core.client.cache.holder import release_bytes
 from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.endpoints import Endpoint, RequestTarget
 from zkv.core.client.request import (
     ANY_REPLICA,
+    CACHED,
     PIECE,
     READ,
     SCAN,
@@ -29,7 +31,13 @@ from zkv.core.client.sending.frame_gate import FrameGate
 from zkv.core.client.sending.shard_queue import LARGE_BYTES, ShardQueue, items_of, rows_of
 from zkv.core.client.state import ClientState
 from zkv.core.protocol.messages import Hello
-from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, LARGE_VALUES_SINCE, PROTOCOL_VERSION, TRANSACTIONS_SINCE
+from zkv.core.protocol.versions import (
+    GRANTS_SINCE,
+    INCREMENT_TTL_SINCE,
+    LARGE_VALUES_SINCE,
+    PROTOCOL_VERSION,
+    TRANSACTIONS_SINCE,
+)
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PartGroup
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
@@ -49,7 +57,7 @@ class Batcher:
     def __init__(self, state: ClientState) -> None:
         self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
         self._in_flight, self._sessions, self._outbox = state.in_flight, state.sessions, state.outbox
-        self._probes, self._backoff = state.probes, state.backoff
+        self._probes, self._backoff, self._holder = state.probes, state.backoff, state.holder
         self.unreachable: list[SubRequest] = []
         self.outdated: list[SubRequest] = []  # what a node has not stated that it knows
         self._gate = FrameGate(state.in_flight.attempts)
@@ -127,9 +135,16 @@ class Batcher:
                 self._gate.sent(attempt, endpoint.queueing_ms)
             elif attempt.kind == WAIT:
                 self._probes.sent(attempt)
+            if attempt.kind == WRITE and self._holder.leases:
+                self._release_written(attempt, parts, target)
             self._outbox.add_group(target, group, size + GROUP_BYTES)
             if self._half and attempt.kind != WRITE:
                 self._fill_half(parts)
+
+    def _release_written(self, attempt: Attempt, parts: list[SubRequest], target: RequestTarget) -> None:
+        release = self._holder.before_write(attempt.info.shard, items_of(parts))
+        if release is not None:
+            self._outbox.add_group(target, release, release_bytes(release))
 
     def _ask_protocol(self, endpoint: Endpoint, now_ms: int) -> None:
         """Ask the node for its protocol again if it has not replied: the question or the reply was lost."""
@@ -178,8 +193,13 @@ class Batcher:
             key, upload, place = cast(PieceOf, first.items[0])
             return ReadPiece(attempt.id, info.shard, info.range_version, budget_ms, stale, (key,), upload, place)
         keys = cast(tuple[bytes, ...], items_of(parts))
-        knows_ttl = self._endpoints.by_address[attempt.address].protocol >= TRANSACTIONS_SINCE
-        kind_of_read = GetWithTtl if first.request.level == WITH_TTL and knows_ttl else ReadGroup
+        level, protocol = first.request.level, self._endpoints.by_address[attempt.address].protocol
+        if level & CACHED and protocol >= GRANTS_SINCE and not attempt.forwarding and not first.asks_headers:
+            lease = self._holder.open(first.request.table, info, attempt.address, now_ms)
+            attempt.cached_read = self._holder.read(lease, info.range_version, attempt.id, budget_ms, keys)
+            if attempt.cached_read is not None:
+                return attempt.cached_read
+        kind_of_read = GetWithTtl if level & WITH_TTL and protocol >= TRANSACTIONS_SINCE else ReadGroup
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
 
     def _scan_group(self, attempt: Attempt, part: SubRequest, budget_ms: int, *, stale: bool) -> ScanGroup:
@@ -211,7 +231,7 @@ def _needs_protocol(part: SubRequest, stated: int) -> bool:
     request = part.request
     if part.asks_headers or request.kind == PIECE:
         return stated < LARGE_VALUES_SINCE
-    return stated < request.protocol or (not stated and request.kind == READ and request.level == WITH_TTL)
+    return stated < request.protocol or (not stated and request.kind == READ and request.level & WITH_TTL > 0)
 
 
 def _atomic_batch(part: SubRequest) -> AtomicBatch:

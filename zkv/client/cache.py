@@ -1,0 +1,47 @@
+"""The read cache of a client, with the clock of its process."""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from zkv import limits
+from zkv.client import guards
+from zkv.client.arguments import deadline_after
+from zkv.core.client.cache.read_cache import MISS, CacheStatistics, ReadCache
+from zkv.core.client.durations import Duration
+from zkv.core.client.request import KeyRequest
+from zkv.errors import InvalidRequest
+from zkv.net.clock import now_ms
+
+
+class ClientCache:
+    """Any thread may use it. A forked child gets no hits: only its parent receives the invalidations."""
+
+    def __init__(self, cache: ReadCache, clock: Callable[[], int] = now_ms) -> None:
+        self.is_on = cache.capacity > 0
+        self._cache = cache
+        self._clock = clock
+        self._process = guards.current_process()
+
+    def answer(self, request: KeyRequest[Any], timeout_s: Duration | None = None) -> Any:
+        """The result of a read of keys, if all are cached. Otherwise MISS, and the request will fill the cache."""
+        if timeout_s is not None:
+            deadline_after(timeout_s, 0)  # a hit refuses an invalid one, too
+        if self._process.is_forked_child:
+            return MISS
+        return self._cache.answer(request, self._clock())
+
+    def statistics(self) -> CacheStatistics:
+        """The counters of this process."""
+        return (ReadCache(0) if self._process.is_forked_child else self._cache).statistics()
+
+
+NO_CACHE: Final = ClientCache(ReadCache(0))
+
+
+def checked_capacity(cache: int, *, direct: bool) -> int:
+    """The argument `cache` of a client. Raises InvalidRequest."""
+    if type(cache) is not int or cache < 0 or 0 < cache < limits.CACHE_BYTES_MIN:
+        raise InvalidRequest(f"cache must be 0 or a number of at least {limits.CACHE_BYTES_MIN} bytes, not {cache!r}")
+    if cache and not direct:
+        raise InvalidRequest("a cache needs connections to the leaders", advice="leave out `direct=False` or `cache`")
+    return cache

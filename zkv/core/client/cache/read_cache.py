@@ -1,0 +1,203 @@
+"""The rows that a client may return without a request. `holder` adds and drops them.
+
+Any thread may call `answer` and `statistics`. They change only counters, so they need no lock.
+"""
+
+from collections import OrderedDict
+from typing import Any, Final, NamedTuple, cast
+
+from zkv import limits
+from zkv.core.client.request import ANY_REPLICA, CACHED, WITH_TTL, KeyRequest, ReplyInfo
+from zkv.core.shard.key_layout import with_expiry
+from zkv.ids import ShardId, TableId
+
+MISS: Final = object()
+_ROW_SHARE: Final = 4  # a larger row than this part of the capacity is not cached
+
+
+class CacheStatistics(NamedTuple):
+    """The read cache of a client in this process.
+
+    `hits` and `misses` count keys that were read, `invalidations` cached keys that a write has ended. `keys` and
+    `size_bytes` are what it has now.
+    """
+
+    hits: int
+    misses: int
+    invalidations: int
+    keys: int
+    size_bytes: int
+
+
+class ShardLease:
+    """The lease for one shard from the node at `address`. `number` 0: there is none yet.
+
+    `asked`: keys without a row that the node may have granted, each with the lowest serial whose reply may be stored.
+    `is_refused`: the latest renewal got no lease. `is_used`: by a read since the last round of renewals.
+    """
+
+    __slots__ = (
+        "address",
+        "asked",
+        "is_refused",
+        "is_used",
+        "number",
+        "range_version",
+        "reply",
+        "rows",
+        "shard",
+        "table",
+        "table_id",
+        "until_ms",
+        "used_ms",
+    )
+
+    def __init__(self, shard: ShardId, range_version: int, table: str, table_id: TableId, address: str) -> None:
+        self.shard = shard
+        self.range_version = range_version
+        self.table = table
+        self.table_id = table_id
+        self.address = address
+        self.reply = ReplyInfo(shard, "")
+        self.number = 0
+        self.until_ms = 0
+        self.is_refused = False
+        self.is_used = True
+        self.used_ms = 0
+        self.rows: dict[bytes, CachedRow] = {}
+        self.asked: dict[bytes, int] = {}
+
+
+class CachedRow:
+    """`stored`: as a plain read returns it; None: there is no row. `until_ms`: the end of its use; 0: it is dropped.
+
+    `expires_ms`: its expiry time by the client's clock, or None. `hits_seen`: `hits` when eviction last spared it.
+    """
+
+    __slots__ = ("expires_ms", "hits", "hits_seen", "key", "lease", "size", "stored", "until_ms")
+
+    def __init__(
+        self, lease: ShardLease, key: bytes, stored: bytes | None, until_ms: int, expires_ms: int | None
+    ) -> None:
+        self.lease = lease
+        self.key = key
+        self.stored = stored
+        self.until_ms = until_ms
+        self.expires_ms = expires_ms
+        self.size = len(key) + len(stored or b"") + limits.CACHE_ROW_BYTES
+        self.hits = 0
+        self.hits_seen = 0
+
+
+class ReadCache:
+    """At most `capacity` bytes of rows; 0: the cache is off. It evicts old rows without a recent hit first."""
+
+    def __init__(self, capacity: int) -> None:
+        self.capacity = capacity
+        self._tables: dict[str, dict[bytes, CachedRow]] = {}
+        self._by_age: OrderedDict[CachedRow, None] = OrderedDict()
+        self._bypassed: OrderedDict[tuple[str, bytes], int] = OrderedDict()  # often written keys, until this time
+        self._size = 0
+        self._hits = 0
+        self._misses = 0
+        self._invalidations = 0
+
+    def answer(self, request: KeyRequest[Any], now_ms: int) -> object:
+        """The result of a read of keys, if all are cached. Otherwise MISS, and the request will fill the cache.
+
+        `now_ms` must be read after the caller has begun. In the thread of the router, the rows show one moment.
+        """
+        level, keys = request.level, request.items
+        if request.single:
+            row = self._usable(request.table, keys[0], now_ms)
+            if row is not None and level != ANY_REPLICA:
+                row.hits += 1
+                self._hits += 1
+                return request.convert(_with_ttl(row, now_ms) if level & WITH_TTL else row.stored, row.lease.reply)
+        elif keys and level != ANY_REPLICA and (found := self._answer_batch(request, now_ms)) is not MISS:
+            return found
+        if self.capacity and level != ANY_REPLICA:
+            self._misses += len(keys)
+            if not self._bypassed or not self._bypasses(request, now_ms):
+                request.level |= CACHED
+        return MISS
+
+    def statistics(self) -> CacheStatistics:
+        """The counters since the cache was created."""
+        return CacheStatistics(self._hits, self._misses, self._invalidations, len(self._by_age), self._size)
+
+    def add(self, row: CachedRow) -> list[CachedRow]:
+        """Add or replace a row. Returns the rows that have no room, perhaps this one."""
+        lease = row.lease
+        old = self._tables.get(lease.table, {}).get(row.key)
+        if old is not None:
+            row.hits = row.hits_seen = old.hits
+            self.drop(old)
+        if row.size * _ROW_SHARE > self.capacity:
+            return [row]
+        evicted = []
+        while self._size + row.size > self.capacity:
+            oldest = next(iter(self._by_age))
+            if oldest.hits > oldest.hits_seen:
+                oldest.hits_seen = oldest.hits
+                self._by_age.move_to_end(oldest)
+            else:
+                self.drop(oldest)
+                evicted.append(oldest)
+        self._size += row.size
+        self._by_age[row] = None
+        lease.rows[row.key] = row
+        self._tables.setdefault(lease.table, {})[row.key] = row
+        return evicted
+
+    def drop(self, row: CachedRow) -> None:
+        """End the use of a row, also by a thread that has found it already."""
+        row.until_ms = 0
+        lease = row.lease
+        rows = self._tables[lease.table]
+        del rows[row.key], lease.rows[row.key], self._by_age[row]
+        if not rows:
+            del self._tables[lease.table]
+        self._size -= row.size
+
+    def invalidated(self, row: CachedRow, now_ms: int) -> None:
+        """A write waits for this row. If it had few hits, its key is not cached for some time."""
+        self._invalidations += 1
+        if row.hits < limits.CACHE_HITS_MIN:
+            bypassed, name = self._bypassed, (row.lease.table, row.key)
+            bypassed[name] = now_ms + limits.CACHE_BYPASS_MS
+            bypassed.move_to_end(name)
+            while len(bypassed) > limits.CACHE_BYPASSED_KEYS_MAX:
+                bypassed.popitem(last=False)
+
+    def _usable(self, table: str, key: Any, now_ms: int) -> CachedRow | None:
+        rows = self._tables.get(table)
+        row = rows.get(key) if rows is not None else None
+        # The row is checked last: another thread may drop it, and then extend the lease or replace its number.
+        if row is not None and now_ms < row.lease.until_ms and now_ms < row.until_ms:
+            row.lease.is_used = True
+            return row
+        return None
+
+    def _answer_batch(self, request: KeyRequest[Any], now_ms: int) -> object:
+        rows = []
+        for key in request.items:
+            row = self._usable(request.table, key, now_ms)
+            if row is None:
+                return MISS
+            rows.append(row)
+        for row in rows:
+            row.hits += 1
+        self._hits += len(rows)
+        stored = [_with_ttl(row, now_ms) if request.level & WITH_TTL else row.stored for row in rows]
+        return dict(zip(request.items, cast(list[object], request.convert(stored, rows[0].lease.reply)), strict=True))
+
+    def _bypasses(self, request: KeyRequest[Any], now_ms: int) -> bool:
+        keys = cast(tuple[bytes, ...], request.items)
+        return any(now_ms < self._bypassed.get((request.table, key), 0) for key in keys)
+
+
+def _with_ttl(row: CachedRow, now_ms: int) -> bytes | None:
+    if row.stored is None or row.expires_ms is None:
+        return row.stored
+    return with_expiry(row.stored, row.expires_ms - now_ms)

@@ -133,11 +133,22 @@ def test_read_does_not_wait_for_write() -> None:
     assert cluster.count(RequestFrame) == before + 1
 
 
-def test_second_frame_leaves_at_once_if_one_node_is_in_use() -> None:
+def test_writes_to_one_node_share_the_next_frame() -> None:
+    cluster = SlowCluster()
+    cluster.silent.add("n1:1")
+    for _ in range(4):
+        cluster.busy(WRITE, "n1:1")
+        cluster.run(for_ms=1)
+    assert cluster.count(RequestFrame) == 1
+    cluster.run(for_ms=HOLD_MS)
+    assert [group.count for _, group in cluster.groups()] == [1, 3]
+
+
+def test_second_read_leaves_at_once_if_one_node_is_in_use() -> None:
     cluster = SlowCluster()
     cluster.silent.add("n1:1")
     for _ in range(3):
         before = cluster.count(RequestFrame)
-        cluster.busy(WRITE, "n1:1")
+        cluster.busy(READ, "n1:1")
         cluster.run(for_ms=1)
         assert cluster.count(RequestFrame) == before + 1

@@ -12,6 +12,7 @@ from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.request import WRITE, AtomicRequest
 from zkv.core.client.retry_policy import RULES
+from zkv.core.client.sending.frame_gate import HOLD_MS
 from zkv.core.shard.atomic_batch import ReleaseLocks
 from zkv.core.shard.commands import MAJORITY, REPLY_LIMIT, Delete, Put, ReadGroup, Reason, Rejected, WriteGroup
 from zkv.core.shard.groups import Group, GroupReply
@@ -317,7 +318,7 @@ def test_writes_of_known_and_unknown_effect_stay_apart(cluster: FakeCluster) -> 
     cluster.run(for_ms=0)
     cluster.fault = in_order(lose(REQUEST_LOST), reject(Reason.UNAVAILABLE))
     known = cluster.ask(ops.increment(two))
-    cluster.run(for_ms=10)
+    cluster.run(for_ms=HOLD_MS + 10)
 
     def expired_once(address: str, group: Group) -> GroupReply | None:
         if not isinstance(group, WriteGroup) or group.client != numbers(cluster)[0][0]:

@@ -7,6 +7,7 @@ would leave in ever smaller frames. The rule resembles Nagle's algorithm, with a
 from typing import Final
 
 from zkv.core.client.attempts import NEVER, Attempt
+from zkv.core.client.request import WRITE
 
 HOLD_MS: Final = 10  # the longest wait, unless the node is overloaded
 HOLD_MS_MAX: Final = 50  # the longest wait for an overloaded node
@@ -43,13 +44,18 @@ class FrameGate:
         self.next_ms = NEVER
 
     def holds(self, address: str, kind: int, now_ms: int) -> bool:
-        """Whether new requests must wait. If frames to only one node are under way, a second one keeps it busy."""
+        """Whether new requests must wait.
+
+        If reads are under way to only one node, a second frame keeps it busy. Writes always wait: the replies to reads
+        would release them a few at a time, and each frame costs a flush.
+        """
         route = (address, kind)
         if not self._is_under_way(route, now_ms) or self._frames[route].turn == self._turn:
             return False
-        others = [other for other in self._frames if other[1] == kind and other[0] != address]
-        if not any(self._is_under_way(other, now_ms) for other in others):
-            return False
+        if kind != WRITE:
+            others = [other for other in self._frames if other[1] == kind and other[0] != address]
+            if not any(self._is_under_way(other, now_ms) for other in others):
+                return False
         self.next_ms = min(self.next_ms, self._frames[route].hold_until_ms)
         return True
 

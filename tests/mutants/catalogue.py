@@ -7,6 +7,7 @@ from tests.mutants import (
     expiry_faults,
     gateway_faults,
     gathering_faults,
+    grant_faults,
     guard_faults,
     large_value_faults,
     queue_faults,
@@ -33,4 +34,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *queue_faults.FAULTS,
     *large_value_faults.FAULTS,
     *gathering_faults.FAULTS,
+    *grant_faults.FAULTS,
 )

@@ -65,6 +65,9 @@ class MultiRaft(Generic[M]):
     ) -> None:
         self.rows = rows
         self.rng = rng
+        self.timing = timing
+        self.on_pause: Callable[[int], None] = lambda elapsed_ms: None  # called by `tick` after a long gap
+        self._pause_ms = timing.election_ms_min // 2
         self.clock = MonotonicClock()
         self.now_ms = 0  # of the present turn
         self.pipeline = GroupCommit()
@@ -117,6 +120,8 @@ class MultiRaft(Generic[M]):
         if reading_ms == self.clock.last_ms:
             return
         now_ms, went_back = self.clock.read(reading_ms)
+        if now_ms - self.now_ms > self._pause_ms:
+            self.on_pause(now_ms - self.now_ms)
         self.now_ms = self._turn.now_ms = now_ms
         for hosted in self._turn.touched:  # between the turns, with the old time: a lease may have expired
             if not hosted.installing:

@@ -1,6 +1,7 @@
 """Executes the coordinator's commands on the replicas of a node. The shard decides (rule 24)."""
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.registration import CoordinatorSession
 from zkv.core.node.split_proposer import SplitProposer
@@ -25,12 +26,14 @@ class CoordinatorOrders:
         *,
         merges: MergeDriver,
         splits: SplitProposer,
+        grants: GrantService,
     ) -> None:
         self._host = host
         self._incarnation = incarnation
         self._registration = registration
         self._merges = merges
         self._splits = splits
+        self._grants = grants
         self._transactions = transactions
         self._last_line: dict[ShardId, str] = {}  # the last log line about the members of each shard
 
@@ -45,7 +48,7 @@ class CoordinatorOrders:
             case m.DropShard():
                 replica = command.replica
                 must_stay = self._merges.awaits_outcome(replica) or self._transactions.delays_drop(replica)
-                return "" if must_stay else self._drop(command)
+                return "" if self._grants.delays_drop(replica) or must_stay else self._drop(command)
             case m.ChangeMember():
                 return self._change_member(command)
             case m.PromoteReplica():

@@ -154,7 +154,13 @@ class Node:
         self.periodic_work = PeriodicWork(self.host, self.registration, self.follower, self.links, self.addresses)
         merges, splits = self.merge_driver, self._split_proposer
         self._coordinator_orders = CoordinatorOrders(
-            self.host, identity.incarnation, self.registration, self.transactions, merges=merges, splits=splits
+            self.host,
+            identity.incarnation,
+            self.registration,
+            self.transactions,
+            merges=merges,
+            splits=splits,
+            grants=self.service.grants,
         )
 
     def load(self, recovered: Mapping[ReplicaId, RecoveredReplica], now_ms: int) -> None:
@@ -165,6 +171,7 @@ class Node:
         self.access.load()
         self.registration.deleted_versions.load()
         self.host.load(recovered, now_ms)
+        self.service.grants.loaded()
 
     # A turn ---------------------------------------------------------------------------------------------------------
 
@@ -286,6 +293,7 @@ class Node:
             case PolicyAnswer():
                 if self.access.adopt(message.policy):
                     self.service.reads.end_waits("the rights of users have changed")
+                    self.service.grants.revoke_all()
                 self._out.coordinator.append(PolicyRequest(0, self.access.version))
             case _ if not self.host.lifecycle.pending_split_children:
                 self._log(self._coordinator_orders.execute(message))
@@ -417,6 +425,7 @@ class Node:
             "messages": with_released_names(self.counts),
             "transfers": self.snapshot_streams.progress(),
             "shards": shard_figures(self.host, self.row_counter),
+            **self.service.grants.figures(),
             **self._gauges(),
         }
 

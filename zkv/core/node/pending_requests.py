@@ -154,6 +154,11 @@ class ShardRequestQueue:
         self.new.append(write)
         self.new_bytes += write.entry_bytes
 
+    def add_first(self, writes: list[PendingWrite]) -> None:
+        """Add writes that have waited, before all others."""
+        self.new = writes + self.new
+        self.new_bytes += sum([write.entry_bytes for write in writes])
+
     def retry_unlocked(self, hosted: LocalReplica[ShardStateMachine] | None) -> bool:
         """Add the writes whose locks have ended again, before all others. Returns whether there are any."""
         machine = hosted.machine if hosted is not None else None
@@ -164,9 +169,8 @@ class ShardRequestQueue:
         if len(locked) == len(self.locked):
             return False
         kept = set(map(id, locked))
-        free = [write for write in self.locked if id(write) not in kept]
-        self.locked, self.new = locked, free + self.new
-        self.new_bytes += sum(write.entry_bytes for write in free)
+        self.add_first([write for write in self.locked if id(write) not in kept])
+        self.locked = locked
         return True
 
     def take_new(self, bytes_max: int) -> list[list[PendingWrite]]:

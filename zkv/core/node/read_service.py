@@ -9,6 +9,7 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
 from zkv.core.node.changefeeds.change_reads import ChangeReads
+from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.large_rows import LARGE_ROW_BYTES, LargeRows
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
@@ -29,6 +30,7 @@ from zkv.core.shard.commands import (
     Values,
 )
 from zkv.core.shard.expiry.view import ExpiryView
+from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.groups import ReadingGroup
 from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
 from zkv.core.shard.large_values.messages import StoredValue, decode_header
@@ -44,13 +46,16 @@ _NEXT_TURN_MS = 5
 class ReadService:
     """The reads of all shards of one node."""
 
-    def __init__(self, host: MultiRaft[ShardStateMachine], pending: PendingWrites, clocks: ShardClocks) -> None:
+    def __init__(
+        self, host: MultiRaft[ShardStateMachine], pending: PendingWrites, clocks: ShardClocks, grants: GrantService
+    ) -> None:
         self.served = 0
         self.waiters = ChangeWaiters(clocks)
         self.changefeeds = ChangeReads(host, pending.answer)
         self.locked = LockedReads(host, pending.answer, self.accept)
         self._host = host
         self._clocks = clocks
+        self._grants = grants
         self._pending = pending
         self._reply = pending.answer
         self._sent_bytes: dict[ReplyRoute, int] = {}  # of rows, in this turn
@@ -262,6 +267,8 @@ class ReadService:
         holders = machine.transactions.read_holders(group) if machine is not None and machine.is_guarded else None
         if holders:
             self.locked.add(hosted, group, route, reply, holders)
+        elif type(group) is CachedRead and type(reply) is Values:
+            self._reply(route, self._grants.grant(group, route, reply))
         else:
             self._reply(route, reply)
 

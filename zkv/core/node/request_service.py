@@ -5,6 +5,7 @@ writes of a turn become one log entry per shard at its end. `PendingWrites` answ
 """
 
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
@@ -20,6 +21,7 @@ from zkv.core.node.admission import (
     unsupported_reason,
 )
 from zkv.core.node.conditions import NodeConditions
+from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.leader_cache import LeaderCache, is_removed
 from zkv.core.node.pending_requests import PendingReplication, PendingWrite, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
@@ -51,7 +53,7 @@ from zkv.core.shard.commands import (
     is_below_majority,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.grants.messages import HolderRequest, Renewed
+from zkv.core.shard.grants.messages import ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedGroup, PinnedRequest
@@ -60,6 +62,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.ids import ClientId, NodeId, ShardId, TableId
 
+_FOR_ONE_NODE: Final = (PinnedRequest, RenewLease, ReleaseGrants)  # never forwarded to the leader
 _SWEEP_MS = 50
 _EVICT_MS = 1_000
 _WAITING_MS = 20  # the longest time between two checks of pending requests
@@ -91,7 +94,8 @@ class RequestService:
         self.forwards: dict[NodeId, dict[bytes, list[Group]]] = {}
         self.read_views = ReadViews(host, me, pending.answer)
         self.clocks = ShardClocks(host, pending.answer, self.read_views, protocol_of)
-        self.reads = ReadService(host, pending, self.clocks)
+        self.grants = GrantService(host, pending, self.clocks, protocol_of, self._resume)
+        self.reads = ReadService(host, pending, self.clocks, self.grants)
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
         self._upload_cleaner = UploadCleaner(host, self.read_views)
@@ -113,11 +117,13 @@ class RequestService:
 
     def submit(self, group: Group, route: ReplyRoute, info: ShardDescriptor | None, *, forward: bool) -> None:
         """Handle one group. `info`: the shard by the map. `forward`: another node may be asked to serve it."""
-        if isinstance(group, PinnedRequest):
-            self._submit_pinned(group, route)
-            return
-        if isinstance(group, HolderRequest):
-            self._reply(route, Renewed(group.id, 0, 0))
+        if isinstance(group, _FOR_ONE_NODE):
+            if isinstance(group, ReleaseGrants):
+                self.grants.release(group)
+            elif isinstance(group, RenewLease):
+                self._renew(group, route, info)
+            else:
+                self._submit_pinned(group, route)
             return
         hosted = self._host.hosted.get(group.shard)
         if hosted is not None and hosted.machine is not None:
@@ -223,6 +229,28 @@ class RequestService:
         if isinstance(group, AtomicGroup) and group.is_part:
             self.transaction_shards.add(hosted.shard)
 
+    def _resume(self, writes: list[PendingWrite]) -> None:
+        """Propose writes of one shard that have waited for caches, before those that have arrived since."""
+        shard = writes[0].group.shard
+        queue = self._shards_with_writes[shard] = self._pending.queue(shard)
+        queue.add_first(writes)
+        for write in writes:
+            self.clocks.accepted(write.group)
+            if isinstance(write.group, AtomicGroup) and write.group.is_part:
+                self.transaction_shards.add(shard)
+
+    def _renew(self, group: RenewLease, route: ReplyRoute, info: ShardDescriptor | None) -> None:
+        hosted = self._host.hosted.get(group.shard)
+        if hosted is None or hosted.machine is None:
+            self._reply(route, refusals.not_leader(group, self._leaders.shown_leader(info), self.me, info))
+        elif hosted.replica.role is not Role.LEADER:
+            own = refusals.local_descriptor(hosted, hosted.machine)
+            leader = self._leaders.leader_by_replica(hosted, own, info)
+            self._reply(route, refusals.not_leader(group, leader, self.me, own))
+        else:
+            rejection = refusals.reject_reason(group, hosted, hosted.machine)
+            self._reply(route, rejection or self.grants.renew(hosted, group, route))
+
     def _submit_pinned(self, group: PinnedGroup, route: ReplyRoute) -> None:
         """Only the node that has pinned the rows can serve the request, whichever node leads the shard by now."""
         if group.node == self.me:
@@ -268,6 +296,8 @@ class RequestService:
         now_ms = self._host.now_ms
         self.reads.begin()
         self.read_views.run()
+        if now_ms >= self.grants.due_ms:
+            self.grants.run()
         if self.reads.changefeeds.waiting:
             self.reads.changefeeds.run()
         self.clocks.run()
@@ -306,7 +336,7 @@ class RequestService:
     def next_ms(self) -> int:
         """When `begin` must run next, if no message arrives before."""
         due_ms = min(self._evict_at_ms, self.clocks.next_ms(), self.read_views.next_ms())
-        due_ms = min(due_ms, self.reads.changefeeds.next_ms())
+        due_ms = min(due_ms, self.reads.changefeeds.next_ms(), self.grants.due_ms)
         if self._pending.queues:
             return min(due_ms, self._host.now_ms + _WAITING_MS)
         return min(due_ms, self._host.now_ms + _SWEEP_MS) if self.reads.waiters else due_ms
@@ -354,6 +384,10 @@ class RequestService:
     ) -> None:
         entry = None
         machine = hosted.machine if hosted is not None and hosted.replica.role is Role.LEADER else None
+        if hosted is not None and machine is not None and hosted.shard in self.grants.shards:
+            writes = self.grants.shards[hosted.shard].admit(writes)
+            if not writes:
+                return
         if hosted is not None and machine is not None and self.clocks.before_writes(hosted, machine):
             payload = records.encode([write.group for write in writes])
             entry = self._host.activate(hosted).propose(EntryKind.BATCH, payload)

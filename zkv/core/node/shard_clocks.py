@@ -102,6 +102,12 @@ class ShardClocks:
         """The time up to which the rows of a led shard are deleted now."""
         return self.clock_ms(hosted, machine)
 
+    def skip(self, shard: ShardId, elapsed_ms: int) -> None:
+        """So much of this node's time does not count for the shard's clock."""
+        reading = self._readings.get(shard)
+        if reading is not None:
+            self._readings[shard] = reading._replace(at_ms=reading.at_ms + elapsed_ms)
+
     def accepted(self, group: WritingGroup) -> None:
         """The group will be proposed at the end of this turn, perhaps again."""
         if isinstance(group, AtomicGroup) and sets_ttls(group):

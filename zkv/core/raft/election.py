@@ -174,6 +174,10 @@ class ElectionTimer:
         self.last_contact_ms = self.now_ms
         self.deadline_ms = self.now_ms + self._timeout_ms
 
+    def lease_promised(self, round_ms: int) -> None:
+        """Caches rely on the lease from this round. The leader then counts the round as contact, like its voters."""
+        self.last_contact_ms = max(self.last_contact_ms, round_ms)
+
     def retry_prevote(self) -> None:
         """Schedule the next pre-vote round.
 

@@ -6,7 +6,7 @@ It is created when a replica wins an election, and dropped when the replica step
 from zkv.core.raft.append_sender import AppendSender, HeartbeatTimer, ReplicaTerm
 from zkv.core.raft.election import FOREVER_MS, LeaderTransfer
 from zkv.core.raft.hibernation import Hibernation
-from zkv.core.raft.leader_lease import HeartbeatRounds
+from zkv.core.raft.leader_lease import HeartbeatRounds, LeaseGuard
 from zkv.core.raft.log import Log
 from zkv.core.raft.messages import AppendReply, Entry, EntryKind, Member, Membership, TimeoutNow
 from zkv.core.raft.progress import Phase, Progress, limit_removed_peers
@@ -32,6 +32,7 @@ class LeaderState:
         "_sender",
         "_timing",
         "_voting_peers",
+        "guard",
         "heartbeat_timer",
         "hibernation",
         "peers",
@@ -51,6 +52,7 @@ class LeaderState:
         self.term_start = log.last_index + 1
         self.peers: dict[ReplicaId, Progress] = {}
         self.rounds = HeartbeatRounds()
+        self.guard: LeaseGuard | None = None
         self.rolled_back: dict[Member, int] = {}  # peers that lack entries up to this index, which they acknowledged
         self.thrifty = ThriftyReplication(log, timing.thrifty_timeout_ms)
         self.heartbeat_timer = HeartbeatTimer(timing, now_ms)
@@ -84,6 +86,12 @@ class LeaderState:
         self._any_disk_full = any(peer.disk_full for peer in self.peers.values())
         self._update_answered_round()
         return removed
+
+    def propose(self, kind: EntryKind, payload: bytes, now_ms: int) -> Entry | None:
+        """Append an entry, unless it changes a row that a cache may still serve (rule 58)."""
+        if self.guard is not None and not self.guard.permits(kind, payload):
+            return None
+        return self.append(kind, payload, now_ms)
 
     def append(self, kind: EntryKind, payload: bytes, now_ms: int) -> Entry:
         """Append an entry of this term to the log."""
@@ -248,6 +256,11 @@ class LeaderState:
             return False
         return self.has_quorum_contact(now_ms)
 
+    @property
+    def can_share_lease(self) -> bool:
+        """Whether caches may rely on the lease (rule 58). An only voter leads again at once after a restart."""
+        return not self._is_only_voter and self.transfer.target is None and not self._log.pending_memberships
+
     def has_quorum_contact(self, now_ms: int) -> bool:
         """Whether a majority answered a round that was sent within the lease time."""
         return self._is_only_voter or now_ms < self.rounds.answered_sent_ms + self._timing.lease_ms
@@ -282,6 +295,9 @@ class LeaderState:
             return f"replica {member} has not caught up"
         if change == "remove" and not self.quorum_without(member, kept, now_ms):
             return f"without replica {member}, too few live and caught-up voters would remain"
+        if self.guard is not None:
+            self.guard.revoke()
+            return "it waits for the leases of read caches"
         return None
 
     def quorum_without(self, member: ReplicaId, kept: int, now_ms: int) -> bool:
@@ -310,6 +326,8 @@ class LeaderState:
         self.transfer.target = target
         self.transfer.deadline_ms = now_ms + self._timing.election_ms_min
         self.transfer.sent = False
+        if self.guard is not None:
+            self.guard.revoke()
         self.append(EntryKind.NOOP, b"", now_ms)  # see `_send_timeout_now`
         self.thrifty.send_to_all()
         return True
@@ -377,6 +395,8 @@ class LeaderState:
         peer, last = self.peers[target], self._log.last_index
         if peer.match != last or self._log.committed != last:
             return
+        if self.guard is not None:
+            return  # the target could accept writes while a cache serves the old rows (rule 58)
         self.transfer.sent = self.transfer.ordered = True
         shard, own, term = self._sender
         out.messages.append((peer.member, TimeoutNow(shard, own, target, term, last)))

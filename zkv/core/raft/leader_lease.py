@@ -5,8 +5,23 @@ lease from the time of the send, because these voters refuse votes for a while (
 """
 
 from collections import deque
+from typing import Protocol
+
+from zkv.core.raft.messages import EntryKind
 
 NEVER_MS = -(10**15)  # earlier than any clock reading
+
+
+class LeaseGuard(Protocol):
+    """Stands for the caches that rely on a leader's lease (rule 58). It removes itself when none is left."""
+
+    def permits(self, kind: EntryKind, payload: bytes) -> bool:
+        """Whether the entry may be proposed now. If not, the guard asks the caches to give way."""
+        ...
+
+    def revoke(self) -> None:
+        """Ask all caches to stop relying on the lease."""
+        ...
 
 
 class HeartbeatRounds:

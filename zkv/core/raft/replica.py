@@ -328,10 +328,11 @@ class Replica:
     # Proposals
 
     def propose(self, kind: EntryKind, payload: bytes) -> Entry | None:
-        """Append an entry. Returns None if this replica does not lead, or is transferring its leadership."""
-        if self.leader_state is None or self.leader_state.transfer.target is not None:
+        """Append an entry. None: this replica does not lead, transfers its leadership, or waits for caches."""
+        leader = self.leader_state
+        if leader is None or leader.transfer.target is not None:
             return None
-        return self.leader_state.append(kind, payload, self._election_timer.now_ms)
+        return leader.propose(kind, payload, self._election_timer.now_ms)
 
     def send_to_all(self) -> None:
         """Send the latest entries to all voters at once: they need more copies than a majority."""
@@ -418,6 +419,14 @@ class Replica:
     def holds_lease_at(self, now_ms: int) -> bool:
         """Whether the lease will still hold at that time if nothing else happens."""
         return self.leader_state is not None and self._timing.lease_reads and self.leader_state.holds_lease(now_ms)
+
+    def promise_lease(self) -> int:
+        """The end of the lease, for caches, or 0. Until then it refuses votes, also as a follower (rule 58)."""
+        leader = self.leader_state
+        if leader is None or not self.holds_lease() or not leader.can_share_lease:
+            return 0
+        self._election_timer.lease_promised(leader.rounds.answered_sent_ms)
+        return leader.rounds.answered_sent_ms + self._timing.lease_ms
 
     def complete_as_of_ms(self) -> int | None:
         """The time, on this clock, up to which the applied state is complete (rule 19), or None if unknown."""

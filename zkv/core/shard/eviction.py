@@ -28,6 +28,11 @@ encode = msgspec.msgpack.Encoder().encode
 _decoder = msgspec.msgpack.Decoder(EvictRows)
 
 
+def named_keys(payload: bytes) -> list[bytes]:
+    """The partition keys of the rows that an EVICT_ROWS entry may delete."""
+    return [key for key, _ in _decoder.decode(payload).rows]
+
+
 def evicted_keys(
     payload: bytes, range_version: int, read: ReadRow, is_locked: Callable[[bytes], bool]
 ) -> Iterator[bytes]:

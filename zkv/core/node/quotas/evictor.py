@@ -23,8 +23,9 @@ _ENTRY_KEY_BYTES: Final = 256 * 1024
 _ENTRIES_MAX: Final = 4  # that are not applied yet
 _CANDIDATES_MS: Final = 30_000  # older candidates would pass over rows that expire earlier
 _SEARCH_AGAIN_MS: Final = 1_000  # at least, after a search of the whole shard has found nothing
+WAITS: Final = -1  # the entry must be proposed again: read caches have some of its rows (rule 58)
 
-Propose = Callable[[EvictRows], int]  # returns the index of the entry; 0: it cannot be proposed now
+Propose = Callable[[EvictRows], int]  # returns the index of the entry, or WAITS; 0: it cannot be proposed now
 
 
 class Evictor:
@@ -42,6 +43,7 @@ class Evictor:
         self._propose = propose
         self._candidates = Candidates(machine, layout, needs_ttl=needs_ttl)
         self._entries: list[tuple[int, int]] = []  # the index and the bytes of each one that is not applied
+        self._waiting: tuple[EvictRows, int] | None = None  # an entry with its bytes; it counts as proposed
         self._owners: list[tuple[bytes, bytes]] = []  # evicted keys, with the prefixes of their dependents
         self._owned_bytes = 0  # of these dependents, until their entries are proposed
         self._found_ms = self._began_ms = self._search_at_ms = self._searched_index = 0
@@ -49,7 +51,8 @@ class Evictor:
     @property
     def pending_bytes(self) -> int:
         """The bytes that proposed entries, and those for their dependents, are going to delete."""
-        return self._owned_bytes + sum([size for index, size in self._entries if index > self._machine.applied.index])
+        unproposed = self._owned_bytes + (self._waiting[1] if self._waiting is not None else 0)
+        return unproposed + sum([size for index, size in self._entries if index > self._machine.applied.index])
 
     def owe(self, debt: int, *, rounds_up: bool = False) -> None:
         """Replace the debt. `rounds_up`: also evict the value that exceeds it."""
@@ -60,6 +63,9 @@ class Evictor:
     def step(self, now_ms: int) -> bool:
         """Read some rows, or propose an entry. Returns False if there is nothing to do now."""
         self._entries = [one for one in self._entries if one[0] > self._machine.applied.index]
+        if self._waiting is not None:
+            self._offer(*self._waiting)
+            return self._waiting is None
         if self._owners:
             return not self._entries and self._evict_dependents()
         if not self.can_evict:
@@ -149,7 +155,12 @@ class Evictor:
         return read_slice(scan(machine.rows.engine, machine.spaces.ranges(max(prefix, own.start), end)), most)
 
     def _add_entry(self, rows: list[tuple[bytes, int]], size: int, *, needs_ttl: bool) -> bool:
-        index = self._propose(EvictRows(self._machine.descriptor.range_version, needs_ttl, tuple(rows))) if rows else 0
-        if index:
+        entry = EvictRows(self._machine.descriptor.range_version, needs_ttl, tuple(rows))
+        return bool(rows) and self._offer(entry, size)
+
+    def _offer(self, entry: EvictRows, size: int) -> bool:
+        index = self._propose(entry)
+        self._waiting = (entry, size) if index == WAITS else None
+        if index > 0:
             self._entries.append((index, size))
         return bool(index)

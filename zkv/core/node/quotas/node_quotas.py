@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
-from zkv.core.node.quotas.evictor import Evictor
+from zkv.core.node.quotas.evictor import WAITS, Evictor
 from zkv.core.node.quotas.limited_table import LedShard, LimitedTable
 from zkv.core.node.quotas.shard_size import ChangeMeter, ShardSize
 from zkv.core.node.request_service import RequestService
@@ -190,7 +190,9 @@ class NodeQuotas:
         if any(0 < self._protocol_of(one.node) < QUOTAS_SINCE for one in others):
             return 0
         proposed = self._host.activate(hosted).propose(EntryKind.EVICT_ROWS, encode(entry))
-        return proposed.index if proposed is not None else 0
+        if proposed is None:
+            return WAITS if hosted.shard in self._service.grants.shards else 0
+        return proposed.index
 
 
 def _is_current(hosted: Hosted, led: LedShard) -> bool:

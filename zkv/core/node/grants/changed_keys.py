@@ -1,0 +1,82 @@
+"""The keys whose rows a write or a log entry can change (rule 58)."""
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from zkv.core.raft.messages import EntryKind
+from zkv.core.shard.atomic_batch import (
+    Append,
+    CheckRange,
+    CheckVersion,
+    EndUpload,
+    PutPiece,
+    RaiseVersion,
+    ReleaseLocks,
+)
+from zkv.core.shard.eviction import named_keys
+from zkv.core.shard.groups import WritingGroup
+from zkv.core.shard.key_layout import VERSION_BYTES
+from zkv.core.shard.records import decode_batch
+
+_WITHOUT_CHANGE: Final = (CheckVersion, CheckRange, ReleaseLocks, RaiseVersion, PutPiece, EndUpload)
+NAMING_KEYS: Final = frozenset({EntryKind.BATCH, EntryKind.EVICT_ROWS})
+# A kind in neither set ends all leases of its shard first.
+KEEPING_GRANTS: Final = frozenset(
+    {
+        EntryKind.NOOP,
+        EntryKind.EVICT,
+        EntryKind.CHANGE_RETENTION,
+        EntryKind.DROP_UPLOADS,
+        EntryKind.ABSORB,  # adds only keys of another range
+        EntryKind.MERGE,
+        EntryKind.ADVANCE_CLOCK,  # a holder drops a row before its expiry time
+        EntryKind.EXPIRE,
+        EntryKind.RESOLVE,  # changes only locked rows, which have no grants
+    }
+)
+
+
+def prefix_of(key: bytes) -> bytes:
+    """The prefix of the append that could give this key."""
+    return key[:-VERSION_BYTES]
+
+
+class ChangedKeys:
+    """User keys, and the prefixes of appends: their keys are known only when they are applied."""
+
+    __slots__ = ("keys", "prefixes")
+
+    def __init__(self) -> None:
+        self.keys: set[bytes] = set()
+        self.prefixes: set[bytes] = set()
+
+    def covers(self, key: bytes) -> bool:
+        """Whether the row can change."""
+        return key in self.keys or prefix_of(key) in self.prefixes
+
+    def add(self, other: "ChangedKeys") -> None:
+        """Add the keys and prefixes of another change."""
+        self.keys |= other.keys
+        self.prefixes |= other.prefixes
+
+
+def changed_by_groups(groups: Iterable[WritingGroup]) -> ChangedKeys:
+    """A prepare counts as its writes: after it, the transaction can commit without this shard."""
+    changed = ChangedKeys()
+    for group in groups:
+        for operation in group.operations:
+            if isinstance(operation, Append):
+                changed.prefixes.add(operation.key)
+            elif not isinstance(operation, _WITHOUT_CHANGE):
+                changed.keys.add(operation.key)
+    return changed
+
+
+def changed_by_entry(kind: int, payload: bytes, user_key: Callable[[bytes], bytes]) -> ChangedKeys:
+    """The keys that an entry names. `user_key` converts a partition key."""
+    if kind == EntryKind.BATCH:
+        return changed_by_groups(decode_batch(payload))
+    changed = ChangedKeys()
+    if kind == EntryKind.EVICT_ROWS:
+        changed.keys.update(map(user_key, named_keys(payload)))
+    return changed

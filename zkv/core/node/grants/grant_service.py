@@ -1,0 +1,190 @@
+"""Gives leases and grants to read caches, and ends them (rule 58). A node without holders has no work here."""
+
+from collections.abc import Callable
+from typing import Final
+
+from zkv import limits
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.grants.changed_keys import changed_by_groups
+from zkv.core.node.grants.lease import GrantCounts, Lease
+from zkv.core.node.grants.shard_grants import REPEAT_MS, ShardGrants
+from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
+from zkv.core.node.pending_writes import PendingWrites
+from zkv.core.node.shard_clocks import ShardClocks
+from zkv.core.protocol.versions import GRANTS_SINCE
+from zkv.core.raft.election import FOREVER_MS
+from zkv.core.shard.commands import Values
+from zkv.core.shard.grants.messages import CachedRead, Granted, ReleaseGrants, Renewed, RenewLease
+from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_HEADER, expiry_of
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.ids import NodeId, ReplicaId, ShardId
+
+_TTL_MS_MIN: Final = 100  # of a granted row
+_NEW_BYTES_MAX: Final = 16 * 1024  # of the writes that a cached read searches for its keys; with more, it gets no grant
+
+Hosted = LocalReplica[ShardStateMachine]
+
+
+class GrantService:
+    """The leases of all shards of one node. `resume` gets the writes of one shard that have waited.
+
+    `shards` has those with a lease or a recent revocation. `run` must be called at `due_ms`.
+    """
+
+    def __init__(
+        self,
+        host: MultiRaft[ShardStateMachine],
+        pending: PendingWrites,
+        clocks: ShardClocks,
+        protocol_of: Callable[[NodeId], int],
+        resume: Callable[[list[PendingWrite]], None],
+    ) -> None:
+        self.shards: dict[ShardId, ShardGrants] = {}
+        self.due_ms = FOREVER_MS
+        self._host = host
+        self._pending = pending
+        self._clocks = clocks
+        self._protocol_of = protocol_of
+        self._resume = resume
+        self._counts = GrantCounts()
+        self._unknown_until_ms = 0  # leases from before the start of the process may exist
+        host.on_pause = self._paused
+
+    def loaded(self) -> None:
+        """The process has started, and has loaded its replicas."""
+        if self._host.hosted:
+            self._unknown_until_ms = self._host.now_ms + self._host.timing.election_ms_min
+
+    def renew(self, hosted: Hosted, group: RenewLease, route: ReplyRoute) -> Renewed:
+        """Open or extend a lease, at most to the end of the leader's own."""
+        replica, now_ms = self._host.activate(hosted), self._host.now_ms
+        replica.wake()
+        until_ms = replica.promise_lease() if self._may_renew(hosted, group.holder) and not route.node else 0
+        if until_ms <= now_ms:
+            return Renewed(group.id, 0, 0)
+        lease = self._lease_of(hosted, group.holder, route)
+        if lease.invalidated:  # a holder that renews and does not release must not delay a write for ever
+            until_ms = max(now_ms, min(until_ms, next(iter(lease.invalidated.values())) + self._host.timing.lease_ms))
+        if until_ms > now_ms:
+            lease.end_ms = max(lease.end_ms, until_ms + limits.LEASE_DRIFT_MS)
+        lease.route = route
+        return Renewed(group.id, lease.number, until_ms - now_ms)
+
+    def grant(self, group: CachedRead, route: ReplyRoute, reply: Values) -> Values:
+        """Add the grants to the reply of a read that has met no lock."""
+        grants, queue = self.shards.get(group.shard), self._pending.queues.get(group.shard)
+        lease = grants.leases.get(group.holder) if grants is not None and grants.is_leading else None
+        if grants is None or lease is None or lease.is_revoked or route.node:
+            return reply
+        coming = grants.coming_changes()
+        if queue is not None and queue.new:
+            if queue.new_bytes > _NEW_BYTES_MAX:
+                return reply
+            coming.append(changed_by_groups([write.group for write in queue.new]))
+        granted = [
+            _can_be_cached(row) and not [one for one in coming if one.covers(key)] and lease.grant(key, group.serial)
+            for key, row in zip(group.keys, reply.rows, strict=True)
+        ]
+        return Granted(reply.id, reply.rows, reply.stale_ms, lease.number, tuple(granted))
+
+    def release(self, group: ReleaseGrants) -> None:
+        """End the grants that a holder has given up."""
+        grants = self.shards.get(group.shard)
+        lease = grants.leases.get(group.holder) if grants is not None else None
+        if grants is None or lease is None:
+            return
+        if group.keys:
+            lease.release(group.keys, group.serial)
+        elif lease.top_serial <= group.serial:
+            grants.end(lease)
+        self._resume_unblocked(grants)
+
+    def run(self) -> None:
+        """End expired leases, and repeat invalidations."""
+        now_ms = self._host.now_ms
+        self.due_ms = now_ms + REPEAT_MS
+        for shard, grants in list(self.shards.items()):
+            if not grants.is_leading:
+                grants.revoke_leases()
+            for lease in list(grants.leases.values()):
+                if now_ms >= lease.end_ms:
+                    grants.end(lease)
+                else:
+                    grants.repeat(lease)
+                    self.due_ms = min(self.due_ms, lease.end_ms)
+            self._resume_unblocked(grants)
+            if not grants.leases and not (grants.is_leading and now_ms < grants.closed_until_ms):
+                del self.shards[shard]
+        if not self.shards:
+            self.due_ms = FOREVER_MS
+
+    def revoke_all(self) -> None:
+        """The rights of users have changed. Each holder needs a new lease, which checks its right."""
+        for grants in self.shards.values():
+            grants.revoke_leases()
+
+    def delays_drop(self, replica: ReplicaId) -> bool:
+        """Whether a replica of a dropped table must stay for now, because a holder may still serve its rows."""
+        hosted = self._host.lifecycle.replica(replica)
+        if hosted is None:
+            return False
+        grants = self.shards.get(hosted.shard)
+        if grants is not None:
+            grants.revoke()
+        return self._host.now_ms < self._unknown_until_ms or (grants is not None and bool(grants.leases))
+
+    def figures(self) -> dict[str, int]:
+        """Statistics for `status` commands and metrics."""
+        counts, shards = self._counts, self.shards.values()
+        return {
+            "cache_leases": sum([len(grants.leases) for grants in shards]),
+            "cache_grants": sum(counts.by_holder.values()),
+            "cache_grant_bytes": counts.size,
+            "cache_granted": counts.granted,
+            "cache_invalidations": counts.invalidations,
+            "cache_waiting_writes": sum([len(held.writes) for grants in shards for held in grants.waiting.values()]),
+            "cache_waited_writes": counts.waited_writes,
+        }
+
+    def _may_renew(self, hosted: Hosted, holder: bytes) -> bool:
+        grants = self.shards.get(hosted.shard)
+        if grants is not None:
+            if not grants.is_leading or self._host.now_ms < grants.closed_until_ms:
+                return False
+            if holder in grants.leases:
+                return not grants.leases[holder].is_revoked
+            if len(grants.leases) >= limits.HOLDERS_PER_SHARD_MAX:
+                return False
+        members, own = hosted.replica.membership, hosted.replica.id
+        others = [one.node for one in (*members.voters, *members.learners) if one.replica != own]
+        return not [node for node in others if 0 < self._protocol_of(node) < GRANTS_SINCE]
+
+    def _lease_of(self, hosted: Hosted, holder: bytes, route: ReplyRoute) -> Lease:
+        grants = self.shards.get(hosted.shard)
+        if grants is None:
+            grants = self.shards[hosted.shard] = ShardGrants(self._host, hosted, self._counts, self._pending.answer)
+            self.due_ms = min(self.due_ms, self._host.now_ms + REPEAT_MS)
+        if holder not in grants.leases:
+            grants.add(Lease(self._host.rng.randrange(1, 2**62), holder, route, self._counts))
+        return grants.leases[holder]
+
+    def _resume_unblocked(self, grants: ShardGrants) -> None:
+        writes = grants.take_unblocked() if grants.waiting else []
+        if writes:
+            self._resume(writes)
+
+    def _paused(self, elapsed_ms: int) -> None:
+        """A pause cannot be told from a clock that jumped. So it counts neither for leases nor for granted TTLs."""
+        for shard, grants in self.shards.items():
+            for lease in grants.leases.values():
+                lease.end_ms += elapsed_ms
+            if grants.leases:
+                self._clocks.skip(shard, elapsed_ms)
+
+
+def _can_be_cached(row: bytes | None) -> bool:
+    """`row`: as in the reply, with its remaining time."""
+    if row is None:
+        return True
+    flags = row[FLAGS_AT]
+    return not flags & LARGE_HEADER and not (flags & HAS_EXPIRY and expiry_of(row) < _TTL_MS_MIN)

@@ -1,0 +1,171 @@
+"""The leases of one shard, and the writes that wait for them (rule 58).
+
+A write waits before its proposal. If only its reply waited, the leader would show the new row while a holder shows the
+old one.
+"""
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from zkv import limits
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.grants.changed_keys import (
+    KEEPING_GRANTS,
+    NAMING_KEYS,
+    ChangedKeys,
+    changed_by_entry,
+    changed_by_groups,
+)
+from zkv.core.node.grants.lease import GrantCounts, Lease
+from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
+from zkv.core.raft.messages import EntryKind
+from zkv.core.shard.grants.messages import ALL_KEYS, Invalidate
+from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.state_machine import ShardStateMachine
+
+REPEAT_MS: Final = 50  # until an invalidation is sent again
+_CLOSED_MS: Final = 2_000  # without leases after a revocation; the coordinator repeats its command several times
+_REFUSED_MS: Final = 1_000  # without grants for the keys of a refused entry, until its proposer has tried again
+
+
+class WaitingWrites(NamedTuple):
+    """The writes of one session, in order. The first one changes granted keys: `first`. All of them: `changed`."""
+
+    writes: list[PendingWrite]
+    first: ChangedKeys
+    changed: ChangedKeys
+
+
+class ShardGrants:
+    """The leases that a leader has given in one term. While there are any, it is the guard of that leader's log."""
+
+    def __init__(
+        self,
+        host: MultiRaft[ShardStateMachine],
+        hosted: LocalReplica[ShardStateMachine],
+        counts: GrantCounts,
+        reply: Callable[[ReplyRoute, GroupReply], None],
+    ) -> None:
+        assert hosted.machine is not None
+        assert hosted.replica.leader_state is not None
+        self.leases: dict[bytes, Lease] = {}  # by holder
+        self.waiting: dict[bytes, WaitingWrites] = {}  # by session
+        self.closed_until_ms = 0
+        self._host = host
+        self._hosted = hosted
+        self._leader = hosted.replica.leader_state
+        self._user_key = hosted.machine.user
+        self._counts = counts
+        self._reply = reply
+        self._unapplied: dict[int, ChangedKeys] = {}  # by index
+        self._refused = ChangedKeys()
+        self._refused_until_ms = 0
+
+    @property
+    def is_leading(self) -> bool:
+        """Whether the replica still leads in the term of these leases."""
+        return self._hosted.replica.leader_state is self._leader and not self._hosted.destroyed
+
+    def add(self, lease: Lease) -> None:
+        """Begin a lease."""
+        self.leases[lease.holder] = lease
+        self._leader.guard = self
+
+    def end(self, lease: Lease) -> None:
+        """End a lease that is released or has expired."""
+        lease.end()
+        del self.leases[lease.holder]
+        if not self.leases:
+            self._leader.guard = None
+            if self.is_leading:
+                self._host.activate(self._hosted)  # a leader transfer may have waited
+
+    def permits(self, kind: EntryKind, payload: bytes) -> bool:
+        """Whether the entry changes no granted key. Otherwise their holders are asked to release them."""
+        if kind in KEEPING_GRANTS:
+            return True
+        if kind not in NAMING_KEYS:
+            self.revoke()
+            return False
+        changed = changed_by_entry(kind, payload, self._user_key)
+        if not self._invalidate(changed):
+            return True
+        self._refused, self._refused_until_ms = changed, self._host.now_ms + _REFUSED_MS
+        return False
+
+    def revoke(self) -> None:
+        """Ask all holders to end their leases, and give no new ones for a while."""
+        self.closed_until_ms = self._host.now_ms + _CLOSED_MS
+        self.revoke_leases()
+
+    def revoke_leases(self) -> None:
+        """Ask all holders to end their leases."""
+        for lease in self.leases.values():
+            if not lease.is_revoked:
+                lease.is_revoked = True
+                self._send(lease, ALL_KEYS)
+
+    def admit(self, writes: list[PendingWrite]) -> list[PendingWrite]:
+        """Return the writes that can be proposed. The others wait, each with the later writes of its session."""
+        admitted: list[PendingWrite] = []
+        for write in writes:
+            changed = changed_by_groups((write.group,))
+            is_granted, earlier = self._invalidate(changed), self.waiting.get(write.group.client)
+            if earlier is None and not is_granted:
+                admitted.append(write)
+                continue
+            if earlier is None:
+                earlier = self.waiting[write.group.client] = WaitingWrites([], changed, ChangedKeys())
+                self._counts.waited_writes += 1
+            earlier.writes.append(write)
+            earlier.changed.add(changed)
+        return admitted
+
+    def take_unblocked(self) -> list[PendingWrite]:
+        """Remove the writes of each session whose first write need not wait. They must be admitted again."""
+        leases = list(self.leases.values()) if self.is_leading else []
+        free = [one for one, held in self.waiting.items() if not any(lease.keys_in(held.first) for lease in leases)]
+        return [write for session in free for write in self.waiting.pop(session).writes]
+
+    def coming_changes(self) -> list[ChangedKeys]:
+        """What waits or is in the log, and is not in the rows yet."""
+        replica, known = self._hosted.replica, self._unapplied
+        self._unapplied = {
+            entry.index: known.get(entry.index) or changed_by_entry(entry.kind, entry.payload, self._user_key)
+            for entry in replica.suffix(replica.applied)
+        }
+        refused = [self._refused] if self._host.now_ms < self._refused_until_ms else []
+        return [*self._unapplied.values(), *[held.changed for held in self.waiting.values()], *refused]
+
+    def repeat(self, lease: Lease) -> None:
+        """Send the invalidations again that the holder has not confirmed in time."""
+        if self._host.now_ms - lease.sent_ms < REPEAT_MS:
+            return
+        if lease.is_revoked:
+            self._send(lease, ALL_KEYS)
+        elif lease.invalidated:
+            self._send(lease, tuple(lease.invalidated))
+
+    def _invalidate(self, changed: ChangedKeys) -> bool:
+        """Ask the holders of changed keys to release them. Returns whether there are any."""
+        is_granted = False
+        for lease in self.leases.values():
+            keys = lease.keys_in(changed)
+            if keys:
+                is_granted = True
+                self._ask_to_release(lease, sorted([key for key in keys if key not in lease.invalidated]))
+        return is_granted
+
+    def _ask_to_release(self, lease: Lease, keys: list[bytes]) -> None:
+        if not keys or lease.is_revoked:
+            return
+        self._counts.invalidations += len(keys)
+        lease.is_revoked = len(lease.invalidated) + len(keys) > limits.BATCH_OPERATIONS_MAX
+        repeated_from_ms = lease.sent_ms if lease.invalidated else self._host.now_ms
+        self._send(lease, ALL_KEYS if lease.is_revoked else tuple(keys))
+        lease.invalidated.update(dict.fromkeys(keys, self._host.now_ms))
+        lease.sent_ms = repeated_from_ms  # constant writes must not postpone the repetition of a lost invalidation
+
+    def _send(self, lease: Lease, keys: tuple[bytes, ...]) -> None:
+        lease.sent_ms = self._host.now_ms
+        self._reply(lease.route, Invalidate(0, self._hosted.shard, keys))

@@ -44,8 +44,6 @@ from zkv.errors import AccessDeniedError, InvalidRequest, Unavailable, ZkvError
 LOGIN_ADVICE: Final = "give a user and its password, as in zkv://USER:PASSWORD@HOST:PORT"
 CLOSED: Final = "the client was closed before an answer arrived"
 
-_SIZED: Final = (KeyRequest, CommitRequest)
-
 AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | PolicyAnswer | NotLeader
 ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses
 
@@ -95,16 +93,10 @@ class Router:
             return
         request.token = token
         request.deadline_ms = deadline_ms
-        if isinstance(request, _SIZED) and request.size > limits.VALUE_BYTES_MAX and needs_pieces(request):
-            self.transfers.write(request, now_ms)
-        elif isinstance(request, CommitRequest):
-            self._commits.submit(request, now_ms)
-        elif isinstance(request, ChangesRequest):
-            self._changefeeds.submit(request, now_ms)
-        elif isinstance(request, AdminRequest):
-            self._admin.submit(request, now_ms)
-        elif not isinstance(request, KeyRequest):
+        if not isinstance(request, KeyRequest):
             self._submit_other(request, now_ms)
+        elif request.size > limits.VALUE_BYTES_MAX and needs_pieces(request):
+            self.transfers.write(request, now_ms)
         elif request.items:
             request.submitted_ms = now_ms
             self._routing.place(SubRequest(request, request.items, request.size), now_ms)
@@ -117,7 +109,16 @@ class Router:
         return max(self.transfers.until_ms, self._commits.until_ms)
 
     def _submit_other(self, request: Request[object], now_ms: int) -> None:
-        if isinstance(request, NewUploadId):
+        if isinstance(request, CommitRequest):
+            if request.size > limits.VALUE_BYTES_MAX and needs_pieces(request):
+                self.transfers.write(request, now_ms)
+            else:
+                self._commits.submit(request, now_ms)
+        elif isinstance(request, ChangesRequest):
+            self._changefeeds.submit(request, now_ms)
+        elif isinstance(request, AdminRequest):
+            self._admin.submit(request, now_ms)
+        elif isinstance(request, NewUploadId):
             self._results.complete(request.token, self._rng.randrange(1, 2**63))
         elif isinstance(request, Handover):
             self._adopt(request, now_ms)

@@ -146,7 +146,7 @@ class ShardQueue:
         """Take the next group of new writes with at most `room` operations. Returns it and its operation count."""
         new_writes = self.new_writes
         group: list[SubRequest] = []
-        count = size = 0
+        count = size = level = protocol = 0
         while new_writes:
             part = new_writes[0]
             request = part.request
@@ -156,19 +156,18 @@ class ShardQueue:
             if request.deadline_ms <= now_ms:
                 break  # the next sweep ends it; it must not be sent before
             added = len(part.items)
-            if added > room - count and not group and room > 0 and not request.is_atomic:
+            if count + added > room:
+                if group or room <= 0 or request.is_atomic:
+                    break  # an atomic batch waits until the window has room for all of it
                 new_writes.insert(1, part.cut(room))  # otherwise smaller writes could starve it
                 added = room
-            if added > room - count:
-                break  # an atomic batch waits until the window has room for all of it
-            if group:
-                other = group[0].request
-                is_alike = request.level == other.level and request.protocol == other.protocol
-                if not is_alike or not _fits(count + added, size + part.size):
-                    break
+            size += part.size
+            if not group:
+                level, protocol = request.level, request.protocol
+            elif request.level != level or request.protocol != protocol or not _fits(count + added, size):
+                break
             group.append(new_writes.popleft())
             count += added
-            size += part.size
         return group, count
 
 

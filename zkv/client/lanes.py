@@ -22,6 +22,7 @@ from zkv.core.client.retry_policy import ATTEMPT_MS
 from zkv.core.client.short_path import LOOK_MS, UNUSUAL, Handover, ShortPath
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.errors import BadFrame, StartError
+from zkv.ids import NodeId
 from zkv.net import sockets
 from zkv.net.clock import now_ms
 from zkv.net.poller import Socket
@@ -32,6 +33,7 @@ _CONNECT_MS: Final = 5_000  # a socket without a connection for this long is rep
 _RELEASE_S, _PAUSE_S = 5.0, 0.002  # at the end, the I/O thread waits for the callers to leave their lanes
 _EVENTS: Final = int(zmq.EVENTS)
 _IN: Final = int(zmq.POLLIN)
+_NO_REPLIES: Final = ReplyFrame(0, NodeId(""), ())
 _send: Final[Any] = zmq.backend.Socket.send  # without the wrapper in Python
 
 
@@ -51,6 +53,17 @@ class _Line:
         files.register(dealer.fileno(), select.POLLIN)
         self.poll = files.poll
 
+    def receive(self, left_ms: int) -> ReplyFrame:
+        """The next replies, if some arrive within LOOK_MS and `left_ms`."""
+        events: Any = self.dealer.get(_EVENTS)  # only after this does the descriptor signal a message
+        if not (events & _IN or self.poll(LOOK_MS if left_ms > LOOK_MS else left_ms)):
+            return _NO_REPLIES
+        try:
+            frame = decode_to_client(self.dealer.recv(NOW))
+        except (zmq.Again, BadFrame):
+            return _NO_REPLIES
+        return frame if type(frame) is ReplyFrame else _NO_REPLIES
+
 
 class _Lane:
     """Used by one call at a time. The I/O thread adds to `lines`, and has those that the lane has removed."""
@@ -68,29 +81,28 @@ class _Lane:
         group = path.begin(request, deadline_ms, now)
         if group is None:
             return UNUSUAL
+        line = self.lines.get(path.address)
+        if line is None:
+            return self._not_sent()
         try:
-            line = self.lines[path.address]
             _send(line.dealer, encode(path.frame((group,))), NOW)
-        except (KeyError, zmq.Again):
-            path.not_sent()
-            self._order_line()
-            return UNUSUAL
-        dealer, sent_ms, line.tried_ms = line.dealer, now, 0
+        except zmq.Again:
+            return self._not_sent()
+        sent_ms, line.tried_ms = now, 0
         while True:
-            left_ms = deadline_ms - now
-            if dealer.get(_EVENTS) & _IN or line.poll(LOOK_MS if left_ms > LOOK_MS else left_ms):  # type: ignore[operator]
-                try:
-                    frame = decode_to_client(dealer.recv(NOW))
-                except (zmq.Again, BadFrame):
-                    frame = None
-                if type(frame) is ReplyFrame:
-                    for reply in frame.replies:
-                        if reply.id == path.id:  # others are late replies to earlier calls
-                            result = path.end(reply, frame)
-                            return path.hand_over(reply, frame) if result is UNUSUAL else result
+            frame = line.receive(deadline_ms - now)
+            for reply in frame.replies:
+                if reply.id == path.id:  # others are late replies to earlier calls
+                    result = path.end(reply, frame)
+                    return path.hand_over(reply, frame) if result is UNUSUAL else result
             now = now_ms()
             if self.is_closed or not path.is_waiting(now):
                 return self._give_up(line, now - sent_ms)
+
+    def _not_sent(self) -> object:
+        self.path.not_sent()
+        self._order_line()
+        return UNUSUAL
 
     def _give_up(self, line: _Line, waited_ms: int) -> Handover:
         if waited_ms >= ATTEMPT_MS:  # only this connection may be broken

@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from mypyc.build import mypycify
 from setuptools import Extension
@@ -23,13 +23,15 @@ _COPY: Final = "build/mypyc"
 _HOT: Final = (
     *("zkv/core/client", "zkv/core/node", "zkv/core/multiraft", "zkv/core/raft", "zkv/core/shard", "zkv/core/shardmap"),
     *("zkv/core/latency_histogram.py", "zkv/core/loop_delay.py", "zkv/wire", "zkv/storage", "zkv/net"),
-    *("zkv/client", "zkv/server"),
+    *("zkv/client", "zkv/server", "zkv/gateway/redis/parser.py"),
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
     r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|replica_lifecycle|restart|settings|snapshot_requests)\.py"
 )
+_BASES: Final = re.compile(r"^ *class \w+\((.*?)\):", re.MULTILINE | re.DOTALL)
+_IMPORTS: Final = re.compile(r"^ *from (\S+) import (\([^)]*\)|[^#\n]*)", re.MULTILINE)
 # mypyc adds slots itself and rejects `slots=True`.
 _SLOTS: Final = re.compile(r"^(\s*@dataclass)(?:\(slots=True\)|(\(.*), slots=True|(\()slots=True, )", re.MULTILINE)
 # Modules with these patterns are not compiled. Messages are msgspec classes. Compiled modules do not support weak
@@ -56,7 +58,7 @@ _CALLED: Final = (
     *(f"large_values/{name}.py" for name in ("files", "reads", "whole_reads")),
     "client/large_values/uploads.py",
     # A value that they have as bytes can be a LargeValue.
-    *("core/client/range_delete.py", "transactions/waiting.py", "transactions/snapshot_requests.py"),
+    *("core/client/range_delete.py", "transactions/waiting.py"),
     "core/client/operations.py",
     "core/client/admin.py",
     "core/client/durations.py",
@@ -105,22 +107,16 @@ def compilable(tree: Path, *, everything: bool = False) -> list[str]:
     while heirs := {name for name in able - files if bases[name] & files}:
         files |= heirs
     while inherited := files & {base for name in texts.keys() - files for base in bases[name]}:
-        files -= inherited
+        files -= inherited | {name for name in files if bases[name] & inherited}
     return sorted(files)
 
 
 def _base_modules(text: str) -> set[str]:
     """The files from which the module imports a class that one of its own classes inherits from."""
-    tree = ast.parse(text)
-    imported = {
-        alias.name: f"{node.module}".replace(".", "/") + ".py"
-        for node in ast.walk(tree)
-        if isinstance(node, ast.ImportFrom)
-        for alias in node.names
-    }
-    bases = [base for node in ast.walk(tree) if isinstance(node, ast.ClassDef) for base in node.bases]
-    names = [base.value if isinstance(base, ast.Subscript) else base for base in bases]
-    return {imported[name.id] for name in names if isinstance(name, ast.Name) and name.id in imported}
+    heads = [ast.parse(f"class Heir({bases}): ...").body[0] for bases in _BASES.findall(text)]
+    bases = {ast.unparse(base).partition("[")[0] for head in cast(list[ast.ClassDef], heads) for base in head.bases}
+    imports = _IMPORTS.findall(text) if bases else []
+    return {module.replace(".", "/") + ".py" for module, names in imports if bases & set(re.findall(r"\w+", names))}
 
 
 class ParallelBuild(build_ext):  # type: ignore[misc]  # setuptools has no types

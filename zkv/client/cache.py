@@ -7,14 +7,16 @@ from zkv import limits
 from zkv.client import guards
 from zkv.client.arguments import deadline_after
 from zkv.core.client.cache.read_cache import MISS, CacheStatistics, ReadCache
-from zkv.core.client.durations import Duration
 from zkv.core.client.request import KeyRequest
 from zkv.errors import InvalidRequest
 from zkv.net.clock import now_ms
 
 
 class ClientCache:
-    """Any thread may use it. A forked child gets no hits: only its parent receives the invalidations."""
+    """Any thread may use it. A forked child gets no hits: only its parent receives the invalidations.
+
+    Arguments from users have wide types here: compiled code would raise TypeError in place of InvalidRequest.
+    """
 
     def __init__(self, cache: ReadCache, clock: Callable[[], int] = now_ms) -> None:
         self.is_on = cache.capacity > 0
@@ -22,7 +24,7 @@ class ClientCache:
         self._clock = clock
         self._process = guards.current_process()
 
-    def answer(self, request: KeyRequest[Any], timeout_s: Duration | None = None) -> Any:
+    def answer(self, request: KeyRequest[Any], timeout_s: Any = None) -> Any:
         """The result of a read of keys, if all are cached. Otherwise MISS, and the request will fill the cache."""
         if timeout_s is not None:
             deadline_after(timeout_s, 0)  # a hit refuses an invalid one, too
@@ -38,7 +40,7 @@ class ClientCache:
 NO_CACHE: Final = ClientCache(ReadCache(0))
 
 
-def checked_capacity(cache: int, *, direct: bool) -> int:
+def checked_capacity(cache: object, *, direct: object) -> int:
     """The argument `cache` of a client. Raises InvalidRequest."""
     if type(cache) is not int or cache < 0 or 0 < cache < limits.CACHE_BYTES_MIN:
         raise InvalidRequest(f"cache must be 0 or a number of at least {limits.CACHE_BYTES_MIN} bytes, not {cache!r}")

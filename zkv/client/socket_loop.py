@@ -300,7 +300,7 @@ class SocketLoop:
             self.poller.remove(source)
 
 
-def open_sockets(given: tuple[Given, ...], *, direct: bool, keys: KeyFile, cache: int = 0) -> SocketLoop:
+def open_sockets(given: tuple[Given, ...], *, direct: bool, keys: KeyFile, cache: object = 0) -> SocketLoop:
     """Raises InvalidRequest, StartError."""
     addresses, keys, credentials = target_of(given, keys)
     return SocketLoop(

@@ -7,8 +7,17 @@ from types import SimpleNamespace
 from typing import Any, TypeVar
 
 from zkv.core.client.changefeeds.changefeed import ChangeBatch, Changefeed, ChangePage, ChangesRequest
-from zkv.core.client.large_values.uploads import NewUploadId
-from zkv.core.client.request import PIECE, READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
+from zkv.core.client.request import (
+    PIECE,
+    READ,
+    SCAN,
+    AdminRequest,
+    CommitRequest,
+    KeyRequest,
+    NewUploadId,
+    ReplyInfo,
+    Request,
+)
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
 from zkv.core.client.steps import TimeLimited, Together
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin

@@ -10,7 +10,7 @@ from tests.gateway.connections.test_connections import in_loop
 from tests.gateway.http.memory_gateway import Connection, MemoryCluster, MemoryGateway
 from zkv import limits as core_limits
 from zkv.budget import PROCESS
-from zkv.core.client.large_values.uploads import NewUploadId
+from zkv.core.client.request import NewUploadId
 from zkv.core.shard.atomic_batch import EndUpload, PutPiece
 from zkv.gateway.http import limits
 

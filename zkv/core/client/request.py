@@ -258,6 +258,12 @@ class CommitRequest(Request[T_co]):
             self.extension_ms -= added_ms
 
 
+class NewUploadId(Request[int]):
+    """Get a random id for an upload. Nothing is sent."""
+
+    __slots__ = ()
+
+
 class AdminRequest(Request[T_co]):
     """A command for the coordinator; its message id is set when it is sent.
 

@@ -15,11 +15,10 @@ from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.changefeeds.polls import ChangefeedPolls
 from zkv.core.client.endpoints import FOREIGN, Endpoint
 from zkv.core.client.large_values.transfers import Transfers
-from zkv.core.client.large_values.uploads import NewUploadId
 from zkv.core.client.large_values.whole_writes import needs_pieces
 from zkv.core.client.read_views.read_views import ReadViews
 from zkv.core.client.replies import ReplyHandler
-from zkv.core.client.request import AdminRequest, CommitRequest, KeyRequest, Request
+from zkv.core.client.request import AdminRequest, CommitRequest, KeyRequest, NewUploadId, Request
 from zkv.core.client.results import Finished
 from zkv.core.client.routes import Routes, RouteSource
 from zkv.core.client.sending.batcher import Batcher

@@ -10,9 +10,8 @@ from zkv.client.aio import AsyncClient
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.durations import Duration, optional_seconds
-from zkv.core.client.large_values.uploads import NewUploadId
 from zkv.core.client.operations import VersionedValue
-from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, Request
+from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, NewUploadId, Request
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.core.protocol.messages import CreateTable, DropTable
 from zkv.core.shard.atomic_batch import CheckVersion

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from zkv import limits
 from zkv.core.client.operations import Bytes, Level, check_value_size, copies_of, failed, key_bytes
-from zkv.core.client.request import WRITE, KeyRequest, Protocol4Request, ReplyInfo, Request
+from zkv.core.client.request import WRITE, KeyRequest, NewUploadId, Protocol4Request, ReplyInfo
 from zkv.core.client.steps import Steps, Together
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
@@ -23,12 +23,6 @@ from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue, Stored
 from zkv.errors import InvalidRequest, ZkvError
 
 PIECES_AT_ONCE: Final = 2  # that a client sends or asks for before it waits; more would delay other clients
-
-
-class NewUploadId(Request[int]):
-    """Get a random id for an upload. Nothing is sent."""
-
-    __slots__ = ()
 
 
 class Upload:

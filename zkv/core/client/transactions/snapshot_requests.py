@@ -1,7 +1,7 @@
 """Consistent snapshots: requests, what belongs to one, and the order in which a table is read (rule 35)."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple, cast
+from typing import Any, NamedTuple
 
 from zkv.core.client.request import Request
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
@@ -99,8 +99,9 @@ class TableReader:
 def entry_of(key: bytes, stored: bytes) -> SnapshotEntry:
     """Decode a row of a snapshot."""
     (version, value), ttl_ms = unpack_row_with_ttl(stored)
-    value = cast(bytes, value_of(stored, value))  # a LargeValue only for a request that keeps headers
-    return SnapshotEntry(key, value, version, None if ttl_ms is None else ttl_ms / 1_000)
+    # A LargeValue only for a request that keeps headers. Compiled code would check a cast to bytes.
+    found: Any = value_of(stored, value)
+    return SnapshotEntry(key, found, version, None if ttl_ms is None else ttl_ms / 1_000)
 
 
 def committed_in(paused: Mapping[ShardId, WritesPaused]) -> dict[ShardId, tuple[TransactionId, ...]]:

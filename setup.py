@@ -6,7 +6,7 @@ from pathlib import Path
 
 from setuptools import setup
 
-if os.environ.get("ZKV_COMPILE") and "bdist_wheel" in sys.argv:  # and not for the metadata alone
+if os.environ.get("ZKV_COMPILE", "off") not in ("", "off") and "bdist_wheel" in sys.argv:  # not for the metadata alone
     sys.path.insert(0, str(Path(__file__).parent))
     from tools.extensions import ParallelBuild, extensions
 

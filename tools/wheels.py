@@ -1,4 +1,4 @@
-"""Builds compiled wheels of zkv, one for each Python, and finds the one that fits this checkout.
+"""Builds compiled wheels of zkv, one for each Python.
 
     bin/wheels [PYTHON...]                            # default: each Python from 3.11 on that is on the PATH
 
@@ -17,7 +17,8 @@ import zipfile
 from pathlib import Path
 
 TREE = Path(__file__).parents[1]
-_PIP = ("-m", "pip", "--quiet", "--disable-pip-version-check")
+PIP = ("-m", "pip", "--quiet", "--disable-pip-version-check")
+_BUILD_FILES = ("pyproject.toml", "setup.py", "README.md", "LICENSE", "tools/__init__.py", "tools/extensions.py")
 # A seed of the simulator gives the same run with and without compilation.
 _TRACES = """
 from zkv.sim.plan import Plan
@@ -29,45 +30,47 @@ for plan in (Plan(), Plan(elastic=True, coordinators=3)):
 """
 
 
-def build_number(package: Path = TREE / "zkv") -> str:
-    """A checksum of all files of the package, in decimal: a build number must begin with a digit."""
+def build_number(tree: Path = TREE) -> str:
+    """A checksum of all files of the package and of the list of compiled modules. It must begin with a digit."""
     checksum = hashlib.sha256()
-    for path in sorted(path for path in package.rglob("*") if path.is_file() and "__pycache__" not in path.parts):
-        checksum.update(f"{path.relative_to(package)}\0".encode() + path.read_bytes())
+    package = [path for path in (tree / "zkv").rglob("*") if path.is_file() and "__pycache__" not in path.parts]
+    for path in [*sorted(package), tree / "tools/extensions.py"]:
+        checksum.update(f"{path.relative_to(tree)}\0".encode() + path.read_bytes())
     return str(int.from_bytes(checksum.digest()[:6], "big"))
 
 
-def matching_wheel(folder: Path) -> Path | None:
-    """The wheel in `folder` for these sources, this Python and this platform."""
+def wheel_pattern(tree: Path = TREE) -> str:
+    """The name, without `.whl`, of a wheel for these sources, this Python and this platform."""
     version = f"cp{sys.version_info.major}{sys.version_info.minor}"
     platform = sysconfig.get_platform().replace("-", "_").replace(".", "_")
-    found = folder.glob(f"zkv-*-{build_number()}-{version}-{version}-{platform}.whl")
-    return next(found, None)
+    return f"zkv-*-{build_number(tree)}-{version}-{version}{sys.abiflags}-{platform}"
 
 
-def unpacked(wheel: Path, folder: Path) -> Path:
-    """Unpack the wheel below `folder`, unless it is there already. Wheels of other sources are removed."""
-    target = folder / wheel.stem
-    if not target.exists():
-        shutil.rmtree(folder, ignore_errors=True)
-        partial = folder / "partial"
-        with zipfile.ZipFile(wheel) as archive:
-            archive.extractall(partial)
-        partial.rename(target)
-    return target
+def compiled_wheel(python: str, folder: Path, *, scope: str = "hot", tree: Path = TREE) -> Path:
+    """Build a wheel in `folder`, from a copy of the tree in `folder/source`. Raises CalledProcessError.
 
-
-def compiled_wheel(python: str, folder: Path, *, scope: str = "hot") -> Path:
-    """Build a wheel with a Python that has the packages of the extra `compile`. `scope`: see `tools/extensions.py`."""
-    remove_earlier_build()
-    number = build_number()
+    `python` has the packages of the extra `compile`. `scope`: see `tools/extensions.py`.
+    """
+    source = folder / "source"
+    shutil.copytree(tree / "zkv", source / "zkv", ignore=shutil.ignore_patterns("__pycache__"))
+    (source / "tools").mkdir()
+    for name in _BUILD_FILES:
+        shutil.copy(tree / name, source / name)
+    number = build_number(source)
     options = ("--no-deps", "--no-build-isolation", f"--config-settings=--build-option=--build-number={number}")
-    environment = os.environ | {"ZKV_COMPILE": scope}
-    command = (python, *_PIP, "wheel", *options, "--wheel-dir", str(folder), str(TREE))
-    subprocess.run(command, cwd=TREE, check=True, env=environment)
-    if build_number() != number:
-        raise SystemExit("the sources have changed during the build: run it again")
+    command = (python, *PIP, "wheel", *options, "--wheel-dir", str(folder), str(source))
+    subprocess.run(command, cwd=source, check=True, env=os.environ | {"ZKV_COMPILE": scope})
     return next(folder.glob(f"zkv-*-{number}-*.whl"))
+
+
+def checked_build(python: str, folder: Path, *, scope: str = "hot", tree: Path = TREE) -> Path:
+    """As `compiled_wheel`, and unpack the wheel to `folder/unpacked`. Exits if the simulator runs differently there."""
+    wheel = compiled_wheel(python, folder, scope=scope, tree=tree)
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(folder / "unpacked")
+    if traces(python, folder / "unpacked") != traces(python, folder / "source"):
+        raise SystemExit("the simulator runs differently with and without compilation")
+    return wheel
 
 
 def remove_earlier_build() -> None:
@@ -76,9 +79,15 @@ def remove_earlier_build() -> None:
         shutil.rmtree(folder)
 
 
+def environment_of(folder: Path) -> dict[str, str]:
+    """The environment of a process that imports zkv from `folder`."""
+    path = os.pathsep.join(filter(None, [str(folder), os.environ.get("PYTHONPATH")]))
+    return os.environ | {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}
+
+
 def traces(python: str, folder: Path) -> str:
     """The results of some runs of the simulator, with zkv from `folder`."""
-    environment = os.environ | {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1", "PYTHONHASHSEED": "0"}
+    environment = environment_of(folder) | {"PYTHONHASHSEED": "0"}
     command = [python, "-c", _TRACES]
     return subprocess.run(command, env=environment, check=True, text=True, stdout=subprocess.PIPE).stdout
 
@@ -90,11 +99,8 @@ def build(python: str, dist: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
     subprocess.run((python, "-m", "venv", folder / "venv"), check=True)
     own = str(folder / "venv/bin/python")
-    subprocess.run((own, *_PIP, "install", "--only-binary", ":all:", f"{TREE}[compile]"), check=True)
-    wheel = compiled_wheel(own, folder)
-    if traces(own, unpacked(wheel, folder / "unpacked")) != traces(own, TREE):
-        raise SystemExit(f"{wheel} runs differently from its source")
-    shutil.copy(wheel, dist)
+    subprocess.run((own, *PIP, "install", "--only-binary", ":all:", f"{TREE}[compile]"), check=True)
+    shutil.copy(checked_build(own, folder), dist)
     shutil.rmtree(folder)
 
 
@@ -109,7 +115,7 @@ def main(pythons: list[str]) -> int:
         except (OSError, subprocess.CalledProcessError):
             failed.append(python)
     remove_earlier_build()
-    subprocess.run((sys.executable, *_PIP, "wheel", "--no-deps", "--wheel-dir", str(dist), str(TREE)), check=True)
+    subprocess.run((sys.executable, *PIP, "wheel", "--no-deps", "--wheel-dir", str(dist), str(TREE)), check=True)
     print(*sorted(path.name for path in dist.glob("*.whl")), sep="\n")
     if failed:
         print(f"no compiled wheel for {', '.join(failed)}: see the messages above", file=sys.stderr)
@@ -117,11 +123,4 @@ def main(pythons: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] == ["--find"]:
-        found = matching_wheel(TREE / "dist")
-        if found is not None:
-            print(unpacked(found, TREE / "build/unpacked"))
-        elif any((TREE / "dist").glob("zkv-*-cp*.whl")):
-            print("dist/ has compiled code of other sources: run bin/wheels to compile these", file=sys.stderr)
-    else:
-        sys.exit(main(sys.argv[1:]))
+    sys.exit(main(sys.argv[1:]))

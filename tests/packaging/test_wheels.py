@@ -1,13 +1,14 @@
-"""Compiled wheels: which sources can be compiled, and which wheel a checkout uses."""
+"""Compiled wheels: which sources can be compiled, and that the compiled build passes the conformance tests."""
 
 import importlib
-import sysconfig
-import zipfile
+import subprocess
+import sys
 
 import pytest
 
 from tools import wheels
 from tools.extensions import compilable
+from tools.with_build import missing_for_compiler
 
 
 @pytest.mark.release
@@ -20,23 +21,34 @@ def test_compiled_modules_override_no_method_of_a_built_in_collection():
     assert [one for one in classes if issubclass(one, dict | list | set) and one.__module__ in names] == []
 
 
-def test_wheel_of_other_sources_is_ignored(tmp_path):
-    platform = sysconfig.get_platform().replace("-", "_").replace(".", "_")
-    version = "cp" + sysconfig.get_config_var("py_version_nodot")
-    tail = f"{version}-{version}-{platform}.whl"
-    (tmp_path / f"zkv-0.3.0-123-{tail}").touch()
-    assert wheels.matching_wheel(tmp_path) is None
-    own = tmp_path / f"zkv-0.3.0-{wheels.build_number()}-{tail}"
-    own.touch()
-    assert wheels.matching_wheel(tmp_path) == own
+def test_hot_modules_are_compiled():
+    """One interpreted heir of a class silently takes the module of that class, and its other heirs, off the list."""
+    hot = {"core/client/request", "core/client/router", "core/client/short_path", "core/client/cache/read_cache"}
+    hot |= {
+        "client/future",
+        "client/lanes",
+        "core/node/turn",
+        "core/raft/replica",
+        "gateway/redis/parser",
+        "wire/codec",
+    }
+    assert {f"zkv/{name}.py" for name in hot} - set(compilable(wheels.TREE)) == set()
 
 
-def test_wheel_is_unpacked_once_and_replaces_earlier_ones(tmp_path):
-    folder = tmp_path / "unpacked"
-    for number in (1, 2, 2):
-        wheel = tmp_path / f"zkv-{number}.whl"
-        with zipfile.ZipFile(wheel, "w") as archive:
-            archive.writestr("zkv/__init__.py", "")
-        target = wheels.unpacked(wheel, folder)
-        assert [path.name for path in folder.iterdir()] == [target.name] == [f"zkv-{number}"]
-        assert (target / "zkv/__init__.py").exists()
+@pytest.fixture(scope="module")
+def compiled_build():
+    if missing := missing_for_compiler():
+        pytest.skip(f"needs {missing}")
+    subprocess.run([wheels.TREE / "bin/compile", "--hot"], check=True)
+    is_compiled = "from zkv.bench.peers.zkv_builds import is_compiled; assert is_compiled()"
+    subprocess.run([wheels.TREE / "bin/with-build", "--required", sys.executable, "-c", is_compiled], check=True)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(1_800)
+@pytest.mark.usefixtures("compiled_build")
+@pytest.mark.parametrize(
+    "suite", ["core", "conformance", "scenarios", "gateway/redis", "gateway/mongo", "gateway/http"]
+)
+def test_compiled_build_passes(suite):
+    subprocess.run([wheels.TREE / "bin/test", "--compiled", f"tests/{suite}", "-p", "no:cacheprovider"], check=True)

@@ -1,7 +1,7 @@
-"""Writes the results of `bin/bench-peers` into the table of docs/operate/performance.md.
+"""Writes the results of `bin/bench-peers` into the table of docs/operate/performance.md, and prints it.
 
-bin/bench-peers --turns 5 --json > build/peers.json
-.venv/bin/python -m tools.comparison build/peers.json
+bin/bench-peers --json > build/peers.json
+.venv/bin/python -m tools.comparison build/peers.json [MORE.json...]      # a later file replaces rows of earlier ones
 """
 
 import re
@@ -10,24 +10,16 @@ from pathlib import Path
 
 import msgspec
 
-from zkv.bench.peers.result import PeerResult
-from zkv.cli.bench_peers import comparison
+from zkv.bench.peers.ratios import RowResult, markdown
 
 _PAGE = Path(__file__).parents[1] / "docs/operate/performance.md"
 _TABLE = re.compile(r"(?<=<!-- written by tools/comparison.py -->\n)(\|.*\n)*")
 
-
-def markdown(results: list[PeerResult]) -> str:
-    """The table of the results."""
-    columns, rows = comparison(results)
-    texts = [[f"{cell:,}" if isinstance(cell, int) else str(cell) for cell in row] for row in rows]
-    lines = [columns, ["---"] * len(columns), *texts]
-    return "".join(f"| {' | '.join(line)} |\n" for line in lines)
-
-
 if __name__ == "__main__":
-    found = msgspec.json.decode(Path(sys.argv[1]).read_bytes(), type=list[PeerResult])
-    text, count = _TABLE.subn(lambda _: markdown(found), _PAGE.read_text())
+    runs = [msgspec.json.decode(Path(name).read_bytes(), type=list[RowResult]) for name in sys.argv[1:]]
+    table = markdown([result for run in runs for result in run])
+    text, count = _TABLE.subn(lambda _: table, _PAGE.read_text())
     if count != 1:
         sys.exit(f"{_PAGE} does not have one place for the table")
     _PAGE.write_text(text)
+    print(table, end="")

@@ -80,4 +80,4 @@ def test_ceiling_shape_matches_plan() -> None:
 def test_bench_help_lists_subcommands(capfd: pytest.CaptureFixture[str]) -> None:
     assert run(["bench", "--help"]) == 0
     output = capfd.readouterr().out
-    assert [name for name in ("ceiling", "table", "growth", "sustained", "peers") if name not in output] == []
+    assert [name for name in ("ceiling", "table", "growth", "sustained", "peers", "ratios") if name not in output] == []

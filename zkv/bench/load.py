@@ -57,12 +57,12 @@ class LoadedTable:
     """A table with the keys of a plan, for one or more measurements."""
 
     def __init__(self, addresses: str, client: Client, name: str) -> None:
-        self._addresses, self._client, self._name = addresses, client, name
+        self._addresses, self._client, self.name = addresses, client, name
         self._nodes = len(client.shard_map().nodes)
 
     def measure(self, plan: Plan) -> Result:
         """Run one measurement of a plan with the keys of this table. Raises Unavailable if a load process exits."""
-        with _Processes(self._addresses, self._name, plan) as processes:
+        with _Processes(self._addresses, self.name, plan) as processes:
             begin = processes.begin(plan)
             _sleep_until(begin)
             before = sample(self._client)
@@ -79,7 +79,7 @@ class LoadedTable:
             errors.update(outcome.errors)
         ops_per_s = sum(outcome.rows / outcome.seconds for outcome in outcomes)
         load_cpu = sum(outcome.cpu_s / outcome.seconds for outcome in outcomes)
-        leaders = self._leaders()
+        leaders = self.leaders()
         return Result(
             workload=plan.workload,
             outstanding=plan.outstanding,
@@ -107,9 +107,10 @@ class LoadedTable:
             timeline=_merged([outcome.timeline for outcome in outcomes]),
         )
 
-    def _leaders(self) -> dict[str, int]:
+    def leaders(self) -> dict[str, int]:
+        """The number of shards that each node leads."""
         shard_map = self._client.shard_map()
-        number = next(info.table for info in shard_map.tables if info.name == self._name)
+        number = next(info.table for info in shard_map.tables if info.name == self.name)
         counts: dict[str, int] = {}
         for shard in shard_map.shards:
             leader = shard.leader_member() if shard.table == number else None

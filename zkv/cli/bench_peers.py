@@ -84,14 +84,14 @@ def peers(
 
 
 def _show(results: list[PeerResult]) -> None:
-    show_table(*comparison(results))
+    show_table(*_comparison(results))
     print("Operations per second, medians. In parentheses: zkv as a multiple of the store.")
     for result in results:
         for error, count in result.errors.items():
             print(f"{result.store}, {result.workload}, {result.outstanding} outstanding: {error} {count:,}")
 
 
-def comparison(results: list[PeerResult]) -> tuple[Sequence[str], list[Sequence[object]]]:
+def _comparison(results: list[PeerResult]) -> tuple[Sequence[str], list[Sequence[object]]]:
     """Return the columns and rows of a table: a row for each load, a column for each store."""
     names = [name for name in StoreName if any(result.store == name for result in results)]
     loads = dict.fromkeys((result.workload, result.outstanding) for result in results)

@@ -30,12 +30,7 @@ def redis_nodes(name: str, *, always: bool, primaries: int, replicas: int) -> It
     try:
         ports, buses = nodes.ports[:count], nodes.ports[count:]
         for port, bus in zip(ports, buses, strict=True):
-            folder = nodes.folder / str(port)
-            folder.mkdir()
-            command = ["redis-server", "--port", str(port), "--cluster-port", str(bus), "--bind", "127.0.0.1"]
-            command += ["--dir", str(folder), "--cluster-enabled", "yes", "--save", "", "--daemonize", "no"]
-            command += ["--appendonly", "yes" if always else "no", "--appendfsync", "always"]
-            nodes.start(command)
+            nodes.start([*_server(nodes, port, always=always), "--cluster-enabled", "yes", "--cluster-port", str(bus)])
         nodes.wait(lambda: all(_ask(port, "ping") == "PONG" for port in ports))
         for port, bus in zip(ports[1:], buses[1:], strict=True):
             _ask(ports[0], "cluster", "meet", "127.0.0.1", str(port), str(bus))
@@ -48,6 +43,28 @@ def redis_nodes(name: str, *, always: bool, primaries: int, replicas: int) -> It
         yield PeerStore(name, "redis", promises, nodes, [f"127.0.0.1:{port}" for port in ports[:primaries]])
     finally:
         nodes.stop()
+
+
+@contextmanager
+def redis_primary() -> Iterator[PeerStore]:
+    """Run a primary with two replicas, without cluster mode. Each of them flushes each write."""
+    nodes = StoreProcesses("redis", 3)
+    try:
+        primary = nodes.ports[0]
+        for port in nodes.ports:
+            replication = [] if port == primary else ["--replicaof", "127.0.0.1", str(primary)]
+            nodes.start([*_server(nodes, port, always=True), "--repl-diskless-sync-delay", "0", *replication])
+        nodes.wait(lambda: _ask(primary, "info", "replication").count("online") == 2)
+        yield PeerStore("redis", "redis", f"flushed on one node; {_ASYNCHRONOUS}", nodes, [f"127.0.0.1:{primary}"])
+    finally:
+        nodes.stop()
+
+
+def _server(nodes: StoreProcesses, port: int, *, always: bool) -> list[str]:
+    folder = nodes.folder / str(port)
+    folder.mkdir()
+    command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), "--save", ""]
+    return [*command, "--daemonize", "no", "--appendonly", "yes" if always else "no", "--appendfsync", "always"]
 
 
 def _replicate(nodes: StoreProcesses, primary: int, replicas: list[int]) -> None:

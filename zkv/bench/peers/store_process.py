@@ -77,11 +77,11 @@ class PeerStore:
         self._protocol = protocol
         self._promises = promises
         self._processes = processes
-        self._addresses = addresses
+        self.addresses = addresses
 
     def measure(self, plan: Plan) -> PeerResult:
         """Run one measurement in a separate load process. Raises Unavailable if it exits."""
-        task = PeerTask(protocol=self._protocol, addresses=self._addresses, plan=plan)
+        task = PeerTask(protocol=self._protocol, addresses=self.addresses, plan=plan)
         command = [sys.executable, "-m", "zkv.bench.peers.load_worker", msgspec.json.encode(task).decode()]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1) as process:
             try:

@@ -28,7 +28,7 @@ def missing() -> dict[StoreName, str]:
     """Return the stores that cannot be measured on this machine, with the reason."""
     reasons: dict[StoreName, str] = {}
     if not is_compiled():
-        reasons[StoreName.interpreted] = "this zkv is not compiled (see `bin/wheels`), so `zkv` is the interpreted one"
+        reasons[StoreName.interpreted] = "this zkv is not compiled (see `bin/compile`), so `zkv` is the interpreted one"
     for name in StoreName:
         if name.startswith("redis"):
             reasons[name] = _lacking("redis-server", "redis")

@@ -8,7 +8,6 @@ without the extension modules.
 
 import os
 import shutil
-import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -21,11 +20,10 @@ import msgspec
 
 import zkv
 from zkv.bench.load import LoadedTable, loaded_table
-from zkv.bench.load_worker import send_line
 from zkv.bench.peers.result import PeerResult
+from zkv.bench.peers.worker import Worker, answer
 from zkv.bench.plan import Plan
 from zkv.core.raft import replica
-from zkv.errors import Unavailable
 from zkv.testing.cluster import Cluster
 
 _PROMISES: Final = "linearizable; acknowledged after a majority has flushed"
@@ -40,40 +38,34 @@ def is_compiled() -> bool:
 class ZkvStore:
     """A running cluster of one build."""
 
-    def __init__(self, name: str, process: subprocess.Popen[str]) -> None:
+    def __init__(self, name: str, process: Worker) -> None:
         self.name = name
         self._process = process
 
     def measure(self, plan: Plan) -> PeerResult:
         """Run one measurement. Raises Unavailable if the process of the cluster exits."""
-        assert self._process.stdin is not None
-        self._process.stdin.write(msgspec.json.encode(plan).decode() + "\n")
-        result = msgspec.json.decode(self.read_line(), type=PeerResult)
-        return msgspec.structs.replace(result, store=self.name)
+        self._process.send(plan)
+        return msgspec.structs.replace(self._process.receive(PeerResult), store=self.name)
 
-    def read_line(self) -> str:
-        """Return the next line of the process. Raises Unavailable if it has ended."""
-        assert self._process.stdout is not None
-        line = self._process.stdout.readline()
-        if not line:
-            raise Unavailable(f"the cluster of {self.name} exited without a result")
-        return line
+
+@contextmanager
+def build_process(module: str, argument: object, *, interpreted: bool) -> Iterator[Worker]:
+    """Run a module until it is ready, and to the end of the block. `interpreted`: without compiled code."""
+    with tempfile.TemporaryDirectory(prefix="zkv-peers-") as folder:
+        environment = dict(os.environ)
+        if interpreted and is_compiled():
+            shutil.copytree(_PACKAGE, Path(folder, "zkv"), ignore=shutil.ignore_patterns(f"*{EXTENSION_SUFFIXES[-1]}"))
+            environment |= {"PYTHONPATH": folder, "PYTHONSAFEPATH": "1"}
+        with Worker(module, argument, environment) as process:
+            process.receive(str)
+            yield process
 
 
 @contextmanager
 def zkv_cluster(name: str, plan: Plan, *, interpreted: bool) -> Iterator[ZkvStore]:
     """Run a cluster with the keys of the plan. `interpreted`: without compiled code."""
-    with tempfile.TemporaryDirectory(prefix="zkv-peers-") as folder:
-        environment = dict(os.environ)
-        if interpreted:
-            shutil.copytree(_PACKAGE, Path(folder, "zkv"), ignore=shutil.ignore_patterns(f"*{EXTENSION_SUFFIXES[-1]}"))
-            environment |= {"PYTHONPATH": folder, "PYTHONSAFEPATH": "1"}
-        command = [sys.executable, "-m", __name__, msgspec.json.encode(plan).decode()]
-        pipe = subprocess.PIPE
-        with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, bufsize=1, env=environment) as process:
-            store = ZkvStore(name, process)
-            store.read_line()
-            yield store  # the end of its stdin then ends the process, and the cluster with it
+    with build_process(__name__, plan, interpreted=interpreted) as process:
+        yield ZkvStore(name, process)
 
 
 def measured(table: LoadedTable, plan: Plan) -> PeerResult:
@@ -97,9 +89,9 @@ def measured(table: LoadedTable, plan: Plan) -> PeerResult:
 def main(plan: Plan) -> None:
     """Run a cluster until the end of stdin."""
     with Cluster() as cluster, loaded_table(cluster.address, plan) as table:
-        send_line("ready")
+        answer("ready")
         for line in sys.stdin:
-            send_line(msgspec.json.encode(measured(table, msgspec.json.decode(line, type=Plan))).decode())
+            answer(measured(table, msgspec.json.decode(line, type=Plan)))
 
 
 if __name__ == "__main__":

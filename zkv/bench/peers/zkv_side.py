@@ -1,0 +1,91 @@
+"""zkv's side of the rows of `zkv bench ratios`: a cluster with a gateway, and its callers. Each build has a process."""
+
+import sys
+import time
+from typing import Final
+
+import msgspec
+
+from zkv.bench.load import LoadedTable, loaded_table
+from zkv.bench.peers.callers import VALUE, Callers
+from zkv.bench.peers.rows import ROWS, Calls, Pipelined, Row, Via
+from zkv.bench.peers.worker import answer
+from zkv.bench.plan import Plan, Workload
+from zkv.errors import Unavailable
+from zkv.testing.cluster import Cluster
+
+_WARMUP_STEP_S: Final = 1.5
+_CACHING_READS: Final = 20
+
+
+class Turn(msgspec.Struct, frozen=True):
+    """One measurement of a row. Before it, the load runs until the leaders have gathered, for at most `warmup_s`."""
+
+    row: str
+    seconds: float
+    warmup_s: float = 0.0
+
+
+class Figure(msgspec.Struct, frozen=True):
+    """The result of a turn, in the unit of its row. `leader_nodes`: of the native table, after the turn."""
+
+    value: float
+    leader_nodes: int = 0
+
+
+class _Side:
+    def __init__(self, cluster: Cluster, table: LoadedTable, callers: Callers) -> None:
+        self._cluster, self._table, self._callers = cluster, table, callers
+
+    def take(self, turn: Turn) -> Figure:
+        row, end = ROWS[turn.row], time.monotonic() + turn.warmup_s
+        while time.monotonic() < end and len(self._table.leaders()) > 1:
+            self._measure(row, _WARMUP_STEP_S)
+        return Figure(self._measure(row, turn.seconds), len(self._table.leaders()))
+
+    def _measure(self, row: Row, seconds: float) -> float:
+        load = row.own
+        if isinstance(load, Pipelined):
+            result = self._table.measure(load.plan(seconds))
+            return checked_rate("zkv", result.ops_per_s, result.errors)
+        if not isinstance(load, Calls):
+            return self._wait_after_kill()
+        address = self._cluster.redis_url.removeprefix("redis://") if load.via is Via.resp else self._cluster.address
+        return self._callers.measure(load, address, seconds, self._table.name)
+
+    def _wait_after_kill(self) -> float:
+        """The milliseconds from the kill of a second gateway until the first one has written a key of its cache."""
+        import redis  # an optional extra
+
+        key = f"killed:{time.time_ns()}"
+        with redis.Redis.from_url(self._cluster.redis_url) as writer:
+            writer.set(key, VALUE)
+            self._cluster.start("gateway2")
+            with redis.Redis.from_url(self._cluster.gateway("gateway2").redis_url) as reader:
+                for _ in range(_CACHING_READS):
+                    reader.get(key)
+                killed_at = time.perf_counter()
+                self._cluster.kill("gateway2")
+            writer.set(key, b"new")
+            return (time.perf_counter() - killed_at) * 1e3
+
+
+def checked_rate(store: str, rate: int, errors: dict[str, int]) -> int:
+    """Return the rate. Raises Unavailable if requests have failed, or none has succeeded."""
+    if errors or not rate:
+        raise Unavailable(f"{store} has served {rate} requests per second, with the errors {errors}")
+    return rate
+
+
+def main() -> None:
+    """Take turns until the end of stdin."""
+    plan = Plan(workload=Workload.put, shards=0)
+    with Cluster() as cluster, loaded_table(cluster.address, plan) as table, Callers() as callers:
+        side = _Side(cluster, table, callers)
+        answer("ready")
+        for line in sys.stdin:
+            answer(side.take(msgspec.json.decode(line, type=Turn)))
+
+
+if __name__ == "__main__":
+    main()

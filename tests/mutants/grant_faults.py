@@ -66,11 +66,7 @@ FAULTS = (
     ),
     _tested(
         "lease of a cache outlasts that of the leader",
-        Edit(
-            "zkv/core/raft/replica.py",
-            "return leader.rounds.answered_sent_ms + self._timing.lease_ms",
-            "return self._election_timer.now_ms + self._timing.lease_ms",
-        ),
+        Edit(_LEADER, "return round_ms + self._timing.lease_ms", "return timer.now_ms + self._timing.lease_ms"),
         _UNSEEDED,
     ),
     _tested(
@@ -106,12 +102,12 @@ FAULTS = (
     ),
     _tested(
         "restarted leader obeys a drop at once",
-        Edit(_SERVICE, "self._host.now_ms < self._unknown_until_ms or ", ""),
+        Edit(_SERVICE, "self.earlier.may_exist or ", ""),
         _UNSEEDED,
     ),
     _tested(
-        "only voter gives leases",
-        Edit(_LEADER, "not self._is_only_voter and self.transfer", "self.transfer"),
+        "only voter leads at once after a restart with leases",
+        Edit(_SERVICE, "len(replica.membership.voters) <= 2 and", "False and"),
         _UNSEEDED,
     ),
     _tested("jump of the clock ends leases", Edit(_SERVICE, "lease.end_ms += elapsed_ms", "pass"), _UNSEEDED),

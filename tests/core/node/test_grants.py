@@ -401,15 +401,22 @@ def test_no_lease_while_a_change_of_members_is_unapplied() -> None:
     assert Holder(trio).renew().lease == 0
 
 
-def test_no_lease_from_an_only_voter() -> None:
+@pytest.mark.parametrize("has_holder", [False, True])
+def test_a_restarted_only_voter_waits_if_it_has_given_leases(has_holder: bool) -> None:
     trio = Trio()
     leader = trio.leader()
     trio.pass_ms(50)
     for version, member in enumerate([one for one in trio.info.membership.voters if one.node != leader], 1):
         trio.machines[leader].node.from_coordinator(m.ChangeMember(SHARD, version, "remove", member))
         trio.pass_ms(100)
-    holder = Holder(trio)
-    assert (len(holder.replica.membership.voters), holder.renew().lease, holder.get(b"k")) == (1, 0, [])
+    trio.machines[leader].rows.flush()
+    if has_holder:
+        holder = Holder(trio)
+        assert (holder.promised_ms, holder.renew().lease_ms, holder.get(b"k")) == (0, limits.LEASE_MS, [b"k"])
+    trio.crash(leader)
+    began_ms = trio.now_ms
+    trio.run(lambda: trio.leads(leader))
+    assert (trio.now_ms - began_ms >= limits.ELECTION_MS_MIN) == has_holder
 
 
 def test_no_lease_without_lease_reads() -> None:

@@ -57,6 +57,7 @@ class ReplicaLifecycle(Generic[M]):
         self._rng = rng
         self._timing = timing
         self._make_machine = make_machine
+        self.restart_origin = ReplicaOrigin.RESTARTED  # of the replicas that are loaded
         self._after_engine: list[Callable[[], None]] = []
         self._after_this_flush: list[Callable[[], None]] = []  # of the engine flush that runs
 

@@ -170,8 +170,9 @@ class Node:
             self.follower.on_snapshot(stored)
         self.access.load()
         self.registration.deleted_versions.load()
+        self.service.grants.earlier.load()
         self.host.load(recovered, now_ms)
-        self.service.grants.loaded()
+        self.service.grants.earlier.replicas_loaded()
 
     # A turn ---------------------------------------------------------------------------------------------------------
 

@@ -34,9 +34,10 @@ class ReplicaOrigin(Enum):
     CREATED = 1  # by a create command, with all replicas of its group: the first candidate leads
     SPLIT = 2  # by a split, beside a follower
     SPLIT_LEADER = 3  # by a split, beside the leader: it campaigns at once
+    RESTARTED_AFTER_LEASES = 4  # caches may rely on its earlier lease: even as the only voter, it waits (rule 58)
 
     def __bool__(self) -> bool:
-        return self is not ReplicaOrigin.RESTARTED
+        return self is not ReplicaOrigin.RESTARTED and self is not ReplicaOrigin.RESTARTED_AFTER_LEASES
 
 
 class TermState:
@@ -114,7 +115,9 @@ class ElectionTimer:
         self.last_contact_ms = NEVER_MS if origin else now_ms
         self._fast_retry_until_ms = now_ms + timing.election_ms_min if origin is ReplicaOrigin.SPLIT_LEADER else now_ms
         self.restart()
-        if only_voter or origin is ReplicaOrigin.SPLIT_LEADER:
+        if only_voter and origin is ReplicaOrigin.RESTARTED_AFTER_LEASES:
+            self.deadline_ms = now_ms + timing.election_ms_min
+        elif only_voter or origin is ReplicaOrigin.SPLIT_LEADER:
             self.deadline_ms = now_ms
         elif origin is ReplicaOrigin.CREATED:
             self.deadline_ms = now_ms + rng.randrange(timing.heartbeat_ms, timing.election_ms_min)

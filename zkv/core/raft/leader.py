@@ -4,7 +4,7 @@ It is created when a replica wins an election, and dropped when the replica step
 """
 
 from zkv.core.raft.append_sender import AppendSender, HeartbeatTimer, ReplicaTerm
-from zkv.core.raft.election import FOREVER_MS, LeaderTransfer
+from zkv.core.raft.election import FOREVER_MS, ElectionTimer, LeaderTransfer
 from zkv.core.raft.hibernation import Hibernation
 from zkv.core.raft.leader_lease import HeartbeatRounds, LeaseGuard
 from zkv.core.raft.log import Log
@@ -256,10 +256,14 @@ class LeaderState:
             return False
         return self.has_quorum_contact(now_ms)
 
-    @property
-    def can_share_lease(self) -> bool:
-        """Whether caches may rely on the lease (rule 58). An only voter leads again at once after a restart."""
-        return not self._is_only_voter and self.transfer.target is None and not self._log.pending_memberships
+    def promise_lease(self, timer: ElectionTimer) -> int:
+        """See `Replica.promise_lease`. There is no promise while the leader or the members change."""
+        is_changing = self.transfer.target is not None or bool(self._log.pending_memberships)
+        if is_changing or not self._timing.lease_reads or not self.holds_lease(timer.now_ms):
+            return 0
+        round_ms = timer.now_ms if self._is_only_voter else self.rounds.answered_sent_ms
+        timer.lease_promised(round_ms)
+        return round_ms + self._timing.lease_ms
 
     def has_quorum_contact(self, now_ms: int) -> bool:
         """Whether a majority answered a round that was sent within the lease time."""

@@ -422,11 +422,7 @@ class Replica:
 
     def promise_lease(self) -> int:
         """The end of the lease, for caches, or 0. Until then it refuses votes, also as a follower (rule 58)."""
-        leader = self.leader_state
-        if leader is None or not self.holds_lease() or not leader.can_share_lease:
-            return 0
-        self._election_timer.lease_promised(leader.rounds.answered_sent_ms)
-        return leader.rounds.answered_sent_ms + self._timing.lease_ms
+        return 0 if self.leader_state is None else self.leader_state.promise_lease(self._election_timer)
 
     def complete_as_of_ms(self) -> int | None:
         """The time, on this clock, up to which the applied state is complete (rule 19), or None if unknown."""

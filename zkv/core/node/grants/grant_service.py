@@ -6,6 +6,7 @@ from typing import Final
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.grants.changed_keys import changed_by_groups
+from zkv.core.node.grants.earlier_leases import EarlierLeases
 from zkv.core.node.grants.lease import GrantCounts, Lease
 from zkv.core.node.grants.shard_grants import REPEAT_MS, ShardGrants
 from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
@@ -41,26 +42,21 @@ class GrantService:
     ) -> None:
         self.shards: dict[ShardId, ShardGrants] = {}
         self.due_ms = FOREVER_MS
+        self.earlier = EarlierLeases(host)
         self._host = host
         self._pending = pending
         self._clocks = clocks
         self._protocol_of = protocol_of
         self._resume = resume
         self._counts = GrantCounts()
-        self._unknown_until_ms = 0  # leases from before the start of the process may exist
         host.on_pause = self._paused
-
-    def loaded(self) -> None:
-        """The process has started, and has loaded its replicas."""
-        if self._host.hosted:
-            self._unknown_until_ms = self._host.now_ms + self._host.timing.election_ms_min
 
     def renew(self, hosted: Hosted, group: RenewLease, route: ReplyRoute) -> Renewed:
         """Open or extend a lease, at most to the end of the leader's own."""
         replica, now_ms = self._host.activate(hosted), self._host.now_ms
         replica.wake()
         until_ms = replica.promise_lease() if self._may_renew(hosted, group.holder) and not route.node else 0
-        if until_ms <= now_ms:
+        if until_ms <= now_ms or (len(replica.membership.voters) <= 2 and not self.earlier.store_mark()):
             return Renewed(group.id, 0, 0)
         lease = self._lease_of(hosted, group.holder, route)
         if lease.invalidated:  # a holder that renews and does not release must not delay a write for ever
@@ -131,7 +127,7 @@ class GrantService:
         grants = self.shards.get(hosted.shard)
         if grants is not None:
             grants.revoke()
-        return self._host.now_ms < self._unknown_until_ms or (grants is not None and bool(grants.leases))
+        return self.earlier.may_exist or (grants is not None and bool(grants.leases))
 
     def figures(self) -> dict[str, int]:
         """Statistics for `status` commands and metrics."""

@@ -1,0 +1,49 @@
+"""Leases are kept in memory, so a process that starts knows only that some may exist (rule 58).
+
+A replica with other voters cannot lead before those leases have ended (rule 9). An only voter could. So it gives leases
+only after its node has stored a mark, and a node with the mark lets it wait for an election timeout after a start.
+One of two voters needs the mark too: a crash can undo that it has applied the promotion of the other.
+"""
+
+from typing import Final
+
+from zkv.core.multiraft.multiraft import MultiRaft
+from zkv.core.raft.election import ReplicaOrigin
+from zkv.core.shard.state_machine import ShardStateMachine
+
+_MARK_ROW: Final = b"g"
+
+
+class EarlierLeases:
+    """What one node stores for its next process, and assumes of its last one."""
+
+    def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
+        self._host = host
+        self._is_written = self._is_durable = False
+        self._until_ms = 0
+
+    def load(self) -> None:
+        """Read the mark, before the replicas are loaded."""
+        if self._host.rows.get(_MARK_ROW) is not None:
+            self._host.lifecycle.restart_origin = ReplicaOrigin.RESTARTED_AFTER_LEASES
+
+    def replicas_loaded(self) -> None:
+        """Each loaded replica may have been a leader."""
+        if self._host.hosted or self._host.lifecycle.pending_split_children:
+            self._until_ms = self._host.now_ms + self._host.timing.election_ms_min
+
+    @property
+    def may_exist(self) -> bool:
+        """Whether a lease of the last process can still be in use."""
+        return self._host.now_ms < self._until_ms
+
+    def store_mark(self) -> bool:
+        """Returns whether the mark is on disk. Otherwise it will be, after a flush of the engine."""
+        if not self._is_written:
+            self._is_written = True
+            self._host.effects.changes[_MARK_ROW] = b"1"
+            self._host.lifecycle.after_engine_flush(self._flushed)
+        return self._is_durable
+
+    def _flushed(self) -> None:
+        self._is_durable = True

@@ -3,7 +3,7 @@
 import itertools
 import random
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
@@ -11,19 +11,16 @@ import pymongo
 import pytest
 import redis
 from pymongo.collection import Collection
-from pymongo.errors import OperationFailure
 
 import zkv
 from tests.cluster.test_upgrade import GATEWAYS, Load, ReleasedCluster, cluster
 from tests.cluster.waits import wait_until
-from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX
 from zkv.documents.store.keys import CATALOGUE, PIECE, TABLE, kind_of
-from zkv.storage.open_engine import open_engine
 
 __all__ = ["cluster"]
 
 PAGE = random.Random(1).randbytes(1_100_000)  # two pieces, in both releases
-NEEDS_NEW_CLIENT = "only a client of release 0.3.0 or later can read it"
+LARGEST = bytes(16 * 1024 * 1024 - 100)  # more than one frame
 HOUR_S = 3_600
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -42,18 +39,10 @@ def counts_in(pages: Pages, query: dict[str, Any] | None = None) -> dict[str, in
     return {one["_id"]: one["count"] for one in found}
 
 
-def old_pieces(client: zkv.Client) -> int:
-    return sum(not key.startswith(CATALOGUE) and kind_of(key) == PIECE for key, _ in client.scan(table=TABLE))
-
-
-def new_pieces(cluster: ReleasedCluster, node: str) -> int:
-    """No request shows them, so the node stops meanwhile."""
-    assert cluster.terminate(node) == 0
-    with closing(open_engine(cluster.folder_of(node) / "rows")) as engine:
-        count = sum(len(key) > USER_ENGINE_KEY_BYTES_MAX for key, _ in engine.scan(b"", b"\xff"))
-    cluster.start(node)
-    cluster.wait_until_whole()
-    return count
+def pieces(client: zkv.Client) -> int:
+    """Those without a TTL. The row of a session has the answer of `findAndModify`."""
+    keys = [key for key, _ in client.scan(table=TABLE) if not key.startswith(CATALOGUE) and kind_of(key) == PIECE]
+    return sum(entry is not None and entry.ttl_s is None for entry in [client.get_entry(k, table=TABLE) for k in keys])
 
 
 class Loads:
@@ -107,42 +96,24 @@ class Loads:
         self.updates[name] += 1
 
 
-def error_of(call: Callable[[], object]) -> str:
-    try:
-        call()
-    except OperationFailure as error:
-        return str(error)
-    return "no error"
-
-
-def check_old_gateway_with_a_new_document(old: Pages, new: Pages) -> None:
-    """It reports why it cannot read the document, and neither skips nor changes it."""
-    new.insert_one({"_id": "new", "count": 0, "page": PAGE})
-    with old.watch(max_await_time_ms=100) as stream:
-        new.update_one({"_id": "new"}, {"$inc": {"count": -7}})
-        with pytest.raises(OperationFailure, match=NEEDS_NEW_CLIENT):
-            wait_until(lambda: (stream.try_next() or {}).get("documentKey") == {"_id": "new"}, "the update arrives")
-    for call in (
-        lambda: old.find_one({"_id": "new"}),
-        lambda: list(old.find()),
-        lambda: list(old.find({"count": -7})),  # by the index
-        lambda: list(old.find().sort("_id", -1)),
-        lambda: old.count_documents({"page": {"$exists": True}}),
-        lambda: list(old.aggregate([{"$group": {"_id": None, "sum": {"$sum": "$count"}}}])),
-        lambda: old.update_one({"_id": "new"}, {"$inc": {"count": 1}}),
-        lambda: old.update_one({"_id": "new"}, {"$inc": {"count": 1}}, upsert=True),
-        lambda: old.update_many({"count": -7}, {"$inc": {"count": 1}}),
-        lambda: old.replace_one({"_id": "new"}, {"count": 7}),
-        lambda: old.delete_one({"_id": "new"}),
-        lambda: old.delete_many({"count": -7}),
-        lambda: old.create_index("other"),
-    ):
-        assert NEEDS_NEW_CLIENT in error_of(call), f"line {call.__code__.co_firstlineno}"
-    with pytest.raises(OperationFailure):
-        old.insert_one({"_id": "new", "count": 7})
-    assert counts_in(new, {"_id": "new"}) == {"new": -7}
-    assert counts_in(old, {"_id": "cold"}) == {"cold": 0}
-    old.update_one({"_id": "small"}, {"$inc": {"count": -1}})
+def check_each_with_documents_of_the_other(old: Pages, new: Pages, client: zkv.Client) -> None:
+    """Each gateway reads, changes and deletes the large documents of the other, and no piece remains."""
+    before = pieces(client)
+    for writer, reader in ((new, old), (old, new)):
+        with reader.watch(max_await_time_ms=100) as stream:
+            writer.insert_many([{"_id": name, "count": -7, "page": PAGE} for name in ("changed", "deleted")])
+            event = wait_until(lambda: (one := stream.try_next()) and one["operationType"] == "insert" and one, "event")
+            assert event["fullDocument"] == {"_id": "changed", "count": -7, "page": PAGE}
+        assert counts_in(reader, {"count": -7}) == {"changed": -7, "deleted": -7}
+        reader.update_one({"_id": "changed"}, {"$inc": {"count": -1}})
+        assert reader.find_one_and_delete({"_id": "deleted"})["page"] == PAGE
+        assert counts_in(writer, {"count": {"$lt": 0}}) == {"changed": -8}
+        writer.delete_one({"_id": "changed"})
+        writer.database.dropped.insert_one({"_id": 1, "page": LARGEST})
+        assert reader.database.dropped.find_one() == {"_id": 1, "page": LARGEST}
+        reader.database.dropped.drop()
+        assert writer.database.list_collection_names() == ["pages"]
+    wait_until(lambda: pieces(client) == before, "the pieces are deleted", within_s=90)
 
 
 def test_ttls_large_documents_and_locks_outlast_an_upgrade_under_load(cluster: ReleasedCluster) -> None:
@@ -167,7 +138,7 @@ def test_ttls_large_documents_and_locks_outlast_an_upgrade_under_load(cluster: R
         cluster.upgrade("gateway1")
         loads.start_on("gateway1")
         loads.wait_for_progress()
-        check_old_gateway_with_a_new_document(second, first)
+        assert counts_in(second).keys() == {*GATEWAYS, "cold", "small"}
         loads.stop_on("gateway2")
         cluster.upgrade("gateway2")
         loads.start_on("gateway2")
@@ -180,7 +151,7 @@ def test_ttls_large_documents_and_locks_outlast_an_upgrade_under_load(cluster: R
 
         assert held.owned()
         assert (int(client.get("count")), loads.tokens) == (len(loads.tokens), sorted(set(loads.tokens)))
-        assert counts_in(second) == {**loads.updates, "cold": 0, "small": -1, "new": -7}
+        assert counts_in(second) == {**loads.updates, "cold": 0, "small": 0}
         assert counts_in(second, {"count": {"$gt": 0}}) == loads.updates
         database = stack.enter_context(redis.from_url(cluster.redis_url))
         wait_until(lambda: database.dbsize() == len(loads.sessions), "the brief keys have expired")
@@ -189,27 +160,12 @@ def test_ttls_large_documents_and_locks_outlast_an_upgrade_under_load(cluster: R
         assert list(client.scan(prefix="brief")) == []
 
 
-def test_large_documents_are_refused_through_a_new_gateway_while_a_node_is_old(cluster: ReleasedCluster) -> None:
+def test_new_and_old_gateways_share_large_documents_with_old_and_new_nodes(cluster: ReleasedCluster) -> None:
     with ExitStack() as stack:
         client = stack.enter_context(cluster.client(timeout_s=30))
         new, old = (pages_of(cluster, name, stack) for name in GATEWAYS)
-        old.insert_many([{"_id": name, "count": 0, "page": PAGE} for name in ("changed", "deleted", "shrunk")])
-        for name in ("gateway1", "node1", "node2"):
-            cluster.upgrade(name)
-        with pytest.raises(pymongo.errors.PyMongoError, match="has not stated protocol 4"):
-            new.update_one({"_id": "changed"}, {"$inc": {"count": 1}})
-        new.delete_one({"_id": "deleted"})
-        new.update_one({"_id": "shrunk"}, {"$unset": {"page": ""}})
-        assert counts_in(old) == counts_in(new) == {"changed": 0, "shrunk": 0}
-        assert old_pieces(client) == 2
-        cluster.upgrade("node3")
-        for _ in range(2):
-            new.update_one({"_id": "changed"}, {"$inc": {"count": 1}})
-        assert counts_in(new) == {"changed": 2, "shrunk": 0}
-        assert old_pieces(client) == 0
-        wait_until(lambda: new_pieces(cluster, "node3") == 2, "only the pieces of one document are stored")
-        with pytest.raises(OperationFailure, match=NEEDS_NEW_CLIENT):
-            old.drop()  # it takes effect, but only a new gateway can delete the rows
-        assert counts_in(new) == {}
-        cluster.upgrade("gateway2")  # it is the primary, which collects garbage
-        wait_until(lambda: new_pieces(cluster, "node3") == 0, "the pieces are deleted", within_s=90)
+        old.create_index("count")
+        for names in (["gateway1"], ["node1", "node2"], ["coordinator", "node3"]):
+            for name in names:
+                cluster.upgrade(name)
+            check_each_with_documents_of_the_other(old, new, client)

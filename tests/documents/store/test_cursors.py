@@ -212,6 +212,7 @@ def test_a_read_beside_endless_writes_ends() -> None:
 @pytest.mark.parametrize("spec", [{}, {"_id": 1}])
 def test_a_document_in_pieces_is_whole_or_its_read_fails(spec: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ROW_BYTES", 200)
+    monkeypatch.setattr(limits, "PIECES_AT_ONCE", 1)
 
     def make() -> Shop:
         shop = Shop()

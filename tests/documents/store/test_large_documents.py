@@ -5,23 +5,24 @@ import pytest
 
 import zkv.limits
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.stepping import keep_house
-from zkv.core.client.request import PIECE, KeyRequest, Request
+from tests.documents.store.stepping import at_each_step, keep_house
+from zkv.core.client.large_values.uploads import Upload, put_operation
+from zkv.core.client.request import KeyRequest, Request
 from zkv.core.shard.atomic_batch import PutWithTtl
-from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods
-from zkv.documents.store.keys import CATALOGUE_PIECES
+from zkv.documents.store import limits
+from zkv.documents.store.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES, TABLE
 from zkv.documents.store.limits import DOCUMENT_BYTES_MAX
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
-from zkv.errors import TooLarge
+from zkv.errors import TooLarge, Unavailable
 
 CONTENT = b"0123456789" * 250_000
 
 
 def pieces(shop: Shop) -> int:
-    return sum(map(len, shop.memory.pieces.values()))
+    return sum(b"/o" in key for key in shop.memory.keys)
 
 
 @pytest.mark.parametrize("is_sharded", [False, True])
@@ -45,6 +46,33 @@ def test_large_document_is_changed_and_deleted(is_sharded: bool) -> None:
     assert shop.run(shop.client.count(USERS)) == 1
 
 
+def only_key(shop: Shop) -> bytes:
+    (key,) = [key for key in shop.memory.keys if key[16:18] == b"/d"]
+    return key
+
+
+def test_large_document_has_the_rows_that_protocol_3_reads() -> None:
+    shop, large = Shop(), {"_id": 1, "photo": CONTENT}
+    shop.insert(large)
+    key, content, size = only_key(shop), bson.encode(large), 960 * 1024
+    header = shop.memory.rows[key][1]
+    assert header == bytes(4) + header[4:12] + len(content).to_bytes(4, "big")
+    found = [shop.memory.rows[key[:16] + b"/o" + header[4:12] + bytes([at])][1] for at in range(3)]
+    assert found == [content[at * size : (at + 1) * size] for at in range(3)]
+
+
+def test_document_that_is_a_large_value_of_zkv_is_read_and_changed() -> None:
+    shop, large = Shop(), {"_id": 1, "photo": CONTENT}
+    shop.insert({"_id": 1})
+    upload, client = Upload(only_key(shop), table=TABLE), shop.new_client()
+    shop.run(upload.write(bson.encode(large)))
+    shop.memory.write([put_operation(only_key(shop), shop.run(upload.finish()))])
+    assert shop.find() == shop.find({"_id": 1}) == [large]
+    assert shop.run(client.update(USERS, [{"q": {"_id": 1}, "u": {"$set": {"n": 1}}}]))["nModified"] == 1
+    assert shop.find() == [{**large, "n": 1}]
+    assert (shop.memory.pieces, pieces(shop)) == ({}, 3)
+
+
 def test_document_limit() -> None:
     shop = Shop()
     overhead = 5 + 9 + 3 + 5  # of the document, `_id` and the name and length of `x`
@@ -59,7 +87,7 @@ def test_replaced_document_is_read_again() -> None:
     other = shop.new_client()
 
     def replace(request: Request[object]) -> None:
-        if isinstance(request, KeyRequest) and request.kind == PIECE:
+        if isinstance(request, KeyRequest) and b"/o" in bytes(str(request.items), "utf-8"):
             shop.memory.before = lambda request: None
             shop.run(other.update(USERS, [{"q": {"_id": 1}, "u": {"photo": CONTENT[::-1]}}]))
 
@@ -67,48 +95,48 @@ def test_replaced_document_is_read_again() -> None:
     assert shop.find() == [{"_id": 1, "photo": CONTENT[::-1]}]
 
 
-def test_refused_write_leaves_no_pieces_and_a_lost_upload_is_repeated() -> None:
+def test_pieces_of_an_interrupted_write_expire() -> None:
     shop = Shop()
     shop.insert({"_id": 1})
-    assert shop.insert({"_id": 1, "photo": CONTENT})["writeErrors"][0]["code"] == Code.DuplicateKey
-    assert pieces(shop) == 0
 
-    def lose_upload(request: Request[object]) -> None:
-        if pieces(shop) == 3:
-            shop.memory.before = lambda request: None
-            shop.memory.pieces.clear()
+    def interrupt(request: Request[object]) -> None:
+        if pieces(shop):
+            raise Unavailable("the connection was lost")
 
-    shop.memory.before = lose_upload
-    assert shop.insert({"_id": 2, "photo": CONTENT}) == {"n": 1}
-    assert shop.find({"_id": 2}) == [{"_id": 2, "photo": CONTENT}]
-
-
-def in_old_pieces(shop: Shop, document: dict[str, object]) -> list[bytes]:
-    """Store the only document as release 0.2.0 does. Returns the keys of its pieces."""
-    content, size = bson.encode(document), 960 * 1024
-    (key,) = [key for key in shop.memory.keys if key[16:18] == b"/d"]
-    pieces = [Put(key[:16] + b"/o\0old-one" + bytes([at]), content[at * size : (at + 1) * size]) for at in range(3)]
-    shop.memory.write([*pieces, Put(key, bytes(4) + b"\0old-one" + len(content).to_bytes(4, "big"))])
-    return [piece.key for piece in pieces]
+    shop.memory.before = interrupt
+    with pytest.raises(Unavailable):
+        shop.insert({"_id": 2, "photo": CONTENT})
+    assert shop.memory.ttls.keys() == {key for key in shop.memory.keys if b"/o" in key}
+    shop.memory.before = lambda request: None
+    shop.insert({"_id": 2, "photo": CONTENT})
+    assert pieces(shop) == 2 * len(shop.memory.ttls)
 
 
-def test_document_of_an_earlier_release_is_read_and_its_pieces_go_with_it() -> None:
-    shop, large = Shop(), {"_id": 1, "photo": CONTENT}
-    shop.insert({"_id": 1})
-    keys, client = in_old_pieces(shop, large), shop.new_client()
-    assert shop.find() == [large]
-    assert shop.run(client.update(USERS, [{"q": {"_id": 1}, "u": {"$set": {"n": 1}}}]))["nModified"] == 1
-    assert shop.find() == [{**large, "n": 1}]
-    assert (shop.memory.rows.keys() & keys, pieces(shop)) == (set(), 3)
+def test_write_to_several_buckets_leaves_no_pieces_wherever_it_stops(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ROW_BYTES", 200)
+    monkeypatch.setattr(limits, "LEASE_MS", 0)
+    documents = [{"_id": number, "text": "x" * 300} for number in range(3)]
 
+    def make() -> Shop:
+        shop = Shop()
+        shop.run(shop.client.create_collection(USERS, is_sharded=True))
+        return shop
 
-def test_pieces_that_an_earlier_release_has_abandoned_are_deleted() -> None:
-    shop = Shop()
-    shop.insert({"_id": 1})
-    name = next(key[:16] for key in shop.memory.keys if key[16:18] == b"/d") + b"/o\0old-one"
-    shop.memory.write([Put(name + b"\0", b"piece"), Put(CATALOGUE_PIECES + name, b"0")])
-    keep_house(shop)
-    assert [key for key in shop.memory.keys if name in key] == []
+    for fate in ("killed", "paused", "duplicate"):
+        for shop, running in at_each_step(make, lambda shop: shop.client.insert(USERS, documents)):
+            if fate == "duplicate":
+                shop.run(shop.new_client().insert(USERS, documents[:1]))
+            else:
+                keep_house(shop)
+            if fate != "killed":
+                running.finish()
+            keep_house(shop)
+            for key in [key for key in shop.memory.ttls if b"/o" in key]:
+                shop.memory.store(key, None)
+            found = shop.find(sort={"_id": 1})
+            assert found == documents or (fate != "paused" and found == documents[: len(found)])
+            assert pieces(shop) == 2 * len(found)
+            assert not [key for key in shop.memory.keys if key.startswith((CATALOGUE_PIECES, CATALOGUE_GARBAGE))]
 
 
 def test_rows_of_sessions_get_their_ttl_with_the_commit() -> None:

@@ -13,7 +13,7 @@ _NEVER_EVICTED: Final = {
 _REDIS_KIND_AT: Final = 5  # in a key, after the hash slot
 _REDIS_GENERATION: Final = slice(12, 20)  # in the head row of a collection
 _REDIS_WITH_PAGES: Final = b"\xc4\x08"  # before the generation: 8 bytes in msgpack
-_DOCUMENT_DATA: Final = re.compile(rb"[0-9a-f]{16,17}/[diou]")
+_DOCUMENT_DATA: Final = re.compile(rb"[0-9a-f]{16,17}/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
 
 
 class Layout:

@@ -1,6 +1,6 @@
-"""What the store has in place of a large value: four zero bytes, a name (8), the size (4), and the header of zkv.
+"""What the store has in place of a value in pieces: four zero bytes, the name of the pieces (8), and the size (4).
 
-Up to release 0.2.0, a row had the first three parts as its value, and the name was that of its pieces.
+A large value of zkv is read as such a header with a name of zeros, followed by the header of zkv.
 """
 
 from typing import Final
@@ -9,12 +9,18 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue, encode
 
 HEADER_BYTES: Final = 16  # without the header of zkv
 _MARK: Final = bytes(4)  # BSON begins with its length, which is at least 5
-_SIZE_AT: Final = 12
+NAME_BYTES: Final = 8
+_SIZE_AT: Final = len(_MARK) + NAME_BYTES
+
+
+def header_of(name: bytes, size: int) -> bytes:
+    """The value of a row whose pieces have this name."""
+    return _MARK + name + size.to_bytes(HEADER_BYTES - _SIZE_AT, "big")
 
 
 def as_bytes(value: StoredValue) -> bytes:
     """The value of a row, or the header that stands for it."""
-    return value.size.to_bytes(HEADER_BYTES, "big") + encode(value) if isinstance(value, LargeValue) else value
+    return header_of(bytes(NAME_BYTES), value.size) + encode(value) if isinstance(value, LargeValue) else value
 
 
 def is_header(value: bytes) -> bool:
@@ -23,7 +29,7 @@ def is_header(value: bytes) -> bool:
 
 
 def name_of(header: bytes) -> bytes:
-    """The name of old pieces."""
+    """The name of the pieces."""
     return header[len(_MARK) : _SIZE_AT]
 
 

@@ -1,21 +1,52 @@
-"""Deletes the pieces that an interrupted write of release 0.2.0 has left.
+"""The pieces of large documents between the removal of their TTL and a commit over several shards.
 
-That release marks the pieces of a commit over several shards in the catalogue. The commit deletes the mark on condition
-of its version. A mark that stays becomes garbage, and the commit then fails.
+Such a commit cannot change a TTL. So a mark in the catalogue names the pieces before they lose it, and the commit
+deletes the mark on condition of its version. A mark that stays becomes garbage, and the commit then fails.
 """
 
+from collections.abc import Sequence
+from contextlib import suppress
+
+from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import rows_with_prefix
+from zkv.documents.store.garbage import delete_some
 from zkv.documents.store.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
+from zkv.errors import ZkvError
+
+
+def keep_pieces(state: StoreState, values: Sequence[Sequence[bytes]]) -> Steps[list[Delete] | None]:
+    """Remove the TTLs of the pieces of each value. The result: what the commit must do; None: begin again."""
+    now = b"%d" % state.environment().now_ms
+    puts = [Put(CATALOGUE_PIECES + keys[0][:-1], now) for keys in values]
+    outcome = yield requests.write(puts)
+    if outcome.failed is not None:
+        return None
+    marks = [Delete(put.key, version) for put, version in zip(puts, outcome.results, strict=True)]
+    for keys in values:
+        if (yield requests.write([ExtendTtl(key, 0) for key in keys])).failed is not None:
+            yield from discard_pieces(state, marks)
+            return None
+    return marks
+
+
+def discard_pieces(state: StoreState, marks: Sequence[Delete]) -> Steps[None]:
+    """Delete the pieces of a commit that has failed. After an error, housekeeping does it."""
+    with suppress(ZkvError):
+        for mark in marks:
+            yield requests.write(_to_garbage(mark))
+    yield from delete_some(state, [mark.key.removeprefix(CATALOGUE_PIECES) for mark in marks])
 
 
 def discard_abandoned_pieces(state: StoreState) -> Steps[None]:
     """Make garbage of the pieces that have waited too long for their commit."""
     for key, version, since_ms in (yield from rows_with_prefix(CATALOGUE_PIECES, limits.GARBAGE_PAGE_ROWS)):
         if abs(state.environment().now_ms - int(since_ms)) >= limits.LEASE_MS:
-            yield requests.write(
-                [Delete(key, version), Put(CATALOGUE_GARBAGE + key.removeprefix(CATALOGUE_PIECES), b"")]
-            )
+            yield requests.write(_to_garbage(Delete(key, version)))
+
+
+def _to_garbage(mark: Delete) -> list[AtomicOperation]:
+    return [mark, Put(CATALOGUE_GARBAGE + mark.key.removeprefix(CATALOGUE_PIECES), b"")]

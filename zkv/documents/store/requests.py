@@ -41,7 +41,7 @@ LOCKED: Final = -1
 class Outcome(NamedTuple):
     """What an atomic batch did. `failed`: the place of the operation whose condition did not hold; None: none.
 
-    LOCKED: a transaction uses a row, or an upload is gone; the batch can be repeated.
+    LOCKED: a transaction uses a row, and the batch can be repeated.
     """
 
     failed: int | None
@@ -145,6 +145,6 @@ def _page(page: ScanPage, reply: ReplyInfo) -> ScanPage:
 def _outcome(results: Sequence[object], reply: ReplyInfo) -> Outcome:
     for place, result in enumerate(results):
         if type(result) is Failed and result.reason != ConditionError.NOT_APPLIED:
-            is_lock = result.reason in (ConditionError.LOCKED, ConditionError.ABORTED, ConditionError.PIECES)
+            is_lock = result.reason in (ConditionError.LOCKED, ConditionError.ABORTED)
             return Outcome(LOCKED if is_lock else place, results)
     return Outcome(None, results)

@@ -64,6 +64,7 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _STORE + "GARBAGE_PAGE_ROWS": (1,),
     _STORE + "DROP_REQUESTS": (1,),
     _STORE + "ROW_BYTES": (200, 400),
+    _STORE + "PIECES_AT_ONCE": (1, 2),
     _STORE + "CACHED_DOCUMENT_BYTES": (1_000,),
     _STORE + "SESSION_OUTCOMES": (1, 2),
     _STORE + "CACHED_LOOKUPS": (2,),

@@ -13,7 +13,7 @@ from zkv.documents.store.change_streams.records import DocumentChange, describe,
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value, sorted_entries
 from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, UNIQUE_ENTRY, index_number_of, kind_of
-from zkv.documents.store.large_values import old_piece_keys
+from zkv.documents.store.large_values import piece_keys
 from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
 from zkv.documents.store.validation import keeps_before, require_valid
 from zkv.documents.store.writing.effects import Effect
@@ -110,7 +110,7 @@ def operations_of(
         version = before.row.version if before is not None else 0
         operations.append(PutIf(key, after.content, version) if after is not None else Delete(key, version))
         if before is not None and before.header:
-            operations += [Delete(piece) for piece in old_piece_keys(key, before.header)]
+            operations += [Delete(piece) for piece in piece_keys(key, before.header)]
         if before is None or after is None:
             counts[bucket] = counts.get(bucket, 0) + (after is not None) - (before is not None)
     if owners or len(first) < len(changes):

@@ -7,17 +7,17 @@ start from caches. A reply without a commit needs rows that were read for it.
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar, cast
 
-from zkv.core.client.large_values.uploads import Upload, put_operation
-from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
-from zkv.core.shard.commands import PutIf
+from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, PutWithTtl
+from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import check, is_current
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.former_collections import read_former, without_collection
-from zkv.documents.store.keys import DOCUMENT, INDEXES, SESSION, SLASH, TABLE, group_of, kind_of
-from zkv.documents.store.parallel import one_by_one
+from zkv.documents.store.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, group_of, kind_of
+from zkv.documents.store.large_values import piece_keys, write_pieces
+from zkv.documents.store.pending_pieces import discard_pieces, keep_pieces
 from zkv.documents.store.reading.open_collection import ChangedCollection
 from zkv.documents.store.requests import LOCKED, Steps
 from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, read_sessions
@@ -175,15 +175,14 @@ def commit(
     puts = [row.put(one.key) for one, row in zip(recorded, rows, strict=True)]
     parts = [put for one, row in zip(recorded, rows, strict=True) for put in one.write.new_parts(one.key, row)]
     batch = [*conditions, *puts, *operations, *parts]
-    uploads: list[Upload] = []
+    marks: list[Delete] = []
     try:
-        sent = batch
-        if any(map(_is_large, batch)):
-            sent = yield from one_by_one([_in_pieces(state, operation, uploads) for operation in batch])
+        if any(isinstance(one, _WITH_VALUE) and len(one.value) > limits.ROW_BYTES for one in batch):
+            batch, marks = yield from _in_pieces(state, batch)
         if not all(one.write.is_newest for one in recorded):
-            yield from one_by_one([upload.discard() for upload in uploads])
+            yield from discard_pieces(state, marks)
             return AGAIN
-        outcome: requests.Outcome = yield (requests.write_in_parts if in_parts else requests.write)(sent)
+        outcome: requests.Outcome = yield (requests.write_in_parts if in_parts else requests.write)(batch)
     except NoSuchTable:  # it was dropped with all documents: begin again in a new one
         state.catalogue.forget(collection.namespace)
         return AGAIN
@@ -195,7 +194,7 @@ def commit(
             if isinstance(version, int) and version:  # a transaction over several shards returns none
                 one.write.learn(one.key, row._replace(version=version), len(put.value))
         return None
-    yield from one_by_one([upload.discard() for upload in uploads])
+    yield from discard_pieces(state, marks)
     if outcome.failed == LOCKED:
         # A read waits until the outcome of the other transaction is known.
         yield requests.read_rows([cast(PutIf, operation).key for operation in batch[:_LOCKED_READ]])
@@ -206,7 +205,7 @@ def commit(
         state.catalogue.forget(collection.namespace)
     elif kind == SESSION:
         yield from read_sessions([(one.write, one.key) for one in recorded])
-    elif isinstance(failed, PutIf) and not failed.version:
+    elif isinstance(failed, PutIf) and not failed.version and kind != PIECE:
         return failed.key
     return AGAIN
 
@@ -224,23 +223,36 @@ def _prefix(key: bytes) -> bytes:
     return group_of(key) + SLASH
 
 
-def _is_large(operation: AtomicOperation) -> bool:
-    if not isinstance(operation, _WITH_VALUE) or len(operation.value) <= limits.ROW_BYTES:
-        return False
-    return isinstance(operation, PutWithTtl) or kind_of(operation.key) == DOCUMENT
+def _in_pieces(
+    state: StoreState, batch: Sequence[AtomicOperation]
+) -> Steps[tuple[list[AtomicOperation], list[Delete]]]:
+    """Write the pieces of large values, and put headers in their place. Raises Interfered.
 
-
-def _in_pieces(state: StoreState, operation: AtomicOperation, uploads: list[Upload]) -> Steps[AtomicOperation]:
-    """Upload a large document or row of a session. Returns the write of its header, or any other operation as it is."""
-    if not isinstance(operation, _WITH_VALUE) or not _is_large(operation):
-        return operation
+    The new batch keeps the pieces of documents. The result also has its marks of pending pieces.
+    """
     if state.is_in_transaction:
         what = "documents above 960 KiB cannot be written in a transaction"
         raise DocumentError(what, Code.OperationNotSupportedInTransaction)
-    uploads.append(Upload(operation.key, table=TABLE, piece_bytes=limits.ROW_BYTES))
-    yield from uploads[-1].write(operation.value)
-    value, ttl_ms = (yield from uploads[-1].finish()), operation.ttl_ms if isinstance(operation, PutWithTtl) else 0
-    return put_operation(operation.key, value, version=operation.version, ttl_ms=ttl_ms)
+    random = state.environment().random
+    changed: list[AtomicOperation] = []
+    kept: list[list[bytes]] = []
+    for operation in batch:
+        is_large = isinstance(operation, _WITH_VALUE) and len(operation.value) > limits.ROW_BYTES
+        if is_large and isinstance(operation, PutWithTtl):
+            header = yield from write_pieces(operation.key, operation.value, random)
+            changed.append(PutWithTtl(operation.key, header, operation.ttl_ms, operation.version))
+        elif is_large and isinstance(operation, PutIf) and kind_of(operation.key) == DOCUMENT:
+            header = yield from write_pieces(operation.key, operation.value, random)
+            changed.append(PutIf(operation.key, header, operation.version))
+            kept.append(piece_keys(operation.key, header))
+        else:
+            changed.append(operation)
+    if not kept or len({group_of(cast(PutIf, operation).key) for operation in batch}) == 1:
+        return [*changed, *[ExtendTtl(key, 0) for keys in kept for key in keys]], []
+    marks = yield from keep_pieces(state, kept)
+    if marks is None:
+        raise Interfered
+    return [*changed, *marks], marks
 
 
 def _remember(state: StoreState, operations: Sequence[AtomicOperation], results: Sequence[object]) -> None:

@@ -102,7 +102,7 @@ def check_each_with_documents_of_the_other(old: Pages, new: Pages, client: zkv.C
     for writer, reader in ((new, old), (old, new)):
         with reader.watch(max_await_time_ms=100) as stream:
             writer.insert_many([{"_id": name, "count": -7, "page": PAGE} for name in ("changed", "deleted")])
-            event = wait_until(lambda: (one := stream.try_next()) and one["operationType"] == "insert" and one, "event")
+            event = next(one for one in stream if one["operationType"] == "insert")
             assert event["fullDocument"] == {"_id": "changed", "count": -7, "page": PAGE}
         assert counts_in(reader, {"count": -7}) == {"changed": -7, "deleted": -7}
         reader.update_one({"_id": "changed"}, {"$inc": {"count": -1}})

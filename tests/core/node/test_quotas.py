@@ -127,6 +127,15 @@ def test_rows_are_evicted_by_their_expiry_times_and_then_by_age() -> None:
     assert trio.settled_keys() == [one.key for one in puts([1, 2, 3, 4, 5, 6, 20, 21, 22, 23])]
 
 
+@pytest.mark.parametrize("when_full", [WhenFull.EVICT, WhenFull.EVICT_TTL])
+def test_the_lock_of_a_client_of_protocol_3_is_not_evicted(when_full: WhenFull) -> None:
+    trio = Limited(1, when_full)
+    similar = [PutWithTtl(b"cached", b"db-1.example:5432", HOUR_MS), PutWithTtl(b"new", b"12:30 h", HOUR_MS, 0)]
+    token = results(trio.write(PutWithTtl(b"lock", b"web-1.example:4711", HOUR_MS, 0), *similar))[0]
+    trio.write(ExtendTtl(b"lock", HOUR_MS, token))
+    assert trio.settled_keys() == [b"lock"]
+
+
 def test_samples_reach_the_whole_shard(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EVICTION_SAMPLE_ROWS", 8)
     trio = Limited(5_000, WhenFull.EVICT_TTL)

@@ -7,6 +7,8 @@ from tests.core.shard.test_merge import LEFT, MERGE, RIGHT, Shard, chunks, finis
 from tests.core.shard.test_state_machine import BOB
 from tests.core.shard.test_transactions import HOME, MINE, batch, resolve, restart
 from zkv import limits
+from zkv.client.locks import lock_owner
+from zkv.core.node.quotas.candidates import Candidates
 from zkv.core.node.read_service import read_page
 from zkv.core.node.read_views.pinned_shard import PinnedShard
 from zkv.core.node.waiting.change_waiters import first_to_expire
@@ -25,6 +27,7 @@ from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.merge.entries import BeginMerge
 from zkv.core.shard.transactions.records import ResolveTransactions
 from zkv.core.shard.waiting.messages import WaitForChange
+from zkv.core.shardmap.known_tables import Layout
 
 Rows = dict[bytes, tuple[bytes, int | None]]
 
@@ -212,6 +215,21 @@ def test_old_records_are_converted_in_steps(monkeypatch: pytest.MonkeyPatch) -> 
     assert stored(shard) == {b"e": (b"1", 1_110), b"f": (b"1", 1_120), b"g": (b"2", 1_130), b"h": (b"2", None)}
     assert (shard.machine.expirations.old.by_key, shard.machine.expirations.highest_ms) == ({}, 1_130)
     assert [key for _, key, _ in seen(shard)[5:]] == [b"d", b"g", b"h"], "a conversion is no change"
+
+
+def test_locks_with_old_records_are_never_candidates_for_eviction() -> None:
+    shard = Shard(LEFT)
+    values = {b"d": b"web-1:4711", b"e": lock_owner(), b"f": lock_owner() + b"ann", b"g": b"cached"}
+    batch(shard, 1, *[PutWithTtl(key, value, 1_000, 0) for key, value in values.items()])
+
+    def candidates() -> list[bytes]:
+        search = Candidates(shard.machine, Layout(), needs_ttl=False)
+        assert search.read()
+        return [one.key for one in search.found]
+
+    assert candidates() == []
+    expire(shard, 1)
+    assert candidates() == [b"g"]
 
 
 def test_split_keeps_expiry_times_and_each_shard_deletes_only_its_own(shard: Shard) -> None:

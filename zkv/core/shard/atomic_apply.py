@@ -37,6 +37,7 @@ from zkv.core.shard.commands import (
     Result,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.eviction import is_lock_owner
 from zkv.core.shard.expiry.deletions import ExpiryDeletions
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.key_layout import LARGE_HEADER, NEVER_EVICTED, VERSION_BYTES, WriteBatch, pack_row
@@ -193,7 +194,7 @@ class AtomicApplier:
             elif isinstance(operation, ReleaseLocks):
                 result = 0
             elif isinstance(operation, PutWithTtl):
-                result = self._put_with_ttl(operation, overlay)
+                result = self._put_or_lock(operation, overlay)
             elif isinstance(operation, ExtendTtl):
                 result = self._check_version(CheckVersion(operation.key, operation.version), overlay)
                 overlay.extend_ttl(self._partition(operation.key), operation.ttl_ms)
@@ -215,6 +216,13 @@ class AtomicApplier:
         result, change = self._apply_write(operation, overlay.get)
         if change is not None:
             overlay.add(RowChange(change.key, change.version, change.value, ttl_ms, change.flags) if ttl_ms else change)
+        return result
+
+    def _put_or_lock(self, operation: PutWithTtl, overlay: Overlay) -> Result:
+        """A client of protocol 3 takes a lock without the ExtendTtl that protects it from eviction (rule 53)."""
+        result = self._put_with_ttl(operation, overlay)
+        if not operation.version and is_lock_owner(operation.value):
+            overlay.extend_ttl(self._partition(operation.key), operation.ttl_ms)
         return result
 
     def _put_with_ttl(self, operation: PutWithTtl, overlay: Overlay) -> Result:

@@ -3,7 +3,9 @@
 For readers and changefeeds, an evicted row has expired early. The shard clock does not move.
 """
 
+import re
 from collections.abc import Callable, Iterator
+from typing import Final
 
 import msgspec
 
@@ -11,6 +13,9 @@ from zkv.core.message import Message
 from zkv.core.shard.commands import Count
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, VERSION_BYTES
 from zkv.core.shard.row_writes import ReadRow
+
+# The host and the process. Since protocol 4, a random text and the user of an HTTP lock follow.
+_LOCK_OWNER: Final = re.compile(rb"[^:\s]{0,255}:\d{1,7}(?:\Z|:[0-9a-f]{16})")
 
 
 class EvictRows(Message, frozen=True, gc=False):
@@ -31,6 +36,11 @@ _decoder = msgspec.msgpack.Decoder(EvictRows)
 def named_keys(payload: bytes) -> list[bytes]:
     """The partition keys of the rows that an EVICT_ROWS entry may delete."""
     return [key for key, _ in _decoder.decode(payload).rows]
+
+
+def is_lock_owner(value: bytes) -> bool:
+    """Whether a lock can have this value. Protocol 3 has no mark for locks, in its clients or in its replicas."""
+    return _LOCK_OWNER.match(value) is not None
 
 
 def evicted_keys(

@@ -103,5 +103,5 @@ class Candidates:
             version = int.from_bytes(stored[:VERSION_BYTES], "big")
             if flags & HAS_EXPIRY:
                 add(Candidate(expiry_of(stored), key, version, size))
-            elif not self.needs_ttl:
+            elif not self.needs_ttl and key not in self._machine.expirations.old.by_key:  # that can be a lock
                 add(Candidate(_AFTER_ALL_TTLS + version, key, version, size))

@@ -4,10 +4,11 @@ from collections.abc import Callable
 
 from zkv import limits
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.eviction import is_lock_owner
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.expiry.records import Expire
 from zkv.core.shard.expiry.view import is_gone
-from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, WriteBatch, expiry_of
+from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, NEVER_EVICTED, ROW_HEADER_BYTES, WriteBatch, expiry_of
 from zkv.core.shard.shard_rows import KEEP_TTL, SAME_ROW, ShardRows
 from zkv.core.shard.transactions.records import PreparedWrites
 
@@ -65,14 +66,16 @@ class ExpiryDeletions:
             self._delete(turn, key)
 
     def _convert_old_records(self, turn: WriteBatch) -> None:
-        """Move the earliest old records into their rows."""
+        """Move the earliest old records into their rows. A row with an old record has no mark of a lock yet."""
         old, size = self._expirations.old, 0
         for _ in range(limits.EXPIRE_KEYS_MAX):
             first = old.earliest()
             if first is None or size > limits.EXPIRE_READ_BYTES:
                 return
-            self._rows.change(turn, first[1], SAME_ROW, None, KEEP_TTL)
-            size += len(self._rows.stored(turn, first[1]) or b"")
+            stored = self._rows.stored(turn, first[1]) or b""
+            flags = NEVER_EVICTED if is_lock_owner(stored[ROW_HEADER_BYTES:]) else 0
+            self._rows.change(turn, first[1], SAME_ROW, None, KEEP_TTL, flags)
+            size += len(stored)
 
 
 def _no_notice(key: bytes, expires_at: int) -> None:

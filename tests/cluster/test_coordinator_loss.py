@@ -41,12 +41,17 @@ def check_recovered(cluster: Cluster, rows: int, table: str) -> None:
 def test_lost_directory_of_single_coordinator_is_recovered_from_nodes() -> None:
     with Cluster(nodes=3) as cluster:
         write_rows(cluster, ROWS)
+        with cluster.client(timeout_s=30) as client:
+            client.set_quota("default", max_bytes=10**9)
+            wait_until(lambda: client.quotas()["default"].used_bytes > 0, "the nodes have the quota")
         for number, restarted in enumerate(([], ["node1", "node2", "node3"])):
             for name in ("coordinator", *restarted):
                 cluster.kill(name)
             shutil.rmtree(cluster.folder_of("coordinator"))
             cluster.start("coordinator", *restarted)
             check_recovered(cluster, ROWS, f"after{number}")
+            with cluster.client(timeout_s=30) as client:
+                assert client.quotas()["default"].max_bytes == 10**9
         cluster.start("node4")
         cluster.wait_until_whole()
 

@@ -106,7 +106,7 @@ class CacheLoad:
             raise InvariantViolation(f"a table that evicts all rows has refused a write: {result}")
 
     def _check(self) -> Script:
-        self.goal, self._is_prepared = "the quota is not set", False  # a lost map has taken it along
+        self.goal, self._is_prepared = "the quota is not set", False  # the map can be lost before a node has it
         while not self._is_prepared:
             yield from self._prepare()
         yield from self._settle(0)

@@ -22,7 +22,7 @@ from zkv.core.protocol.coordinator_group import (
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
-from zkv.core.protocol.quotas import QuotaAnswer, UseReply, UseReport
+from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, UseReply, UseReport
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import BadFrame
 from zkv.wire.version_handshake import decode_incompatible_hello
@@ -31,7 +31,7 @@ ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | U
 ToNode: TypeAlias = ClientFrame | PeerFrame
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport
-NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | UseReport
+NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | UseReport | KnownQuotas
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup
 SessionFrame = m.Hello | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame

@@ -3,9 +3,10 @@
 import pytest
 
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serving_cluster
+from tests.core.coordinator.test_map_recovery import lose_map
 from zkv.core.access.rules import CLUSTER
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.quotas import Quota, SetQuota, ShardUse, TableUse, UseReport, WhenFull
+from zkv.core.protocol.quotas import KnownQuotas, Quota, SetQuota, ShardUse, TableUse, UseReport, WhenFull
 from zkv.core.protocol.required_rights import table_of
 from zkv.core.shardmap.creation_options import with_options
 
@@ -89,3 +90,22 @@ def test_no_row_counts_twice_after_a_change_of_leader_or_a_split() -> None:
     assert report(cluster, "n1", left, 2_000) == cluster.coordinator.table_sizes.quotas()[0][1] == 3_500
     assert reply_to(cluster, "n1", right, 1_900).largest == left.shard
     assert reply_to(cluster, "n1", right, 2_100).largest == right.shard
+
+
+def test_a_recovered_map_has_the_newest_quotas_of_the_nodes() -> None:
+    cluster, stored = with_table(), {}
+    for node, when_full in (("a", WhenFull.EVICT), ("b", WhenFull.REFUSE)):
+        set_quota(cluster, "shop", 1_000, when_full)
+        stored[node] = cluster.state.quotas
+    lose_map(cluster)
+    answer_map = cluster.on_order
+
+    def answer(node, message) -> bool:
+        if isinstance(message, m.MapRequest) and node.name in stored:
+            cluster.coordinator.receive(node.source, KnownQuotas(stored[node.name]))
+        return answer_map(node, message)
+
+    cluster.on_order = answer
+    cluster.run_until(lambda: cluster.map.version > 0 and cluster.serves("shop"))
+    assert cluster.state.quotas.tables == stored["b"].tables
+    assert cluster.state.quotas.version > stored["b"].version

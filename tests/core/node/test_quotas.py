@@ -10,7 +10,8 @@ from zkv import limits
 from zkv.core.node.conditions import Turn
 from zkv.core.node.quotas import node_quotas
 from zkv.core.node.quotas.node_quotas import VALID_MS
-from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UseReply, UseReport, WhenFull
+from zkv.core.protocol.messages import MapRequest
+from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, TableUse, UseReply, UseReport, WhenFull
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard import eviction
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutLarge, PutPiece, PutWithTtl
@@ -235,3 +236,15 @@ def test_the_known_tables_are_those_of_the_gateways() -> None:
             True,
             True,
         ]
+
+
+def test_a_restarted_node_has_the_quotas_for_a_coordinator_without_a_map() -> None:
+    trio, sent = Limited(1_000, WhenFull.EVICT), []
+    trio.pass_ms(100)
+    machine = trio.machines[trio.first]
+    machine.rows.flush()
+    trio.crash(trio.first)
+    trio.watch = lambda name, turn: sent.extend(turn.coordinator)
+    machine.node.from_coordinator(MapRequest(0))
+    trio.pass_ms(20)
+    assert KnownQuotas(Quotas(1, (Quota("default", 1_000, WhenFull.EVICT),))) in sent

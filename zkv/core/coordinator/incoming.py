@@ -5,7 +5,7 @@ from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyChange,
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
-from zkv.core.protocol.quotas import QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeMessage = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | SetGathering
@@ -13,7 +13,7 @@ PendingMessage = TableMessage | ChangeMessage | PolicyChange | MoveReplica | Mov
 AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard
 NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport
 NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | NodeStatistics
-RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer
+RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
 ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | QuotaRequest | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest
 AdmittedMessage = ClientMessage | NodeMessage | RecoveryMessage  # `CoordinatorAccess` handles the others

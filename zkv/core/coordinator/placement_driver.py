@@ -47,7 +47,7 @@ from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo, NotLeader
 from zkv.core.protocol.gathering import CpuReport
-from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, UseReport
+from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, QuotaRequest, UseReport
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
@@ -323,7 +323,7 @@ class PlacementDriver:
             case m.Register() | m.NodeHeartbeat() | m.ReplicaDeleted():
                 if self._leading:
                     self._handle_node_message(source, message)
-            case m.MapAnswer() | m.RecoverMap() | PolicyAnswer():
+            case m.MapAnswer() | m.RecoverMap() | PolicyAnswer() | KnownQuotas():
                 self._outbox.extend(self.search.late_replies(source, message, self.state.map))
             case _:
                 self._handle_admin_request(source, message)

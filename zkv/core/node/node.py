@@ -169,6 +169,7 @@ class Node:
         if stored is not None:
             self.follower.on_snapshot(stored)
         self.access.load()
+        self.quotas.load()
         self.registration.deleted_versions.load()
         self.service.grants.earlier.load()
         self.host.load(recovered, now_ms)
@@ -289,7 +290,7 @@ class Node:
                     self.follower.on_snapshot(message.map)
             case m.MapRequest():
                 if self.follower.map is not None:  # the coordinator has lost its own
-                    self._out.coordinator += self.access.report()
+                    self._out.coordinator += [*self.access.report(), *self.quotas.known()]
                     self._out.coordinator.append(m.MapAnswer(message.id, self.follower.map.snapshot()))
             case PolicyAnswer():
                 if self.access.adopt(message.policy):
@@ -328,6 +329,7 @@ class Node:
             effects, needed_snapshots = host.turn()
         if self.quotas.is_active:
             self.quotas.meter.add(effects.changes)
+            self.quotas.save(effects.changes)
         if service.reads.waiters:
             service.reads.rows_changed(effects.changes)
         for hosted, member in needed_snapshots:

@@ -109,3 +109,9 @@ class UseReply(Message, tag=144, frozen=True, gc=False):
     number: int
     quotas: Quotas | None
     tables: tuple[TableUse, ...] = ()
+
+
+class KnownQuotas(Message, tag=145, frozen=True, gc=False):
+    """Node to a coordinator that has lost its map: the quotas that the node stores."""
+
+    quotas: Quotas

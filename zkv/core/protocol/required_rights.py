@@ -18,7 +18,7 @@ from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
-from zkv.core.protocol.quotas import QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
@@ -79,6 +79,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.UnreachablePeers: Sender.SERVER,
     UseReport: Sender.SERVER,
     CpuReport: Sender.SERVER,
+    KnownQuotas: Sender.SERVER,
     PeerFrame: Sender.SERVER,
     SetKeyStep: Sender.SERVER,
     CoordinatorHello: Sender.SERVER,

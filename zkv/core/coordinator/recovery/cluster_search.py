@@ -7,7 +7,7 @@ cases an operator decides: `zkv recover map`.
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, TypeVar
 
 from msgspec import structs
 
@@ -22,8 +22,8 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.gathering import CpuReport
-from zkv.core.protocol.quotas import UseReport
-from zkv.core.protocol.versions import MAP_RECOVERY_SINCE
+from zkv.core.protocol.quotas import KnownQuotas, Quotas, UseReport
+from zkv.core.protocol.versions import MAP_RECOVERY_SINCE, QUOTAS_SINCE
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, TableInfo
@@ -38,17 +38,28 @@ REQUESTS_MAX: Final = 1_000  # requests kept until there is a map
 
 Replies = list[tuple[bytes, Message]]
 Finding = dict[str, int | str | list[str]]
+Versioned = TypeVar("Versioned", AccessPolicy, Quotas)
 
 
 @dataclass(slots=True)
 class _Survivor:
-    """A node that has registered, with the map and the access policy that it stores."""
+    """A node that has registered, with the map, the access policy and the quotas that it stores."""
 
     source: bytes
     register: m.Register
     heard_ms: int
     map: MapSnapshot | None = None
     policy: AccessPolicy | None = None
+    quotas: Quotas | None = None
+
+    def add(self, stored: m.MapAnswer | PolicyAnswer | KnownQuotas) -> None:
+        """The node has sent something that it stores."""
+        if isinstance(stored, PolicyAnswer):
+            self.policy = stored.policy
+        elif isinstance(stored, KnownQuotas):
+            self.quotas = stored.quotas
+        elif stored.map.cluster == self.register.cluster:
+            self.map = stored.map
 
 
 @dataclass(slots=True)
@@ -87,14 +98,10 @@ class ClusterSearch:
                 return self._registered(source, message, now_ms)
             case m.NodeHeartbeat():
                 return [(source, m.HeartbeatAck(message.number, known=False))]
-            case m.MapAnswer():
-                for survivor in self._survivors.values():
-                    if survivor.source == source and message.map.cluster == survivor.register.cluster:
-                        survivor.map = message.map
-            case PolicyAnswer():
+            case m.MapAnswer() | PolicyAnswer() | KnownQuotas():
                 for survivor in self._survivors.values():
                     if survivor.source == source:
-                        survivor.policy = message.policy
+                        survivor.add(message)
             case m.RecoverMap():
                 reason = self._reject_reason(message.cluster, now_ms)
                 if reason:
@@ -178,10 +185,9 @@ class ClusterSearch:
         if reason is not None:
             return [(source, m.RegisterRefused(reason))]
         key = (register.node, register.incarnation)
-        before = self._survivors.get(key)
-        known, policy = (before.map, before.policy) if before is not None else (None, None)
-        self._survivors[key] = _Survivor(source, register, now_ms, known, policy)
-        is_needed = register.cluster and known is None and register.protocol >= MAP_RECOVERY_SINCE
+        survivor = self._survivors.setdefault(key, _Survivor(source, register, now_ms))
+        survivor.source, survivor.register, survivor.heard_ms = source, register, now_ms
+        is_needed = register.cluster and survivor.map is None and register.protocol >= MAP_RECOVERY_SINCE
         return [(source, m.MapRequest(0))] if is_needed else []
 
     def _keep(self, source: bytes, message: AdmittedMessage) -> None:
@@ -222,20 +228,19 @@ class ClusterSearch:
         known, first = rebuilt.map, rebuilt.first_id
         parts = (known.tables, known.nodes, known.shards)
         delta = MapDelta(self.rng.randrange(1, 2**63), first, *parts, tuning=known.tuning)
-        members = sum(one.register.cluster == cluster for one in self._present(now_ms))
-        what = f"{len(known.tables)} tables and {len(known.shards)} shards from {members} nodes"
-        self._lines.append(f"the map of cluster {cluster:x} is recovered: {what}")
-        settings = tuple(map(_settings_of, known.tables))
-        counters = Counters(first, first, first, first)
-        policy = self._policy(cluster, first, now_ms)
-        return MapCommand(delta, counters, cluster=cluster, settings=settings, coordinators=self.group, access=policy)
-
-    def _policy(self, cluster: int, version: int, now_ms: int) -> AccessPolicy | None:
-        """Return the newest policy of the nodes, with the version of the recovered map."""
         members = [one for one in self._present(now_ms) if one.register.cluster == cluster]
-        found = [one.policy for one in members if one.policy is not None]
-        newest = max(found, key=lambda policy: policy.version, default=None)
-        return structs.replace(newest, version=version) if newest is not None else None
+        what = f"{len(known.tables)} tables and {len(known.shards)} shards from {len(members)} nodes"
+        self._lines.append(f"the map of cluster {cluster:x} is recovered: {what}")
+        knows_quotas = all(protocol >= QUOTAS_SINCE for protocol in self.protocols().values())
+        return MapCommand(
+            delta,
+            Counters(first, first, first, first),
+            cluster=cluster,
+            settings=tuple(map(_settings_of, known.tables)),
+            coordinators=self.group,
+            access=_newest([one.policy for one in members], first),
+            quotas=_newest([one.quotas for one in members], first) if knows_quotas else None,
+        )
 
     def _tell(self, problems: dict[int, list[str]]) -> None:
         """Log once what the coordinator waits for."""
@@ -246,6 +251,12 @@ class ClusterSearch:
         if line != self._told and len(self._lines) < TOLD_MAX:
             self._told = line
             self._lines.append(line)
+
+
+def _newest(stored: list[Versioned | None], version: int) -> Versioned | None:
+    """Return the newest policy or quotas of the nodes, with the version of the recovered map."""
+    found = sorted([one for one in stored if one is not None], key=lambda one: one.version)
+    return structs.replace(found[-1], version=version) if found else None
 
 
 def _settings_of(table: TableInfo) -> TableSettings:

@@ -1,6 +1,7 @@
 """The quotas at one node: it reports the sizes of its led shards, and refuses or evicts by the reply (rule 53).
 
-A node keeps quotas only in memory. Without replies, the last refusal stays and eviction stops.
+A node stores the quotas for a recovery of the map, and acts only on replies. Without them, the last refusal stays and
+eviction stops.
 """
 
 from collections import deque
@@ -8,17 +9,19 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+import msgspec
+
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.quotas.evictor import WAITS, Evictor
 from zkv.core.node.quotas.limited_table import LedShard, LimitedTable
 from zkv.core.node.quotas.shard_size import ChangeMeter, ShardSize
 from zkv.core.node.request_service import RequestService
-from zkv.core.protocol.quotas import Quota, Quotas, UseReply, UseReport, WhenFull
+from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, UseReply, UseReport, WhenFull
 from zkv.core.protocol.versions import QUOTAS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.eviction import EvictRows, encode
-from zkv.core.shard.key_layout import KvReader
+from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.follower import MapFollower
 from zkv.ids import NodeId, TableId
@@ -30,6 +33,7 @@ _FAST_MS: Final = 3_000  # after a large excess: all nodes report equally often,
 _PARTS: Final = 64  # a change of the quota divided by this is large
 _STEPS: Final = 8  # of one turn; each takes about a millisecond
 _NEVER_MS: Final = 2**62
+_ROW: Final = b"w"
 
 Hosted = LocalReplica[ShardStateMachine]
 
@@ -53,12 +57,29 @@ class NodeQuotas:
         self._service = service
         self._follower = follower
         self._protocol_of = protocol_of
-        self._version = 0
+        self._quotas = self._stored = Quotas()
         self._limits: dict[str, Quota] = {}
         self._led: deque[tuple[Hosted, LedShard]] = deque()  # the one that works next is first
         self._has_work = self._awaits_reply = False
         self._number = 0
         self._look_at_ms = self._report_at_ms = self._reported_ms = self._valid_until_ms = self._fast_until_ms = 0
+
+    def load(self) -> None:
+        """Load the stored quotas. The first report shows the coordinator whether they are outdated."""
+        stored = self._rows.get(_ROW)
+        if stored is not None:
+            self._stored = msgspec.msgpack.decode(stored, type=Quotas)
+            self._adopt(self._stored)
+
+    def save(self, changes: WriteBatch) -> None:
+        """Add the quotas to `changes`, unless that version is stored."""
+        if self._quotas.version != self._stored.version:
+            self._stored = self._quotas
+            changes[_ROW] = msgspec.msgpack.encode(self._quotas)
+
+    def known(self) -> list[KnownQuotas]:
+        """What a coordinator needs that has lost the quotas."""
+        return [KnownQuotas(self._quotas)] if self._quotas.version else []
 
     def on_reply(self, reply: UseReply) -> None:
         """The coordinator has sent new quotas, or the sums after a report."""
@@ -102,7 +123,7 @@ class NodeQuotas:
 
     def _adopt(self, quotas: Quotas) -> None:
         """The next report confirms the version, also if it is not new."""
-        self._version, self._limits = quotas.version, {one.name: one for one in quotas.tables if one.max_bytes}
+        self._quotas, self._limits = quotas, {one.name: one for one in quotas.tables if one.max_bytes}
         for table in self.tables.values():
             table.stop_evicting()
         self.is_active, self._awaits_reply, self._look_at_ms, self._report_at_ms = True, False, 0, 0
@@ -118,7 +139,7 @@ class NodeQuotas:
         self._number += 1
         self._awaits_reply, self._reported_ms, self._report_at_ms = True, now_ms, now_ms + REPORT_MS
         shards = tuple([use for table in self.tables.values() for use in table.report()])
-        return UseReport(self._number, self._version, shards)
+        return UseReport(self._number, self._quotas.version, shards)
 
     def _find_led_shards(self) -> None:
         known = self._follower.map.tables if self._follower.map is not None else {}

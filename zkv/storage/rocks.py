@@ -79,11 +79,9 @@ class RocksEngine:
             rows = self._db.iter(bounds)  # created now, so that it shows the rows as of this call
             if reverse:
                 rows.seek_to_last()
-            else:
-                rows.seek(start)
         except Exception as error:
             raise storage_error(error) from error
-        scan = _scan_forward(rows, bounds) if not reverse else _scan_backward(rows, bounds, start)
+        scan = _scan_forward(rows, bounds, start) if not reverse else _scan_backward(rows, bounds, start)
         self._scans.add(scan)
         return scan
 
@@ -126,11 +124,12 @@ class RocksEngine:
             raise storage_error(error) from error
 
 
-def _scan_forward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions) -> Scan:
+def _scan_forward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, start: bytes) -> Scan:
     assert bounds, "the options own the upper bound of `rows`"
     # These methods are looked up once, because they dominate the time of a scan.
     valid, key, value, advance = rows.valid, rows.key, rows.value, rows.next
     try:
+        rows.seek(start)  # only now, because it passes all tombstones before the first row
         while valid():
             yield key(), value()
             advance()

@@ -1,5 +1,6 @@
 """The leader deletes expired rows with bounded memory, and stores expiry times as its members can read them."""
 
+from collections import Counter
 from collections.abc import Iterator
 
 import pytest
@@ -9,15 +10,20 @@ from tests.core.node.test_merge_driver import begin_merge, info_of
 from tests.core.node.test_request_service import read, rows, write
 from tests.core.node.test_shard_clocks import batch, transfer_to
 from tests.core.node.three_nodes import RIGHT, SHARD, Trio
+from tests.core.snapshot.test_snapshot import credit, offer
 from zkv import limits
 from zkv.core.node.expiry.due_rows import DueRows
 from zkv.core.node.expiry.expiry_heap import ExpiryHeap
 from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion, ExtendTtl, PutWithTtl
-from zkv.core.shard.commands import Put, Reason, Rejected, Written
+from zkv.core.shard.commands import Page, Put, Reason, Rejected, ScanGroup, Written
 from zkv.core.shard.key_layout import Row
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
+from zkv.core.snapshot.messages import ResumeCredit, SnapshotDigest
+from zkv.core.snapshot.rate_limit import RateLimiter
+from zkv.core.snapshot.row_stream import PinnedRows
+from zkv.core.snapshot.sender import SnapshotSender
 from zkv.ids import ShardId
 
 
@@ -190,3 +196,76 @@ def test_scans_pass_deleted_rows_in_slices(monkeypatch: pytest.MonkeyPatch) -> N
     while due.scan_at_ms() < 0:
         due.scan(0)
     assert (counter.counted, sum(passed), max(passed)) == ({SHARD: 1}, 200, 10)
+
+
+class MassExpiry:
+    """Three nodes whose right shard had 400 rows, of which 3 have not expired. `passed`: tombstones, by turn."""
+
+    KEPT = (b"x159", b"x250", b"x399")  # the first has been in the sample
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        monkeypatch.setattr(limits, "SCAN_TOMBSTONES", 5)
+        self.trio = trio = Trio()
+        trio.split(b"m")
+        self.leader, keys = trio.leader(), [b"x%03d" % number for number in range(400)]
+        self.ask(batch(1, *[PutWithTtl(key, b"", 100) for key in keys]))
+        trio.run(lambda: not list(machine_of(trio, self.leader, RIGHT).rows.in_range({}, b"m", b"")))
+        self.ask(batch(401, *[Put(key, b"") for key in self.KEPT]))
+        machine, self.passed = machine_of(trio, self.leader, RIGHT), Counter[int]()
+        deleted, scan = [*map(machine.spaces.row_key, keys)], machine.rows.engine.scan
+
+        def counted(start: bytes, end: bytes, found: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+            self.passed[trio.now_ms] += sum([start <= key < end for key in deleted])
+            yield from found
+
+        monkeypatch.setattr(machine.rows.engine, "scan", lambda *span, **how: counted(*span, scan(*span, **how)))
+
+    def ask(self, group):
+        return self.trio.answer(self.leader, structs.replace(group, range_version=2, shard=RIGHT))[0]
+
+    def check_slices(self) -> None:
+        assert max(self.passed.values()) <= 130
+        assert sum(self.passed.values()) >= 400
+
+
+def test_a_scan_passes_expired_rows_in_several_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    shard, found = MassExpiry(monkeypatch), list[bytes]()
+    page = Page(0, (), True, b"")
+    while page.more:
+        page = shard.ask(ScanGroup(1, RIGHT, 2, 5_000, False, page.resume, b"", b"", 100, False))
+        found += [key for key, _, _ in page.rows]
+    assert found == [*shard.KEPT]
+    shard.check_slices()
+
+
+def test_a_merge_passes_deleted_rows_in_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    shard = MassExpiry(monkeypatch)
+    begin_merge(shard.trio, shard.leader)
+    shard.trio.run(lambda: info_of(shard.trio, shard.leader, SHARD).end == b"")
+    shard.check_slices()
+    assert {key for key, _ in machine_of(shard.trio, shard.leader).rows.in_range({}, b"", b"")} == {*shard.KEPT}
+
+
+@pytest.mark.parametrize("partial_end", [None, b"x200", b"x300"])
+def test_a_snapshot_passes_deleted_rows_in_several_turns(
+    partial_end: bytes | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shard, sent = MassExpiry(monkeypatch), list[bytes]()
+    machine, pace = machine_of(shard.trio, shard.leader, RIGHT), RateLimiter(turn_bytes=limits.SNAPSHOT_TURN_BYTES)
+    pinned = PinnedRows(machine.rows.engine, sessions=0, ranges=machine.row_slices())
+    sender, is_complete, number = SnapshotSender(offer=offer(), rows=pinned, now_ms=0, pace=pace), False, 0
+    first = credit(0, 8) if partial_end is None else ResumeCredit(*structs.astuple(credit(0, 8)), partial_end)
+    messages, ends = sender.receive(first), list[bytes]()
+    while not is_complete:
+        shard.trio.now_ms += 1
+        pace.tick(shard.trio.now_ms)
+        for message in messages:
+            number += 1
+            if isinstance(message, SnapshotDigest):
+                ends += [end for end, _, _ in message.digests]
+            else:
+                sent, is_complete = [*sent, *[key for _, key, _ in message.rows]], message.last
+        messages = sender.receive(credit(number, number + 8))
+    assert sent == [key for key in shard.KEPT if key > (partial_end or b"")]
+    assert ends[-1:] == ([partial_end] if partial_end else [])
+    shard.check_slices()

@@ -48,8 +48,8 @@ class StateMachine(Protocol):
         """The past changes that changefeeds can read, by engine key, as of this call."""
         ...
 
-    def row_ranges(self) -> list[tuple[bytes, bytes]]:
-        """The ranges [start, end) of engine keys with its rows, in order."""
+    def row_slices(self) -> list[tuple[bytes, bytes]]:
+        """The ranges [start, end) of engine keys with its rows, in order. A snapshot pauses between them."""
         ...
 
     def owned_ranges(self) -> list[tuple[bytes, bytes]]:

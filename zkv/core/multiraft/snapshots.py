@@ -202,7 +202,7 @@ class SnapshotStreams(Generic[M]):
         rows = PinnedRows(
             self._host.rows,
             sessions=machine.session_space,
-            ranges=machine.row_ranges(),
+            ranges=machine.row_slices(),
             history=machine.kept_changes(),
             brought=merging.copying.space if merging.copying is not None else 0,
         )

@@ -316,7 +316,11 @@ class ReadService:
 def read_page(
     machine: ShardStateMachine, stored_rows: KvReader, group: ScanGroup, view: ExpiryView | None = None
 ) -> Page:
-    """One page within the shard's range. A shard with TTLs needs its `view`. Gone rows count toward the bytes."""
+    """One page within the shard's range. A shard with TTLs needs its `view`. Gone rows count toward the bytes.
+
+    A forward page also ends after many tombstones of such rows. Other deletions do not end it: clients of work queues
+    and documents expect a full page there.
+    """
     own = machine.descriptor
     start = max(own.start, group.start)
     end = min(filter(None, (own.end, group.end)), default=b"")
@@ -324,7 +328,8 @@ def read_page(
     rows: list[tuple[bytes, int, StoredValue]] = []
     bytes_read, last = 0, b""
     more = False
-    for key, stored in scan_past_pieces(stored_rows, machine.spaces, start, end, reverse=group.reverse):
+    stop = end if group.reverse else machine.rows.expired.slice_end(start, end)
+    for key, stored in scan_past_pieces(stored_rows, machine.spaces, start, stop, reverse=group.reverse):
         if len(rows) == limit or bytes_read > limits.SCAN_PAGE_BYTES_MAX:
             more = True
             break
@@ -343,5 +348,7 @@ def read_page(
                 value = decode_header(row[ROW_HEADER_BYTES:])
                 bytes_read += value.size  # a client may load all values of a page
             rows.append((user_key, int.from_bytes(row[:8], "big"), value))
+    if stop != end and not more:
+        return Page(group.id, tuple(rows), True, stop)
     resume = last if group.reverse or not last else last + b"\0"
     return Page(group.id, tuple(rows), more, resume)

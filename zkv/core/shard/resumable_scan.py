@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from typing import Final
 
 from zkv import limits
@@ -9,6 +10,8 @@ from zkv.core.shard.key_layout import SPACE_BYTES, KvReader
 from zkv.core.shard.space_map import read_slice
 
 _SAMPLES_MAX: Final = 512  # the tombstones of older deletions are probably compacted
+_LONG_SLICE: Final = 8  # keys of the sample; a slice that costs a round trip or an iterator passes so many
+_PINNED_SLICES_MAX: Final = 16
 
 
 class Tombstones:
@@ -31,6 +34,23 @@ class Tombstones:
     def next_stop(self, start: bytes, end: bytes) -> bytes:
         """The first key of the sample between these two, or `end`."""
         return min([key for key in self._keys if start < key < end], default=end)
+
+    def slice_end(self, start: bytes, end: bytes) -> bytes:
+        """Where a long slice of the partition keys [start, end) ends. An `end` of b"" means no end."""
+        if len(self._keys) < _LONG_SLICE:
+            return end
+        inside = self._between(start, end)
+        return inside[_LONG_SLICE - 1] if len(inside) >= _LONG_SLICE else end
+
+    def slices(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
+        """The partition keys [start, end) in a few long slices, whose iterators can all be open at once."""
+        inside = self._between(start, end)
+        step = max(_LONG_SLICE, len(inside) // _PINNED_SLICES_MAX + 1)
+        return list(pairwise([start, *inside[step - 1 :: step], end]))
+
+    def _between(self, start: bytes, end: bytes) -> list[bytes]:
+        keys = [key[SPACE_BYTES:] for key in self._keys]
+        return sorted({key for key in keys if start < key and (not end or key < end)})
 
 
 class ResumableScan:

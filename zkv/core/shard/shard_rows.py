@@ -61,6 +61,7 @@ class ShardRows:
         self.keeps_row = keeps_row
         self.uploads = uploads
         self.tombstones = Tombstones()
+        self.expired = Tombstones()  # only of expired and evicted rows
         self._expirations = expirations
         self._old = expirations.old
         self._history = history

@@ -216,6 +216,11 @@ class ShardStateMachine:
         """[start, end) of the engine keys of this shard's rows, in order, one for each space."""
         return self.spaces.ranges(self.descriptor.start, self.descriptor.end)
 
+    def row_slices(self) -> list[tuple[bytes, bytes]]:
+        """As `row_ranges`, and also divided where many rows were deleted."""
+        slices = self.rows.tombstones.slices(self.descriptor.start, self.descriptor.end)
+        return [one for start, end in slices for one in self.spaces.ranges(start, end)]
+
     def kept_changes(self, position: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """The past changes that changefeeds can read, from `position` on, by engine key, as of this call."""
         return self.history.scan(self.descriptor.start, self.descriptor.end, position)
@@ -334,6 +339,7 @@ class ShardStateMachine:
         if self.history.keep_ms or self.expirations.in_rows:
             self.counter += 1
         self.rows.change(changes, key, self.counter, None)
+        self.rows.expired.add(self.spaces.row_key(key))
 
     def _evict_rows(self, payload: bytes, changes: WriteBatch) -> None:
         """A frozen shard ignores the entry, as in `_resolve`."""
@@ -342,6 +348,7 @@ class ShardStateMachine:
             for key in evicted_keys(payload, self.descriptor.range_version, read, is_locked):
                 self.counter += 1
                 self.rows.change(changes, key, self.counter, None)
+                self.rows.expired.add(self.spaces.row_key(key))
 
     def _resolve(self, payload: bytes, changes: WriteBatch) -> None:
         """End transactions. A frozen shard ignores the entry, because its state must not change while it is copied."""

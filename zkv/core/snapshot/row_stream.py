@@ -17,6 +17,7 @@ MERGE_DATA = b"R"  # copied so far by an undecided merge
 MERGE_SESSION = b"S"
 MERGE_CHANGE = b"P"
 ROW_OVERHEAD_BYTES = 16
+PAUSE: SnapshotRow = (DATA, b"", b"")  # is no row: the next one can take long to find, so it waits for another turn
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -33,9 +34,9 @@ class RowStream(Protocol):
 class PinnedRows:
     """A consistent view of a shard's rows, then of its sessions and kept changes, as of the creation of this object.
 
-    `ranges` are engine ranges, as returned by `ShardStateMachine.row_ranges`. `sessions` is the space of the sessions.
-    `history` has the kept changes as of now. `brought` is the space of the data copied by an undecided merge, which
-    comes last; 0: none.
+    `ranges` are engine ranges, as returned by `ShardStateMachine.row_slices`, with a PAUSE between them. `sessions` is
+    the space of the sessions. `history` has the kept changes as of now. `brought` is the space of the data copied by an
+    undecided merge, which comes last; 0: none.
     """
 
     def __init__(
@@ -72,6 +73,8 @@ class PinnedRows:
             kind, scan = self._scans.pop()
             for key, value in scan:
                 yield kind, key[SPACE_BYTES:], value
+            if self._scans and self._scans[-1][0] == DATA:
+                yield PAUSE
 
 
 def row_size(row: SnapshotRow) -> int:

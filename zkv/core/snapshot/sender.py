@@ -23,7 +23,7 @@ from zkv.core.snapshot.messages import (
 )
 from zkv.core.snapshot.rate_limit import RateLimiter
 from zkv.core.snapshot.resume import chained_digests, digest_rows, next_key, wanted_rows
-from zkv.core.snapshot.row_stream import DATA, ROW_OVERHEAD_BYTES, RowStream, SnapshotRow, chained, size_of
+from zkv.core.snapshot.row_stream import DATA, PAUSE, ROW_OVERHEAD_BYTES, RowStream, SnapshotRow, chained, size_of
 
 RESEND_MS: Final = 1_000  # resend after this long without progress
 GIVE_UP_MS: Final = 30_000  # end the stream after this long without progress, and release the engine's iterator
@@ -126,6 +126,10 @@ class SnapshotSender:
             if not self._pace.can_send:
                 self._throttled_ms = self._now_ms
                 break
+            if self._next_row is PAUSE:
+                self._next_row = next(self._rows, None)
+                self._pace.spend_turn(limits.SNAPSHOT_TURN_BYTES)
+                continue
             pending = self._cut() if self._partial_end is None else self._cut_digest(self._partial_end)
             self._pending_chunks[self._next] = pending
             self._next += 1
@@ -216,7 +220,7 @@ class SnapshotSender:
         size, bytes_max, rows_max = 0, limits.SNAPSHOT_CHUNK_BYTES, limits.SNAPSHOT_CHUNK_ROWS
         row = self._next_row
         stream = iter(self._rows)
-        while row is not None and (partial_end is None or _is_within(row, partial_end)):
+        while row is not None and row is not PAUSE and (partial_end is None or _is_within(row, partial_end)):
             row_bytes = len(row[1]) + len(row[2]) + ROW_OVERHEAD_BYTES  # inlined `row_size`, for speed
             if rows and (size + row_bytes > bytes_max or len(rows) >= rows_max):
                 break

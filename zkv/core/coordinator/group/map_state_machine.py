@@ -109,7 +109,7 @@ class MapStateMachine:
         """None: there are no changefeeds of the map."""
         return iter(())
 
-    def row_ranges(self) -> list[tuple[bytes, bytes]]:
+    def row_slices(self) -> list[tuple[bytes, bytes]]:
         """Return the key ranges of the state."""
         return [numbered_range(b"r", self.space)]
 

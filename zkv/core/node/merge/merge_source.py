@@ -1,7 +1,7 @@
 """The source of a merge: it is frozen, sends its rows to the target, and acts on the outcome (rule 23).
 
 Each chunk is read from its start key, so no iterator stays open between two chunks. A frozen shard does not change:
-every replica that has applied the freeze cuts the same chunks.
+every replica that has applied the freeze has the same rows after that key.
 """
 
 from collections.abc import Callable, Iterator, Set
@@ -34,6 +34,7 @@ from zkv.core.shard.merge.messages import (
     MergeOutcomeRequest,
     MergeRejected,
 )
+from zkv.core.shard.resumable_scan import ResumableScan
 from zkv.core.shard.space_map import read_slice, scan
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.snapshot.rate_limit import RateLimiter
@@ -50,20 +51,32 @@ def read_merge_chunk(
 ) -> tuple[tuple[CopiedRow, ...], bool]:
     """The rows, sessions and kept changes that follow `after`: at most one chunk. Also returns whether it is the last.
 
-    They come in this order. Their expiry times are remaining times (`merged_rows`).
+    They come in this order. Their expiry times are remaining times (`merged_rows`). A chunk also ends at
+    `last_of_slice`, and can then be empty.
     """
     found: list[CopiedRow] = []
-    size = 0
-    for stored, value in _state_after(machine, rows, after):
+    size, last_key = 0, last_of_slice(machine, after)
+    for stored, value in _state_after(machine, rows, after, last_key):
         size += len(stored) + len(value) + _ROW_OVERHEAD_BYTES
         if found and size > limits.SNAPSHOT_CHUNK_BYTES:
             return shifted(found, -machine.expirations.clock_ms), False
         found.append((stored[:1], stored[SPACE_BYTES:], value))
-    return shifted(found, -machine.expirations.clock_ms), True
+    return shifted(found, -machine.expirations.clock_ms), not last_key
 
 
-def _state_after(machine: ShardStateMachine, rows: KvReader, after: MergeCursor) -> Iterator[tuple[bytes, bytes]]:
-    """The state of the shard after the cursor, by engine key."""
+def last_of_slice(machine: ShardStateMachine, after: MergeCursor) -> bytes:
+    """The last partition key that a chunk after this cursor reads, if many deleted rows follow; otherwise empty."""
+    (kind, key), own = after, machine.descriptor
+    if kind in (SESSION, CHANGE):
+        return b""
+    stop = machine.rows.tombstones.slice_end(key if kind == DATA else own.start, own.end)
+    return stop if stop != own.end else b""
+
+
+def _state_after(
+    machine: ShardStateMachine, rows: KvReader, after: MergeCursor, last_key: bytes
+) -> Iterator[tuple[bytes, bytes]]:
+    """The state of the shard after the cursor, by engine key. With `last_key`, only the rows up to that one."""
     kind, key = after
     following = key + b"\0"
     if kind == CHANGE:
@@ -73,6 +86,8 @@ def _state_after(machine: ShardStateMachine, rows: KvReader, after: MergeCursor)
         ranges = [(first + following, end)]
     else:
         start = following if kind == DATA else machine.descriptor.start
+        if last_key:
+            return scan(rows, machine.spaces.ranges(start, last_key + b"\0"))
         ranges = [*machine.spaces.ranges(start, machine.descriptor.end), (first, end)]
     return chain(scan(rows, ranges), machine.kept_changes())
 
@@ -85,13 +100,16 @@ class MergeSizeCheck:
 
     def __init__(self, rows: KvReader, source: ShardStateMachine, merge: Merge) -> None:
         self.number = merge.number
-        ranges = [*source.row_ranges(), numbered_range(SESSION, source.session_space)]
-        self._rows = chain(scan(rows, ranges), source.kept_changes())
+        self._rows: ResumableScan | None = ResumableScan(rows, source.row_ranges(), source.rows.tombstones)
+        self._rest = chain(rows.scan(*numbered_range(SESSION, source.session_space)), source.kept_changes())
         self._bytes_left = merge.bytes_max
 
     def step(self) -> bool | None:
         """Add the next slice. Returns whether the source is small enough, or None while that is not known."""
-        slice_rows, is_more = read_slice(self._rows, SLICE_ROWS)
+        slice_rows, is_more = self._rows.read(SLICE_ROWS) if self._rows is not None else ([], False)
+        if not is_more:
+            self._rows, (rest, is_more) = None, read_slice(self._rest, SLICE_ROWS)
+            slice_rows += rest
         self._bytes_left -= sum([len(key) + len(value) for key, value in slice_rows])
         if self._bytes_left < 0:
             return False
@@ -119,6 +137,7 @@ class MergeSource:
         self._target_outcome = target_outcome
         self._requests: dict[ShardId, tuple[FetchMergeChunk, NodeId]] = {}  # the last one, until the shard is frozen
         self._size_checks: dict[ShardId, MergeSizeCheck] = {}
+        self._passed: dict[ShardId, tuple[FetchMergeChunk, MergeCursor]] = {}  # a request has no rows up to there
         self._outcome_requested_ms: dict[ShardId, int] = {}
         self._released: dict[ReplicaId, int] = {}  # frozen for a merge that its target has aborted
 
@@ -128,6 +147,8 @@ class MergeSource:
         if self._requests:
             self._requests = {shard: asked for shard, asked in self._requests.items() if shard in hosted}
             self._size_checks = {shard: check for shard, check in self._size_checks.items() if shard in self._requests}
+        if self._passed:
+            self._passed = {shard: passed for shard, passed in self._passed.items() if shard in hosted}
         if self._released:
             held = {one.replica.id for one in hosted.values()}
             self._released = {replica: merge for replica, merge in self._released.items() if replica in held}
@@ -163,10 +184,7 @@ class MergeSource:
         frozen = machine.merging.state.frozen
         if frozen is not None and frozen.number == merge.number:
             if self._pace.can_send_priority:
-                rows, last = read_merge_chunk(machine, self._host.rows, request.after)
-                self._pace.spend_priority(sum(len(key) + len(value) for _, key, value in rows))
-                answer = MergeChunkReply(merge.target, merge.number, request.after, rows, last, *machine.counters())
-                self._peers.send(sender, answer, bulk=True)
+                self._send_chunk(machine, request, sender)
             return True
         if replica.has_pending_range_change:
             return False
@@ -183,6 +201,19 @@ class MergeSource:
             reply = MergeChunkReply(merge.target, merge.number, request.after, (), False, *machine.counters())
             self._peers.send(sender, reply)
         return True
+
+    def _send_chunk(self, machine: ShardStateMachine, request: FetchMergeChunk, sender: NodeId) -> None:
+        """An empty chunk shows the target that the merge goes on. The next turn then reads the next slice."""
+        merge = request.merge
+        passed_for, after = self._passed.pop(merge.source, (None, request.after))
+        after = after if passed_for == request else request.after
+        rows, last = read_merge_chunk(machine, self._host.rows, after)
+        if not rows and not last:
+            self._passed[merge.source] = (request, (DATA, last_of_slice(machine, after)))
+            self._requests[merge.source] = (request, sender)
+        self._pace.spend_priority(sum(len(key) + len(value) for _, key, value in rows))
+        answer = MergeChunkReply(merge.target, merge.number, request.after, rows, last, *machine.counters())
+        self._peers.send(sender, answer, bulk=True)
 
     def on_outcome(self, message: MergeOutcome) -> None:
         """The target has decided: delete the replica, or let its shard serve again."""

@@ -4,6 +4,7 @@ import random
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import cache
+from pathlib import Path
 from typing import TypeVar
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.storage.memory import MemoryEngine
 from zkv.storage.memtable import InlineExecutor, Memtable
+from zkv.storage.open_engine import open_engine
 
 T = TypeVar("T")
 LAST = b"\xff" * 8
@@ -222,3 +224,14 @@ def test_writes_stall_before_the_turn_waits_for_a_flush() -> None:
     executor.run()
     table.run_background_work()
     assert not table.write_stalled
+
+
+def test_large_range_of_sqlite_is_deleted_in_steps(tmp_path: Path) -> None:
+    engine = open_engine(tmp_path, "sqlite")
+    engine.apply({b"a": b"kept", b"c": b"kept"} | {b"b%04d" % row: b"x" for row in range(3_500)})
+    memtable, counts = Memtable(engine, InlineExecutor(), piece_rows=0), []
+    memtable.delete_range_later(b"b", b"c")
+    while memtable.run_background_work():
+        counts.append(len(list(engine.scan(b"", LAST))))
+    assert counts == [2_502, 1_502, 502, 2]
+    memtable.close()

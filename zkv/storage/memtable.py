@@ -20,12 +20,14 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.space_map import read_slice
 from zkv.storage.engine import Engine
 
 MEMTABLE_ROWS: Final = 16_384
 SORTED_RUN_ROWS: Final = 1_024  # new keys are sorted in runs (0.4 ms each) and merged (2 ms); one sort takes 8 ms
 MEMTABLE_BYTES: Final = 8 * 1024 * 1024
 WRITE_STEP_ROWS: Final = 256
+DELETE_STEP_ROWS: Final = 1_000
 # Above this many unflushed bytes in the engine, a flush starts. RocksDB uses several times as much memory for the
 # smallest rows. Its write buffer must hold that and one memtable.
 UNFLUSHED_BYTES: Final = 32 * 1024 * 1024
@@ -182,8 +184,7 @@ class Memtable:
         elif self._unflushed_bytes >= self._unflushed_max or self._flushed < self._flush_requested <= self._written:
             self._flushing = (self._written, self._executor.submit(self._engine.flush))
         elif self._range_deletes and self._range_deletes[0][0] <= self._written:
-            _, start, end = self._range_deletes.pop(0)
-            self._engine.delete_range(start, end)
+            self._delete_some()
         elif self._active.rows and (
             idle or self._flush_requested > self._written or self._range_deletes or self._is_full()
         ):
@@ -191,6 +192,14 @@ class Memtable:
         else:
             return False
         return True
+
+    def _delete_some(self) -> None:
+        """Continue the first range deletion. An engine that commits each write deletes row by row, so it gets slices."""
+        number, start, end = self._range_deletes[0]
+        rows, is_more = ([], False) if self._piece_rows else read_slice(self._engine.scan(start, end), DELETE_STEP_ROWS)
+        stop = rows[-1][0] + b"\0" if is_more else end
+        self._engine.delete_range(start, stop)
+        self._range_deletes[:1] = [(number, stop, end)] if is_more else []
 
     def _backlog(self) -> float:
         """The size of the active memtable, as a multiple of a full one."""

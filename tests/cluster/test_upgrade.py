@@ -156,3 +156,19 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
     command = cluster.released("get", "grace", "--address", cluster.address)
     found = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (found.returncode, found.stdout) == (0, f"{transfers.done}\n"), "a client of the last release works"
+
+
+def test_last_release_refuses_a_piped_backup_with_a_large_value_before_it_writes(cluster: ReleasedCluster) -> None:
+    """In a pipe, the version at the start of the backup stays 1."""
+    with Cluster(nodes=1) as source, source.client(timeout_s=30) as client:
+        client.create_table("files")
+        client.mput({"a": "small", "b": bytes(2_000_000)}, table="files")
+        command = [sys.executable, "-m", "zkv", "backup", "-", "--address", source.address]
+        path = cluster.code / "piped.zkv"
+        path.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
+    command = cluster.released("restore", str(path), "--replace", "--address", cluster.address)
+    found = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert found.returncode
+    assert "the backup is damaged" in found.stderr
+    with cluster.client(timeout_s=30) as client:
+        assert "files" not in [table.name for table in client.shard_map().tables]

@@ -254,7 +254,7 @@ def test_a_snapshot_passes_deleted_rows_in_several_turns(
     machine, pace = machine_of(shard.trio, shard.leader, RIGHT), RateLimiter(turn_bytes=limits.SNAPSHOT_TURN_BYTES)
     pinned = PinnedRows(machine.rows.engine, sessions=0, ranges=machine.row_slices())
     sender, is_complete, number = SnapshotSender(offer=offer(), rows=pinned, now_ms=0, pace=pace), False, 0
-    first = credit(0, 8) if partial_end is None else ResumeCredit(*structs.astuple(credit(0, 8)), partial_end)
+    first = credit(0, 8) if partial_end is None else ResumeCredit(*structs.astuple(credit(0, 8)), partial_end, -1, ())
     messages, ends = sender.receive(first), list[bytes]()
     while not is_complete:
         shard.trio.now_ms += 1

@@ -51,9 +51,11 @@ def test_acquire_with_a_lost_reply_leaves_the_entry_of_another_client() -> None:
 def test_error_after_a_lost_reply_has_an_unknown_effect() -> None:
     steps = by_lists(new_lock(Clock()).acquire(b"me", None))
     next(steps), steps.send([lost_reply()])
+    shared = Unavailable("no leader")
     with pytest.raises(Unavailable, match="expires after its TTL") as caught:
-        steps.send([Unavailable("no leader")])
+        steps.send([shared])
     assert caught.value.effect == "unknown"
+    assert str(shared) == str(Unavailable("no leader")), "other calls can have the same error"
 
 
 def test_late_reply_gives_no_lock_that_has_expired() -> None:

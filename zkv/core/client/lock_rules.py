@@ -225,5 +225,6 @@ def lost_lock(name: bytes, version: int | None = None) -> ConditionFailed:
 
 
 def _perhaps_taken(error: ZkvError) -> ZkvError:
-    error.effect, error.advice = "unknown", "try again; if this call has taken the lock, it expires after its TTL"
+    error = error.with_effect("unknown")
+    error.advice = "try again; if this call has taken the lock, it expires after its TTL"
     return error

@@ -113,9 +113,11 @@ def unfinished(steps: Steps[T], advice: str) -> Steps[T]:
     try:
         return (yield from steps)
     except ZkvError as error:
-        if not isinstance(error, DocumentError):
-            error.effect, error.advice = "unknown", advice
-        raise
+        if isinstance(error, DocumentError):
+            raise
+        reported = error.with_effect("unknown")
+        reported.advice = advice
+        raise reported from None
     except LIMITS_OF_PYTHON as error:
         after_writes(error, has_written=True)
         raise

@@ -94,7 +94,7 @@ def test_no_row_counts_twice_after_a_change_of_leader_or_a_split() -> None:
 
 def test_a_recovered_map_has_the_newest_quotas_of_the_nodes() -> None:
     cluster, stored = with_table(), {}
-    for node, when_full in (("a", WhenFull.EVICT), ("b", WhenFull.REFUSE)):
+    for node, when_full in (("n1", WhenFull.EVICT), ("n2", WhenFull.REFUSE)):
         set_quota(cluster, "shop", 1_000, when_full)
         stored[node] = cluster.state.quotas
     lose_map(cluster)
@@ -107,5 +107,5 @@ def test_a_recovered_map_has_the_newest_quotas_of_the_nodes() -> None:
 
     cluster.on_order = answer
     cluster.run_until(lambda: cluster.map.version > 0 and cluster.serves("shop"))
-    assert cluster.state.quotas.tables == stored["b"].tables
-    assert cluster.state.quotas.version > stored["b"].version
+    assert cluster.state.quotas.tables == stored["n2"].tables
+    assert cluster.state.quotas.version > stored["n2"].version

@@ -97,6 +97,7 @@ _SMALL_LIMITS = {
     "EXPIRY_SCAN_ROWS": (2, 10),
     "EXPIRE_KEYS_MAX": (1, 3),
     "EXPIRE_READ_BYTES": (1, 100),
+    "SCAN_TOMBSTONES": (1, 2),
 }
 
 

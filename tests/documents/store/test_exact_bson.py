@@ -180,6 +180,9 @@ def test_filter_finds_the_stored_type(name: str, field: bytes, other: str) -> No
     shop = Shop()
     shop.run(shop.client.insert(USERS, [document(element("_id", 1), field)]))
     assert shop.find({"a": {"$type": other}}) == []
+    assert shop.find({"$jsonSchema": {"properties": {"a": {"type": other}}}}) == []
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"b": 1}, "partialFilterExpression": {"a": {"$type": name}}}]))
+    assert shop.find({"a": {"$type": name}, "b": None}, projection={"_id": 1}) == [{"_id": 1}]
     for test in ({"a": {"$type": name}}, {"$expr": {"$eq": [{"$type": "$a"}, name]}}):
         assert shop.find(test, projection={"_id": 1}) == [{"_id": 1}]
         for statement in ({"q": test}, {"q": test, "multi": True}, {"q": test | {"_id": 1}}):

@@ -85,7 +85,7 @@ def compile_filter(spec: Mapping[str, Any], variables: Mapping[str, Any] = NO_VA
 
 def _tests_types(spec: Any) -> bool:
     if isinstance(spec, dict):
-        return "$type" in spec or "bsonType" in spec or any(map(_tests_types, each(spec.values())))
+        return "$type" in spec or "$jsonSchema" in spec or any(map(_tests_types, each(spec.values())))
     return isinstance(spec, list) and any(map(_tests_types, each(spec)))
 
 

@@ -22,6 +22,8 @@ _KEPT_BYTES: Final = VALUES_BYTES_MAX - HASH_BYTES
 _PLAIN_LENGTH_MAX: Final = _KEPT_BYTES // 4
 _COMPARISONS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in"))
 
+_LOST_TYPES = ("undefined", 6, "dbPointer", 12, "symbol", 14)
+
 
 class IndexUse(NamedTuple):
     """How an index serves a query.
@@ -100,7 +102,7 @@ def _has_all(index: Index, spec: Mapping[str, Any], ranges: Ranges) -> bool:
 def _implies(spec: Mapping[str, Any], ranges: Ranges, path: str, condition: Any) -> bool:
     """Whether each document that matches the query satisfies this condition of a partial index."""
     if path in spec and spec[path] == condition:
-        return True
+        return not _names_lost_type(condition)
     found = ranges.get(path)
     if found is None:
         return False
@@ -110,6 +112,12 @@ def _implies(spec: Mapping[str, Any], ranges: Ranges, path: str, condition: Any)
         return False
     allowed = intervals({path: condition}, has_arrays=False)[path]
     return all(any(_contains(outer, inner) for outer in each(allowed)) for inner in found)
+
+
+def _names_lost_type(condition: Any) -> bool:
+    """Whether the condition selects a deprecated type. An index sees such a value as one of another type."""
+    named = condition.get("$type") if isinstance(condition, Mapping) else None
+    return any(one in _LOST_TYPES for one in (named if isinstance(named, list) else [named]))
 
 
 def _contains(outer: Interval, inner: Interval) -> bool:

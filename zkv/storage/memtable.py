@@ -194,7 +194,7 @@ class Memtable:
         return True
 
     def _delete_some(self) -> None:
-        """Continue the first range deletion. An engine that commits each write deletes row by row, so it gets slices."""
+        """Continue the first range deletion. An engine that commits each write is slow at it, so it gets slices."""
         number, start, end = self._range_deletes[0]
         rows, is_more = ([], False) if self._piece_rows else read_slice(self._engine.scan(start, end), DELETE_STEP_ROWS)
         stop = rows[-1][0] + b"\0" if is_more else end

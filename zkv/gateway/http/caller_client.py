@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -26,14 +26,19 @@ _FIRST_READS: Final = 32  # in flight, until the size of a value is known
 _IN_FLIGHT_BYTES: Final = 8 * 1024 * 1024  # nodes send about 1 MiB in a turn, and further reads must be repeated
 
 
+def uses_in(read: Iterable[str], written: Iterable[str]) -> list[Use]:
+    """The rights for these tables. Callers collect only names: a pair for each operation would stall other clients."""
+    return [*[(Right.READ, table) for table in read], *[(Right.WRITE, table) for table in written]]
+
+
 def uses_of(request: Request[object]) -> Sequence[Use]:
     """The rights that a request to the cluster needs. An unknown kind of request needs the highest one."""
     match request:
         case KeyRequest():
             return [(Right.WRITE if request.kind == WRITE else Right.READ, request.table)]
         case CommitRequest():
-            kinds = dict.fromkeys([(type(one), table) for table, one in request.items])
-            return [(Right.READ if kind is CheckVersion else Right.WRITE, table) for kind, table in kinds]
+            read = {table: None for table, one in request.items if type(one) is CheckVersion}
+            return uses_in(read, {table: None for table, one in request.items if type(one) is not CheckVersion})
         case ChangesRequest():
             return [(Right.READ, request.feed.table)]
         case NewUploadId() | AdminRequest(command=None) | SnapshotRequest(tables=("",)):  # these use no rows

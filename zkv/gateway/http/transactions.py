@@ -20,6 +20,7 @@ from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import ConditionFailed, InvalidRequest, NoSuchTable, TooLarge
 from zkv.gateway.http import limits, rows
 from zkv.gateway.http.call import Call
+from zkv.gateway.http.caller_client import uses_in
 from zkv.gateway.http.conditions import TAG_HEADERS
 from zkv.gateway.http.messages import Request
 from zkv.gateway.http.problems import KeyReused
@@ -104,8 +105,8 @@ def open_tables(call: Call, what: str, most: int, *lists: Sequence[rows.Operatio
     if (count := max(map(len, lists))) > most:
         raise TooLarge(f"the {what} has {count} operations; the maximum is {most}")
     reads = (rows.Get, rows.Condition)
-    kinds = dict.fromkeys([(type(one), one.table) for one in chain(*lists)])
-    return call.open_all([(Right.READ if issubclass(kind, reads) else Right.WRITE, table) for kind, table in kinds])
+    read = {one.table: None for one in chain(*lists) if type(one) in reads}
+    return call.open_all(uses_in(read, {one.table: None for one in chain(*lists) if type(one) not in reads}))
 
 
 async def run(call: Call, body: TransactionBody, once: Once | None, body_bytes: int = 0) -> Result:

@@ -27,8 +27,8 @@ Write = KeyRequest[object] | CommitRequest[object]
 
 def needs_pieces(request: Write) -> bool:
     """Whether the request writes a value that is too large for a row."""
-    writes = cast(list[Put], [one for _, one in _operations(request) if type(one) in WITH_VALUE])
-    return any(pieces_bytes(one) for one in writes if len(one.value) > limits.VALUE_BYTES_MAX)
+    items, most = cast(Sequence[tuple[str, Put]], _operations(request)), limits.VALUE_BYTES_MAX
+    return any(pieces_bytes(one) for _, one in items if type(one) in WITH_VALUE and len(one.value) > most)
 
 
 def write_in_pieces(request: Write, unfinished: list[Upload]) -> Steps[object]:

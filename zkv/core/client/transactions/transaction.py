@@ -73,6 +73,7 @@ class TransactionBuffer:
         self._failures: dict[int, Callable[[], ZkvError]] = {}  # by the place in `_writes`
         self._appended: dict[int, Appended] = {}  # by the place in `_writes`
         self._indexed = 0  # the writes that `_by_key` has
+        self._size = 0  # of all checks and writes; summing them at the commit would stall an event loop
         self.is_finished = False
         self.may_have_effect = False  # the commit was sent, and was not refused
 
@@ -160,7 +161,7 @@ class TransactionBuffer:
         """If the row was read, the commit must find the same version."""
         if (table, key) in self._unchecked:
             del self._unchecked[table, key]
-            self._checks.append((table, CheckVersion(key, self._reads[table, key].version)))
+            self._add(self._checks, table, CheckVersion(key, self._reads[table, key].version))
 
     def version(self, table: str, key: bytes) -> int:
         """The version of a row that was read; 0: there was no row."""
@@ -194,7 +195,7 @@ class TransactionBuffer:
         for page in pages:
             after = end if page.position is None else page.position
             newest = max((version for _, version, _ in page.rows), default=0)
-            self._checks.append((table, CheckRange(first, after, len(page.rows), newest)))
+            self._add(self._checks, table, CheckRange(first, after, len(page.rows), newest))
             first = after
             for key, version, value in page.rows:
                 values[key] = value
@@ -207,7 +208,7 @@ class TransactionBuffer:
     def write(self, table: str, operation: Operation | PutWithTtl) -> None:
         """Add a write."""
         self._require_open()
-        self._writes.append((table, operation))
+        self._add(self._writes, table, operation)
 
     def write_or_raise(self, table: str, operation: Operation, failure: Callable[[], ZkvError]) -> None:
         """Add a write with a condition. If that does not hold, the commit raises the result of `failure`."""
@@ -218,7 +219,7 @@ class TransactionBuffer:
         """Add an append. Reads do not return its row, which has no key yet."""
         self._require_open()
         appended = self._appended[len(self._writes)] = Appended()
-        self._writes.append((table, operation))
+        self._add(self._writes, table, operation)
         return appended
 
     def check(self, table: str, key: bytes, version: int | None) -> None:
@@ -226,13 +227,13 @@ class TransactionBuffer:
         self._require_open()
         if version is not None and (type(version) is not int or not 0 <= version < 2**63):
             raise InvalidRequest(f"version must be an integer of at least 0, not {version!r}")
-        self._writes.append((table, CheckVersion(key, ANY_VERSION if version is None else version)))
+        self._add(self._writes, table, CheckVersion(key, ANY_VERSION if version is None else version))
 
     def commit(self) -> CommitRequest[None]:
         """Finish the transaction. Returns the request that commits it."""
         self._require_open()
         self.is_finished = True
-        request = commit_request(self._checks, self._writes, self._failures)
+        request = commit_request(self._checks, self._writes, self._failures, size=self._size)
         if self._appended:
             request.convert = partial(self._with_appended_keys, request.convert, len(self._checks))
         self.may_have_effect = True
@@ -269,6 +270,10 @@ class TransactionBuffer:
         for batch in batches:
             yield from result_of(commit_request(batch, []))
         self._consistent = len(checks)
+
+    def _add(self, items: list[tuple[str, AtomicOperation]], table: str, operation: AtomicOperation) -> None:
+        self._size += operation_bytes(operation)
+        items.append((table, operation))
 
     def _with_appended_keys(self, convert: Convert, checks: int, results: Sequence[object], reply: ReplyInfo) -> object:
         error = convert(results, reply)

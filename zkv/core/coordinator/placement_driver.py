@@ -306,7 +306,7 @@ class PlacementDriver:
             case m.MapRequest() if not self._answers_clients:
                 self._outbox += [(source, reply) for reply in self.access.redirect(message, self.leader)]
             case _ if not self._answers_clients:
-                number = 0 if isinstance(message, NodeMessage) else message.id
+                number = 0 if isinstance(message, NodeMessage | KnownQuotas) else message.id
                 self._outbox.append((source, NotLeader(number, self.leader)))
             case m.MapRequest():
                 self._outbox += self.maps.send(source, partial(m.MapAnswer, message.id))

@@ -1,6 +1,7 @@
 """Pages with large elements are stored in pieces."""
 
 import random
+import tracemalloc
 
 import pytest
 
@@ -8,6 +9,7 @@ from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.core.shard.atomic_batch import PutLarge
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.rows import encode_in_parts, encode_page
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 
@@ -127,3 +129,30 @@ def test_a_large_job_is_not_read_again_when_another_gateway_changes_the_queue(lo
     rows.large.read = slow_read
     assert redis("RPOP", "jobs") == JOB.encode()
     assert rows.large.read_bytes < len(JOB) + 100
+
+
+@pytest.mark.parametrize("words", [("LPUSH", "k"), ("HSET", "k", "f"), ("XADD", "k", "*", "f")], ids=lambda w: w[0])
+def test_a_further_attempt_does_not_copy_a_large_element(loop, words):
+    """Otherwise it lasts longer than the pause between two commits of another gateway, and always meets a conflict."""
+    rows = MemoryRows()
+    commit, peaks = rows.commit, []
+
+    async def late_commit(*arguments):
+        peaks.append(tracemalloc.get_traced_memory()[1])
+        if len(peaks) < 3:
+            tracemalloc.start()
+            return None
+        return await commit(*arguments)
+
+    rows.commit = late_commit
+    try:
+        client_of(rows, loop)(*words, JOB)
+    finally:
+        tracemalloc.stop()
+    assert 0 < peaks[2] < len(JOB) // 10
+
+
+@pytest.mark.parametrize("size", [0, 65_535, 65_536])
+def test_the_parts_of_a_page_are_its_row(size):
+    items = [(1, 2.5, [b"field", bytes(size)] * 9), bytes(size), None]
+    assert b"".join(encode_in_parts(items)) == encode_page(items)

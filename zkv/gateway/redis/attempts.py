@@ -280,10 +280,10 @@ def _reused(write: LargeWrite, before: LargeWrite, row: LargeValue) -> LargeValu
     new, old = write.string.parts, before.string.parts
     if new == old:
         return replace(row, first=write.header + row.first[len(write.header) :])
-    if write.header or not isinstance(new[0], bytes) or not isinstance(old[0], bytes):  # a page is one part
+    if write.header or new[1:] != old[1:] or not isinstance(new[0], bytes) or not isinstance(old[0], bytes):
         return None
     is_alike = len(new[0]) == len(old[0]) and new[0].endswith(memoryview(old[0])[FIRST_BYTES:])
-    return replace(row, first=new[0][:FIRST_BYTES]) if is_alike else None
+    return replace(row, first=new[0][:FIRST_BYTES] + row.first[len(new[0]) :]) if is_alike else None
 
 
 def _refusal(error: Exception) -> RedisError:

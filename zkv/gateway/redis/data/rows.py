@@ -22,7 +22,7 @@ from zkv.core.shard.commands import Put
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import KINDS, Collection, Fetch, Value
 from zkv.gateway.redis.data.large_strings import HEADER_BYTES as HEADER_BYTES
-from zkv.gateway.redis.data.paged_list import Page, PagedList
+from zkv.gateway.redis.data.paged_list import Page, PagedList, item_bytes
 from zkv.gateway.redis.replies import RedisError
 from zkv.limits import KEY_BYTES_MAX as ROW_KEY_BYTES_MAX
 from zkv.limits import TTL_MS_MAX
@@ -36,6 +36,8 @@ _STRING: Final = ord("s")
 _MARKER: Final = ord("w")
 _TYPES: Final = dict(zip(b"lhezx", KINDS, strict=True))
 _TYPE_BYTES: Final = {kind: byte for byte, kind in _TYPES.items()}
+_LONG_STRING: Final = b"\xc6"  # in msgpack, before a length of 4 bytes
+_COPIED_BYTES_MAX: Final = 2**16 - 1  # longer strings have that form
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode
 
@@ -182,6 +184,16 @@ def is_inline(value: PagedList[Any]) -> bool:
 def encode_page(items: list[Any]) -> bytes:
     """Return the row of a page."""
     return _pack(items)
+
+
+def encode_in_parts(value: object) -> list[bytes]:
+    """As `encode_page`, but each large string is a part of its own, and is not copied."""
+    if isinstance(value, bytes) and len(value) > _COPIED_BYTES_MAX:
+        return [_LONG_STRING + len(value).to_bytes(4, "big"), value]
+    if not isinstance(value, list | tuple) or item_bytes(value) <= _COPIED_BYTES_MAX:
+        return [_pack(value)]
+    head = _pack([None] * len(value))[: -len(value)]
+    return [head, *[part for one in value for part in encode_in_parts(one)]]
 
 
 def decode_page(row: bytes) -> list[Any]:

@@ -402,17 +402,18 @@ class View:
                     page.number = r.large_page_number(self._generation, large.index(page))
                 if not is_inline:
                     page_key = r.page_key(key, generation, part, page.number)
-                    operations += self._put_page(RowAddress(entry.address.database, page_key), items)
+                    operations += self._put_page(RowAddress(entry.address.database, page_key), items, page.size)
             operations += [Delete(r.page_key(key, generation, part, number)) for number in one.removed]
         return [*operations, self._put(entry, r.encode_collection(value, entry.expires_ms, generation))]
 
-    def _put_page(self, address: RowAddress, items: list[Any]) -> list[AtomicOperation]:
-        row = r.encode_page(items)
-        if len(row) <= limits.PIECE_BYTES:
-            return [Put(address.key, row)]
+    def _put_page(self, address: RowAddress, items: list[Any], size: int) -> list[AtomicOperation]:
+        """A large page is not copied: the shorter an attempt is, the less often another gateway interferes."""
+        parts = r.encode_in_parts(items) if size > limits.PIECE_BYTES else [r.encode_page(items)]
+        if sum(map(len, parts)) <= limits.PIECE_BYTES:
+            return [Put(address.key, b"".join(parts))]
         if max(map(_text_bytes, items)) > limits.ELEMENT_BYTES_MAX:
             raise above_limit("the value", limits.ELEMENT_BYTES_MAX)
-        self.large_writes.append(LargeWrite(address, b"", LargeString([row]), 0))
+        self.large_writes.append(LargeWrite(address, b"", LargeString(parts), 0))
         return []
 
     def _put(self, entry: Entry, row: bytes) -> AtomicOperation:

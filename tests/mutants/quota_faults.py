@@ -31,6 +31,15 @@ FAULTS = (
         why="the simulated cache has no locks",
     ),
     Mutant(
+        "locks of protocol 3 are evicted",
+        "53",
+        "two clients of release 0.2.0 hold one lock",
+        (Edit("zkv/core/shard/eviction.py", "_LOCK_OWNER.match(value) is not None", "False"),),
+        seeds=0,
+        tests=("tests/core/node/test_quotas.py",),
+        why="the simulator has no clients of protocol 3",
+    ),
+    Mutant(
         "eviction ignores locks",
         "53",
         "a row vanishes under a prepared transaction",

@@ -222,7 +222,8 @@ class AtomicApplier:
         """A client of protocol 3 takes a lock without the ExtendTtl that protects it from eviction (rule 53)."""
         result = self._put_with_ttl(operation, overlay)
         if not operation.version and is_lock_owner(operation.value):
-            overlay.extend_ttl(self._partition(operation.key), operation.ttl_ms)
+            key = self._partition(operation.key)
+            overlay.extend_ttl(key, operation.ttl_ms)
         return result
 
     def _put_with_ttl(self, operation: PutWithTtl, overlay: Overlay) -> Result:

@@ -15,7 +15,8 @@ Each key begins with one letter for its kind and a fixed-width number, so the ra
     i + replica(8)                 PartialSnapshotRecord: the space that an incoming snapshot fills
     t + shard(8) + replica(8)      tombstone: the replica was deleted from this node
     m                              the latest shard map; n: the next space number of the node; u: the access policy
-    v                              the highest version of a deleted replica; g: an only voter has given leases; w: the quotas
+    v                              the highest version of a deleted replica; g: an only voter has given leases
+    w                              the quotas
     c + ...                        the state of the coordinators
 """
 

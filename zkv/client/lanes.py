@@ -144,8 +144,7 @@ class Lanes:
             try:
                 if users.setdefault(lane, user) is user:
                     outcome = lane.call(request, deadline_ms, now)
-                    if type(outcome) is Handover:
-                        outcome = self._finish(outcome)
+                    outcome = self._finish(outcome) if type(outcome) is Handover else outcome
                     del users[lane]
                     return outcome
             except BaseException:

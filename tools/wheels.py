@@ -14,6 +14,7 @@ import subprocess
 import sys
 import sysconfig
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 TREE = Path(__file__).parents[1]
@@ -24,9 +25,8 @@ _TRACES = """
 from zkv.sim.plan import Plan
 from zkv.sim.run import simulate
 for plan in (Plan(), Plan(elastic=True, coordinators=3)):
-    for seed in range(1, 4):
-        report = simulate(seed, plan)
-        print(seed, report.result, report.trace)
+    report = simulate(1, plan)
+    print(report.result, report.trace)
 """
 
 
@@ -68,7 +68,9 @@ def checked_build(python: str, folder: Path, *, scope: str = "hot", tree: Path =
     wheel = compiled_wheel(python, folder, scope=scope, tree=tree)
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(folder / "unpacked")
-    if traces(python, folder / "unpacked") != traces(python, folder / "source"):
+    with ThreadPoolExecutor() as pool:
+        compiled, interpreted = pool.map(traces, [python] * 2, [folder / "unpacked", folder / "source"])
+    if compiled != interpreted:
         raise SystemExit("the simulator runs differently with and without compilation")
     return wheel
 

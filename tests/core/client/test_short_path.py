@@ -10,6 +10,7 @@ from zkv.core.client.retry_policy import ATTEMPT_MS
 from zkv.core.client.short_path import UNUSUAL, ShortPath
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
+from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import ConditionFailed, Timeout, Unavailable
 
 
@@ -52,6 +53,16 @@ def test_usual_calls_do_not_need_the_router(options: dict[str, object]) -> None:
         assert isinstance(cluster.short(ops.put(key, "2", if_absent=True)), ConditionFailed)
         assert cluster.short(ops.delete(key)) is True
     assert cluster.sent == []
+
+
+def test_read_of_a_few_keys_is_short_only_within_one_shard() -> None:
+    cluster = Cluster(partitioner=Partitioner.RANGE, splits=(b"m",))
+    cluster.short(ops.put("b", "1"))
+    assert cluster.short(ops.mget(["b", "a"])) == {b"b": b"1", b"a": None}
+    assert cluster.short(ops.mget(["m"])) == {b"m": None}
+    assert cluster.sent == []
+    for keys in (["a", "m"], ["m", "a"], []):
+        assert cluster.path.begin(ops.mget(keys), cluster.now_ms + 100, cluster.now_ms) is None
 
 
 def test_other_requests_are_left_to_the_router(cluster: Cluster) -> None:

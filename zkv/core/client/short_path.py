@@ -24,7 +24,8 @@ from zkv.core.client.request import (
     ReplyInfo,
     Request,
 )
-from zkv.core.client.routes import Route, Routes, RouteSource
+from zkv.core.client.retry_policy import batch_error
+from zkv.core.client.routes import Route, Routes, RouteSource, TableRoutes
 from zkv.core.client.session import ClientSession, ClientSessions
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import UserRequest
@@ -43,6 +44,7 @@ UNUSUAL: Final = object()  # in place of a result: hand the call over
 LOOK_MS: Final = 20  # the owner asks `is_waiting` at this interval
 IDS_PER_PATH: Final = 1 << 44  # group ids; those of the router are in the first such block
 
+_READ_KEYS_MAX: Final = 8
 _WITH_TTL: Final = frozenset({PutWithTtl, ExtendTtl, IncrementWithTtl})
 
 
@@ -110,7 +112,9 @@ class ShortPath:
             self._known = {}
             self._routes = routes
         table, kind = routes.tables.get(request.table), request.kind
-        if table is None or kind > READ or not request.single or request.deadline_ms:
+        if table is None or kind > READ or request.deadline_ms:
+            return None
+        if not request.single and not _reads_one_shard(request, table):
             return None
         items: Any = request.items
         key = items[0] if kind == READ else items[0].key
@@ -151,17 +155,25 @@ class ShortPath:
         request = self._request
         if frame.map_version > self._routes.map_version:
             return UNUSUAL  # the router requests the newer map
-        if type(reply) is Values and request.kind == READ and request.level < CACHED and len(reply.rows) == 1:
-            return request.convert(reply.rows[0], ReplyInfo(self._info.shard, frame.node, (), True, reply.stale_ms))
+        if type(reply) is Values and request.kind == READ and request.level < CACHED and request.single:
+            info = ReplyInfo(self._info.shard, frame.node, (), True, reply.stale_ms)
+            return request.convert(reply.rows[0], info) if len(reply.rows) == 1 else UNUSUAL
         if type(reply) is Written and request.kind == WRITE and len(reply.results) == 1:
             info = ReplyInfo(self._info.shard, frame.node, reply.holders, reply.committed, -1)
             return request.convert(reply.results[0], info)
-        if not isinstance(reply, Values) or request.kind != READ or len(reply.rows) != 1 or has_header(reply.rows[0]):
+        if not isinstance(reply, Values) or request.kind != READ or len(reply.rows) != len(request.items):
             return UNUSUAL
-        if self._holder is None or request.level < CACHED:
-            return UNUSUAL
-        self._holder.store(self._cached_read, reply, request.submitted_ms)
-        return request.convert(rows_for(request.level, reply)[0], ReplyInfo(self._info.shard, frame.node))
+        rows, info = reply.rows, ReplyInfo(self._info.shard, frame.node)
+        if request.level & CACHED:
+            if self._holder is None or any(map(has_header, rows)):
+                return UNUSUAL
+            self._holder.store(self._cached_read, reply, request.submitted_ms)
+            rows = rows_for(request.level, reply)
+        if request.single:
+            return request.convert(rows[0], info)
+        converted: Any = request.convert(rows, info)
+        results: dict[Any, object] = dict(zip(request.items, converted, strict=True))
+        return batch_error(results, writes=False) or results
 
     def is_waiting(self, now_ms: int) -> bool:
         """Whether to wait longer for the reply. Not after the timeout of the attempt, or for another leader."""
@@ -246,6 +258,15 @@ def is_current(routes: Routes, table: str, info: ShardDescriptor, route: Route) 
     now = found.shards[bisect_right(found.starts, info.start) - 1]
     other = routes.route_of(now)
     return now.shard == info.shard and other is not None and other.address == route.address
+
+
+def _reads_one_shard(request: KeyRequest[Any], table: TableRoutes) -> bool:
+    """Whether the request reads a few keys of one shard of a range table."""
+    keys: Any = request.items
+    if request.kind != READ or table.is_hashed or not 0 < len(keys) <= _READ_KEYS_MAX:
+        return False
+    info = table.shards[bisect_right(table.starts, min(keys)) - 1]
+    return not info.end or max(keys) < info.end
 
 
 def _is_with_ttl(request: KeyRequest[Any]) -> bool:

@@ -4,6 +4,7 @@ Queries, cursors, transactions, Redis executions, HTTP replies and connections a
 bound one kind of work; this budget bounds their sum. Large work leaves a reserve, so that small requests are served.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from zkv import limits
@@ -13,13 +14,15 @@ _RETRY_MS: Final = 1_000
 
 
 class Budget:
-    """`size`: the bytes that are counted now."""
+    """`size`: the bytes that are counted now. `cached_bytes` returns those of the read cache."""
 
-    size = 0
+    def __init__(self) -> None:
+        self.size = 0
+        self.cached_bytes: Callable[[], int] = int
 
     def left(self, *, is_small: bool = False) -> int:
         """How many further bytes fit. It can be negative."""
-        return limits.WORK_BYTES_MAX - (0 if is_small else limits.WORK_RESERVE_BYTES) - self.size
+        return limits.WORK_BYTES_MAX - (0 if is_small else limits.WORK_RESERVE_BYTES + self.cached_bytes()) - self.size
 
 
 PROCESS: Final = Budget()

@@ -12,6 +12,7 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 
 from tests.differential.links import Link, MemoryLink, SocketLink, close_loop
 from tests.documents.store.memory import MemoryStore
+from zkv.client.cache import NO_CACHE
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
@@ -74,6 +75,8 @@ class OnPorts:
 
 class _MemoryClient:
     """What a gateway uses of the asyncio client."""
+
+    _cache = NO_CACHE
 
     def __init__(self, rows: MemoryStore) -> None:
         self._rows = rows

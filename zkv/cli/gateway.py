@@ -48,6 +48,10 @@ def gateway(
     anonymous: Annotated[
         bool, typer.Option("--anonymous", help="Serve clients without a login, too, until all programs have passwords.")
     ] = False,
+    cache: Annotated[
+        int | None,
+        typer.Option(metavar="N", parser=o.byte_count, help="Size of the read cache; 0: none. The default is 32MiB."),
+    ] = None,
     allow_host: o.AllowHostOption = None,
     only_free: Annotated[bool, typer.Option("--only-free", help="Skip addresses that are in use.")] = False,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
@@ -82,6 +86,7 @@ def gateway(
         listeners,
         timeout_s=timeout,
         access_options=AccessOptions(certificate, audit, anonymous, tuple(allow_host or ())),
+        cache=cache,
         only_free=only_free,
         options=options,
     )

@@ -18,7 +18,16 @@ from zkv.errors import InvalidRequest, StartError
 
 FAILED, USAGE, NO_SUCH_KEY, UNAVAILABLE = 1, 2, 3, 4  # exit codes other than 0 (README)
 _UNITS_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0}
+_SIZES = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12, "ki": 2**10, "mi": 2**20, "gi": 2**30, "ti": 2**40}
 INTERRUPTED = 130  # by Ctrl-C: 128 + SIGINT, as in shells
+
+
+def byte_count(text: str) -> int:
+    """Option parser for a size, such as 200MB. Raises BadParameter."""
+    found = re.fullmatch(r"([0-9]{1,19}) ?((?:[kmgt]i?)?)b?", text.lower())
+    if found is None:
+        raise typer.BadParameter("give a number of bytes, such as 1000000, 200MB or 2GiB")
+    return int(found[1]) * _SIZES[found[2]]
 
 
 def finite(value: float | None) -> float | None:

@@ -1,6 +1,5 @@
 """Commands that list and change tables: tables, table create|set|drop|split|merge|show."""
 
-import re
 from collections.abc import Sequence
 from typing import Annotated, Literal, NamedTuple
 
@@ -19,7 +18,6 @@ from zkv.monitoring.cluster_view import Row
 
 app = typer.Typer(help="Create, limit, drop, split, merge and show tables.", no_args_is_help=True)
 
-_UNITS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12, "ki": 2**10, "mi": 2**20, "gi": 2**30, "ti": 2**40}
 
 NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="Name of the table.")]
 SlotOption = Annotated[
@@ -81,20 +79,13 @@ def create(
         )
 
 
-def _byte_count(text: str) -> int:
-    found = re.fullmatch(r"([0-9]{1,19}) ?((?:[kmgt]i?)?)b?", text.lower())
-    if found is None:
-        raise typer.BadParameter("give a number of bytes, such as 1000000, 200MB or 2GiB")
-    return int(found[1]) * _UNITS[found[2]]
-
-
 @app.command("set")
 def set_quota(
     name: NameArgument,
     max_bytes: Annotated[
         int | None,
         typer.Option(
-            help="Quota for keys and values, such as 200MB or 2GiB; 0: none.", metavar="N", parser=_byte_count
+            help="Quota for keys and values, such as 200MB or 2GiB; 0: none.", metavar="N", parser=o.byte_count
         ),
     ] = None,
     when_full: Annotated[

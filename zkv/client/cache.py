@@ -32,6 +32,10 @@ class ClientCache:
             return MISS
         return self._cache.answer(request, self._clock())
 
+    def stored(self, table: str, key: bytes) -> Any:
+        """The row as a plain read returns it, if it is cached. Otherwise MISS; then use `answer`."""
+        return MISS if self._process.is_forked_child else self._cache.stored(table, key, self._clock())
+
     def statistics(self) -> CacheStatistics:
         """The counters of this process."""
         return (ReadCache(0) if self._process.is_forked_child else self._cache).statistics()

@@ -17,6 +17,9 @@ GATEWAY_BYTES_MAX = 256 * 1024 * 1024
 CONNECTIONS_SHARE_BYTES = 64 * 1024 * 1024  # the connections always get this; more only while zkv.budget has room
 # The commands that a client sends before it reads its replies. Above it, the gateway reads no more until it does.
 READ_AHEAD_BYTES_MAX = 64 * 1024 * 1024
+# The default of `zkv gateway --cache`. Up to this size, the cached rows are a part of WORK_BYTES_MAX.
+READ_CACHE_BYTES = 32 * 1024 * 1024
+CACHED_READ_KEYS_MAX = 32  # a read of more keys does not use the cache: seldom are all of them there
 
 # The time until the login of a Redis client, or the first command of a MongoDB client. Then the connection is closed.
 LOGIN_S_MAX = 30.0

@@ -16,9 +16,10 @@ from typing import Any, Final, TypeVar
 import zkv
 from zkv.client.aio import AsyncClient
 from zkv.errors import AccessDeniedError, StartError, Timeout, Unavailable, ZkvError
-from zkv.gateway import client_log
+from zkv.gateway import client_log, limits
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.access.tls_connections import Accept, NewProtocol, accept_plain
+from zkv.gateway.read_cache import count_in_budget
 from zkv.gateway.service import Listener, Service, load_service
 from zkv.server.exposure import is_loopback
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_malloc
@@ -46,13 +47,14 @@ async def serve(
     *,
     timeout_s: float,
     access_options: AccessOptions,
+    cache: int | None = None,
     only_free: bool = False,
     options: Mapping[str, Mapping[str, Any]] = MappingProxyType({}),
 ) -> None:
     """Serve the protocols until SIGTERM or SIGINT. `listeners`: by name of the protocol.
 
     `only_free`: skip addresses that are in use. Otherwise they raise StartError. `options`: further arguments of the
-    services, by name of the protocol.
+    services, by name of the protocol. `cache`: the bytes of the read cache; None: the default.
     """
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -63,7 +65,9 @@ async def serve(
         stack.callback(log.removeFilter, rate_limit)
         if access_options.audit is not None:
             stack.callback(access_options.audit.close)
-        connecting = asyncio.create_task(_connect(stack, cluster, timeout_s, access_options))
+        cache = limits.READ_CACHE_BYTES if cache is None else cache
+        connect = partial(zkv.connect_async, cluster, timeout_s=timeout_s, cache=cache)
+        connecting = asyncio.create_task(_connect(stack, connect, access_options))
         ended = asyncio.create_task(stopping.wait())
         await asyncio.wait([connecting, ended], return_when=asyncio.FIRST_COMPLETED)
         if not connecting.done():
@@ -117,10 +121,11 @@ def _warn_if_exposed(listeners: Mapping[str, Sequence[Listener]], access: Access
 
 
 async def _connect(
-    stack: AsyncExitStack, cluster: str, timeout_s: float, access_options: AccessOptions
+    stack: AsyncExitStack, connect: Callable[[], Awaitable[AsyncClient]], access_options: AccessOptions
 ) -> tuple[AsyncClient, Access]:
     """Connect and read the users as soon as the cluster answers. `stack` ends both."""
-    client = await stack.enter_async_context(await _answered(partial(zkv.connect_async, cluster, timeout_s=timeout_s)))
+    client = await stack.enter_async_context(await _answered(connect))
+    count_in_budget(client)
     access = Access(client.access_rules, access_options)
     stack.callback(access.stop)
     await _answered(access.start)

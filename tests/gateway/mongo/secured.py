@@ -10,6 +10,7 @@ from bson import Binary
 
 from tests.documents.store.memory import MemoryStore
 from tests.gateway.access.policies import access_of, login_of, rules_of
+from zkv.client.cache import NO_CACHE
 from zkv.core.access.rules import AccessPolicy, AccessRules, Grant, Right, Role, User
 from zkv.documents.store.bson_codec import encode
 from zkv.gateway.mongo.call import Gateway, Peer
@@ -47,6 +48,8 @@ def frame(command: Mapping[str, Any] | bytes, *sequences: tuple[str, list[Docume
 
 class Secured:
     """Two gateways. The user "" has not logged in."""
+
+    _cache = NO_CACHE
 
     def __init__(self) -> None:
         self.memory = MemoryStore()

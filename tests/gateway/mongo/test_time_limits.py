@@ -9,6 +9,7 @@ import pytest
 
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.test_budget import ENDLESS
+from zkv.client.cache import NO_CACHE
 from zkv.core.client.request import Request as ClusterRequest
 from zkv.documents.errors import Code
 from zkv.documents.store import limits as store_limits
@@ -30,6 +31,8 @@ FIND = {"find": "users", "filter": {"a": 1}}
 
 class SlowCluster:
     """Each request takes `request_s`. `on_request` is called before it."""
+
+    _cache = NO_CACHE
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         for name in ("PAGE_ROWS", "FIRST_PAGE_ROWS", "MODIFY_PAGE_ROWS", "BUILD_PAGE_ROWS", "MOMENT_ROWS"):

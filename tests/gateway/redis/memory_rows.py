@@ -73,6 +73,9 @@ class MemoryRows:
             rows |= {address: self._get(address) for address in addresses[start : start + limits.LOAD_ROWS_MAX]}
         return Loaded(rows, len(addresses) <= limits.LOAD_ROWS_MAX)
 
+    async def read(self, addresses):
+        return await self.load(addresses)
+
     def _get(self, address):
         return None if self.expires_at.get(address, self.now_ms + 1) <= self.now_ms else self.rows.get(address)
 

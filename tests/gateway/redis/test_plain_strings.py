@@ -2,6 +2,7 @@ import asyncio
 
 import pytest
 
+from zkv.client.cache import NO_CACHE
 from zkv.core.client.request import READ, CommitRequest, ReplyInfo
 from zkv.core.shard.key_layout import pack_row
 from zkv.errors import Conflict, NoSuchTable, Unavailable
@@ -19,6 +20,8 @@ class Client:
 
     `has_shards`: each key has a reply of its own. `step`: how much the versions rise with each request.
     """
+
+    _cache = NO_CACHE
 
     def __init__(self, error=None, value=None, *, has_shards=False, step=0):
         self.requests = []

@@ -1,6 +1,7 @@
 """Lone commands on strings: they reply as an execution does, with one request, and never write twice."""
 
 import asyncio
+from functools import partial
 from random import Random
 
 import hiredis
@@ -10,6 +11,7 @@ from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.test_connection import Transport
+from zkv.client.cache import NO_CACHE
 from zkv.core.access.rules import Right
 from zkv.core.client.request import READ, ReplyInfo
 from zkv.core.shard.atomic_batch import ANY_VERSION
@@ -20,6 +22,7 @@ from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.store import RowAddress
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.short_commands import ShortCommands
 from zkv.gateway.request_metrics import request_metrics
 
 REPLY = ReplyInfo(1, "node1")
@@ -32,7 +35,8 @@ class Gateway:
         self.rows, self.loop = rows, loop
         self.requests, self.errors, self.tasks = [], [], []
         self.before = lambda: None
-        self.server = RedisServer(rows, lambda *_: None, 6379, Channels(), access=access, call=self._call)
+        short = partial(ShortCommands, self._call, NO_CACHE)
+        self.server = RedisServer(rows, lambda *_: None, 6379, Channels(), access=access, new_short=short)
 
     def _call(self, request, timeout_ms, done):
         self.requests.append(request)

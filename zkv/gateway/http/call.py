@@ -4,8 +4,9 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
-from zkv.client.aio import AsyncClient
+from zkv.client.aio import AsyncClient, cache_of
 from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.client.cache.read_cache import MISS
 from zkv.core.client.request import READ, KeyRequest
 from zkv.errors import AccessDeniedError, ZkvError
 from zkv.gateway.access.access import Access
@@ -13,7 +14,7 @@ from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
 from zkv.gateway.http.budget import Budget, SharedBudget
 from zkv.gateway.http.caller_client import CallerClient, Use
-from zkv.gateway.http.connection import Later, Pending
+from zkv.gateway.http.connection import Answer, Later, Pending
 from zkv.gateway.http.messages import Request, Response
 from zkv.gateway.http.problems import LoginRequired
 from zkv.gateway.http.routes import Needs, Route
@@ -96,16 +97,18 @@ class Call:
 
     def submit(
         self, request: KeyRequest[T], convert: Callable[[T], Response | Later], failure: Failure | None = None
-    ) -> Pending:
+    ) -> Answer:
         """Open the table of a request and send it. That needs neither a task nor a client, so it costs less.
 
-        As with the clients of a call, a read returns the header of a large value.
+        As with the clients of a call, a read returns the header of a large value. It can use the read cache.
         """
         is_read = request.kind == READ
         assert self.route.right is (Right.READ if is_read else Right.WRITE), "the route has declared another right"
         if self._shared.access.has_users:  # else there is no login, and `confirm` needs no table
             self._open(Right.READ if is_read else Right.WRITE, request.table)
         request.keeps_headers = True
+        if is_read and (found := cache_of(self._shared.client).answer(request)) is not MISS:
+            return convert(found)
         future = self._shared.client.ask(request)
         return Pending(future, partial(self._confirmed, convert) if is_read else convert, failure)
 

@@ -23,6 +23,7 @@ from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.large_values.rows import value_of
 from zkv.documents.meter import each
 from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
+from zkv.gateway.read_cache import ask_cached
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.absent_rows import AbsentRows
 from zkv.gateway.redis.data import rows as r
@@ -118,14 +119,20 @@ class ClusterRows:
 
     # Reads -----------------------------------------------------------------------------------------------------------
 
-    async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
+    async def read(self, addresses: Sequence[RowAddress]) -> Loaded:
+        """See Rows.read."""
+        return await self.load(addresses, is_cached=True)
+
+    async def load(self, addresses: Sequence[RowAddress], *, is_cached: bool = False) -> Loaded:
         """See Rows.load."""
         parts = await on_rows(len(addresses), partial(_parts, keys_max=limits.LOAD_ROWS_MAX), addresses)
         reader = _LimitedReader()
         rows: dict[RowAddress, StoredRow | None] = {}
         try:
             if len(parts) == 1:
-                return Loaded(await self._load(reader, *parts[0]), reader.replies <= 1, reader.size)
+                return Loaded(
+                    await self._load(reader, *parts[0], is_cached=is_cached), reader.replies <= 1, reader.size
+                )
             for some in _chunks(parts, _REQUESTS_MAX):
                 for loaded in await asyncio.gather(*[self._load(reader, *part) for part in some]):
                     rows.update(loaded)
@@ -133,10 +140,13 @@ class ClusterRows:
         finally:
             reader.close()
 
-    async def _load(self, reader: _LimitedReader, database: int, keys: Sequence[bytes]) -> RowsByAddress:
+    async def _load(
+        self, reader: _LimitedReader, database: int, keys: Sequence[bytes], *, is_cached: bool = False
+    ) -> RowsByAddress:
         request = reader.request(database, tuple(keys))
+        ask = partial(ask_cached, self._client) if is_cached else self._client.ask
         try:
-            found = await self._client.ask(request, timeout_s=limits.REQUEST_S)
+            found = await ask(request, timeout_s=limits.REQUEST_S)
         except NoSuchTable:
             found = dict.fromkeys(keys)
         except ZkvError as error:

@@ -146,16 +146,20 @@ class RedisConnection(Connection):
     # Input ----------------------------------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        """A small command of an idle connection needs neither slices nor a share of the budget."""
+        """A small command of an idle connection needs no share of the budget. A hit of the cache is answered here."""
         is_idle = self._has_input and self.can_write and not (self._pending or self._unread or self._task)
         words = self._parser.only_command(data) if is_idle and len(data) < _LONE_BYTES else None
         if words is None:
             super().data_received(data)
             return
-        self.active_s = machine.monotonic_s()
-        self._pending.append(words)
+        self.active_s = began_s = machine.monotonic_s()
         try:
-            self._begin_next()
+            if self._short is not None and (reply := self._short.hit(self._session, words)) is not None:
+                self.write(reply)
+                self._metrics.add("get", outcome_of(reply), machine.monotonic_s() - began_s)
+            else:
+                self._pending.append(words)
+                self._begin_next()
         except Exception as error:
             self._break_off(self.unexpected(error))
 

@@ -18,6 +18,7 @@ from zkv.core.shard.key_layout import ROW_HEADER_BYTES, unpack_row
 from zkv.core.shard.large_values.rows import has_header
 from zkv.errors import Conflict, NoSuchTable, NotPossible, QuotaExceeded, ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
+from zkv.gateway.read_cache import ask_cached
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import ClusterRows, RowReader
 from zkv.gateway.redis.data import rows as r
@@ -195,7 +196,7 @@ class PlainStrings:
         if count > 1:
             return PlainBatch(asyncio.ensure_future(self._read(database, reads, null)), count, null)
         read = get_request(database, reads[0], version)
-        return PlainBatch(self._client.ask(read, timeout_s=limits.REQUEST_S), count, null)
+        return PlainBatch(ask_cached(self._client, read, limits.REQUEST_S), count, null)
 
     def _write(
         self, table: str, writes: Mapping[bytes, bytes], expiries: Mapping[bytes, int], size: int
@@ -212,7 +213,7 @@ class PlainStrings:
         reader = _BoundedReader(self._total)
         try:
             request = reader.request(database, tuple(dict.fromkeys(keys)))
-            rows = await self._client.ask(request, timeout_s=limits.REQUEST_S)
+            rows = await ask_cached(self._client, request, limits.REQUEST_S)
             if reader.replies > 1 and not reader.is_full and not await self._are_unchanged(database, rows):
                 return None
             first, size = _first_rows([rows[key] for key in keys])

@@ -2,9 +2,9 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 
-from zkv.client.aio import AsyncClient, call_of
-from zkv.client.async_io import Call
+from zkv.client.aio import AsyncClient, cache_of, call_of
 from zkv.gateway.access.access import Access
 from zkv.gateway.background import keep_running
 from zkv.gateway.redis.cluster_rows import ClusterRows
@@ -32,7 +32,7 @@ COMMAND_MODULES = (descriptions,)  # it imports all commands
 class RedisServer:
     """All connections of Redis clients.
 
-    `start`: see RedisConnection. `relay` None: there are no other gateways. `call` None: no command is a short one.
+    `start`: see RedisConnection. `relay` None: there are no other gateways. `new_short` None: no command is short.
     """
 
     def __init__(
@@ -45,7 +45,7 @@ class RedisServer:
         relay: Relay | None = None,
         access: Access | None = None,
         new_worker: Callable[[], Worker] = LocalWorker,
-        call: Call | None = None,
+        new_short: Callable[[Executor], ShortCommands] | None = None,
     ) -> None:
         self._access = access or Access()
         self._access.on_change.append(self._review_rights)
@@ -55,7 +55,7 @@ class RedisServer:
         self.lua = Lua(new_worker)
         self._executor = Executor(rows, self._relay, self._channels.count, self.lua)
         self._start = start
-        self._short = None if call is None else ShortCommands(call, self._executor)
+        self._short = None if new_short is None else new_short(self._executor)
         self.connections = self._access.connections.of("redis")
         self._sessions = Sessions()
         self._info = ServerInfo(port, lambda: len(self.connections), MaxMemory(rows))
@@ -105,7 +105,7 @@ class RedisService:
             relay=self._peers,
             access=access,
             new_worker=new_worker,
-            call=call_of(client),
+            new_short=partial(ShortCommands, call_of(client), cache_of(client)),
         )
         self._sweeper = Sweeper(client, rows)
         self._drops = TableDrops(client)

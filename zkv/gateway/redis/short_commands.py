@@ -4,11 +4,14 @@ A write runs the handler of its command on the row that the gateway has used las
 (rule 40). If that has no effect, or if the command writes nothing, the connection executes it as all others.
 """
 
+import asyncio
 from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
 
 from zkv.client.async_io import Call
+from zkv.client.cache import ClientCache
+from zkv.core.client.cache.read_cache import MISS
 from zkv.core.client.large_values.uploads import put_operation
 from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.shard.atomic_batch import ANY_VERSION
@@ -24,7 +27,7 @@ from zkv.gateway.redis.data.large_strings import Received, String
 from zkv.gateway.redis.data.store import RowAddress, StoredRow, version_of
 from zkv.gateway.redis.execution import Executor, error_reply, is_outage
 from zkv.gateway.redis.parser import Words
-from zkv.gateway.redis.plain_strings import GET, NULLS, get_request, may_execute_after
+from zkv.gateway.redis.plain_strings import GET, NULLS, get_replies, get_request, may_execute_after
 from zkv.gateway.redis.replies import OK, RedisError, encode
 from zkv.gateway.redis.sessions.session import Session
 from zkv.gateway.redis.tables import TABLES
@@ -94,23 +97,40 @@ class _OneString(Context):
 class ShortCommands:
     """Starts the commands of sessions that are plain. `call` sends a request to the cluster."""
 
-    def __init__(self, call: Call, executor: Executor) -> None:
+    def __init__(self, call: Call, cache: ClientCache, executor: Executor) -> None:
         self._call = call
+        self._cache = cache
         self._executor = executor
         self._timeout_ms = int(limits.REQUEST_S * 1_000)
+
+    def hit(self, session: Session, words: Words) -> bytes | None:
+        """The reply, if the command is a GET that the read cache answers."""
+        if words[0] not in GET or len(words) != 2 or not session.is_plain:
+            return None
+        row = self._cache.stored(TABLES[session.database], r.head_key(words[1]))
+        if row is MISS or (replies := get_replies((row,), NULLS[session.version])) is None:
+            return None
+        session.command = "get"
+        return replies[0]
 
     def start(self, session: Session, words: Words, done: Done) -> bool:
         """Start the command, and set `session.command`. False: it is no short one. `done` is called later."""
         try:
             if words[0] in GET and len(words) == 2:
-                read = get_request(session.database, r.head_key(words[1]), session.version)
-                self._call(read, self._timeout_ms, partial(_was_read, session, done))
-                session.command = "get"
+                self._read(session, r.head_key(words[1]), done)
                 return True
             command = _WRITES.get(words[0])
             return command is not None and self._write(session, command, words[1:], done)
         except (RedisError, _NeedsExecution):  # an error counts only after its row was checked
             return False
+
+    def _read(self, session: Session, key: bytes, done: Done) -> None:
+        read = get_request(session.database, key, session.version)
+        if (found := self._cache.answer(read)) is MISS:
+            self._call(read, self._timeout_ms, partial(_was_read, session, done))
+        else:
+            asyncio.get_running_loop().call_soon(_was_read, session, done, found)
+        session.command = "get"
 
     def _write(self, session: Session, command: Command, arguments: Words, done: Done) -> bool:
         if (session.has_uploaded or session.has_refused_value) and Received in map(type, arguments):

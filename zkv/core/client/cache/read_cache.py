@@ -122,6 +122,15 @@ class ReadCache:
                 request.level |= CACHED
         return MISS
 
+    def stored(self, table: str, key: bytes, now_ms: int) -> object:
+        """As `answer`, without a request: the row as a plain read returns it, or MISS. It counts no miss."""
+        row = self._usable(table, key, now_ms)
+        if row is None:
+            return MISS
+        row.hits += 1
+        self._hits += 1
+        return row.stored
+
     def statistics(self) -> CacheStatistics:
         """The counters since the cache was created."""
         return CacheStatistics(self._hits, self._misses, self._invalidations, len(self._by_age), self._size)

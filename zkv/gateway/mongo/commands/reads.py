@@ -18,6 +18,7 @@ from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, GENERIC_FIELDS, HINT, INTEGER, TEXT, Fields, array_of
 from zkv.gateway.mongo.footprints import with_growth
 from zkv.gateway.mongo.splicing import cursor_reply
+from zkv.gateway.read_cache import ask_cached
 
 # Fields that would change the results, and are refused unless they are false.
 _FIND_UNSUPPORTED: Final = ("returnKey", "showRecordId", "tailable")
@@ -67,7 +68,7 @@ async def _find_by_id(call: Call) -> Reply | None:
         return None
     timeout_s = min(call.allowance.next_timeout_s(), limits.REQUEST_S)
     try:
-        batch = read.checked_batch(await call.gateway.client.ask(read.request, timeout_s=timeout_s))
+        batch = read.checked_batch(await ask_cached(call.gateway.client, read.request, timeout_s))
     except NoSuchTable:
         return None
     return None if batch is None else cursor_reply(str(namespace), 0, batch)

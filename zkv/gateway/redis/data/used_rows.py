@@ -28,7 +28,7 @@ class UsedRows:
 
     def __init__(self, recent: RecentRows | None, new_keys: NewKeys, command: CommandKind) -> None:
         self.recent = recent
-        self._only_reads = recent is None
+        self.only_reads = recent is None
         self._new_keys = new_keys
         self._command = command
         self._has_changed = False
@@ -101,7 +101,7 @@ class UsedRows:
 
         Once a head row has changed, it loads the pages again too, so that the load is of use after another change.
         """
-        if not self._only_reads or not self.loaded:
+        if not self.only_reads or not self.loaded:
             return self.wanted
         again = [*self.loaded] if self._has_changed else _heads(self.loaded)
         return [*again, *self.wanted] if len(again) + len(self.wanted) <= limits.LOAD_ROWS_MAX else self.wanted

@@ -51,6 +51,15 @@ class SendBuffer:
         self.bytes += size
         return True
 
+    def send(self, dealer: zmq.Socket[bytes], body: bytes) -> bool:
+        """Send on the DEALER of this buffer. False: the message is not admitted, or not queued."""
+        if self.take_untracked(len(body)):
+            return socket_io.send_nowait(dealer, body)
+        if not self.admits(len(body)) or not socket_io.send_nowait(dealer, frame := self.frame(body)):
+            return False
+        self.sent(frame)
+        return True
+
     def frame(self, body: bytes) -> bytes | zmq.Frame:
         """The message to send, tracked if one is due."""
         if self._untracked_bytes + len(body) < limits.SEND_BUFFER_TRACKED_BYTES:

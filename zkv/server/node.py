@@ -226,11 +226,6 @@ class NodeProcess:
         check = self._access.check if self._access is not None else None
         most = 1 if self._expects_one and self._poller.was_empty else sockets.DRAIN_MAX
         frames = socket_io.receive_all_from_router(self.router, check, self._poller, most)
-        size = len(frames[0][1]) if len(frames) == 1 else sum([len(body) for _, body in frames])
-        self.gauges.received += len(frames)
-        self.gauges.received_bytes += size
-        self._is_loaded = _LOADED_BYTES <= size <= limits.DRAIN_BYTES_MAX
-        self._expects_one = len(frames) <= 1 and size < _LOADED_BYTES and not self.store.flusher.has_other_clients
         return self._decode_requests(frames)
 
     def has_more(self) -> bool:
@@ -251,7 +246,10 @@ class NodeProcess:
         return self._conditions._replace(snapshots_paused=True) if self._throttle.begin() else self._conditions
 
     def _decode_requests(self, frames: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, ClientMessage | PeerFrame]]:
+        """Statistics follow each message, so that they do not delay the reply to a read."""
+        size = 0
         for peer, body in frames:
+            size += len(body)
             try:
                 message = codec.decode_to_node(body)
             except BadFrame:
@@ -261,11 +259,15 @@ class NodeProcess:
                 else:
                     self.gauges.bad_frames += 1
                 continue
+            yield peer, message
             if isinstance(message, RequestFrame):
                 self._active_clients.add(peer)
             elif isinstance(message, PeerFrame):
                 self.peers.round_trips.received(message.sender, message.echoed_ms[RAFT_LANE], self._turn_started_s)
-            yield peer, message
+        self.gauges.received += len(frames)
+        self.gauges.received_bytes += size
+        self._is_loaded = _LOADED_BYTES <= size <= limits.DRAIN_BYTES_MAX
+        self._expects_one = len(frames) <= 1 and size < _LOADED_BYTES and not self.store.flusher.has_other_clients
 
     def _decode_replies(self, frames: list[tuple[str, bytes]]) -> Iterator[CoordinatorMessage]:
         for address, body in frames:

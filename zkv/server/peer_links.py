@@ -85,8 +85,7 @@ class PeerLinks:
             self.dropped += len(messages)
             return
         unread = link.unread
-        if unread.admits(len(body)) and socket_io.send_nowait(link.socket, framed := unread.frame(body)):
-            unread.sent(framed)
+        if unread.send(link.socket, body):
             if self._blocked_ms:
                 self._blocked_ms.pop((node, lane), None)
             self.sent += 1

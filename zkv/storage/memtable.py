@@ -113,7 +113,7 @@ class Memtable:
     def apply(self, changes: WriteBatch) -> None:
         active = self._active
         active.rows.update(changes)
-        active.size += sum(map(len, changes)) + sum([len(value) for value in changes.values() if value])
+        active.size += sum(map(len, changes)) + sum(map(len, filter(None, changes.values())))
         if active.unordered >= SORTED_RUN_ROWS:
             active.add_run()
         if self._is_full():

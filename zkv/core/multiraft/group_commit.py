@@ -6,7 +6,6 @@ the disk is sent after the flush that covers all earlier log items of its replic
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Final
 
 from zkv.core.raft.messages import LogBatch, LogItem, Member, RaftMessage
@@ -19,15 +18,17 @@ MESSAGES_MAX: Final = 20_000
 Message = tuple[Member, RaftMessage | SnapshotMessage]
 
 
-@dataclass(slots=True)
 class FlushBatch:
     """One log batch, and the work to do after its flush."""
 
-    items: list[LogItem] = field(default_factory=list)
-    marks: dict[ReplicaId, tuple[int, EntryId]] = field(default_factory=dict)  # replica -> term, last entry
-    # Bounded: while a flush stalls, each heartbeat adds a reply. The oldest are dropped, like messages lost in transit.
-    messages: deque[Message] = field(default_factory=lambda: deque(maxlen=MESSAGES_MAX))
-    then: list[Callable[[], None]] = field(default_factory=list)
+    __slots__ = ("items", "marks", "messages", "then")
+
+    def __init__(self) -> None:
+        self.items: list[LogItem] = []
+        self.marks: dict[ReplicaId, tuple[int, EntryId]] = {}  # replica -> term, last entry
+        # Bounded: while a flush stalls, each heartbeat adds a reply. The oldest are dropped, as if lost in transit.
+        self.messages: deque[Message] = deque(maxlen=MESSAGES_MAX)
+        self.then: list[Callable[[], None]] = []
 
 
 class GroupCommit:
@@ -43,9 +44,9 @@ class GroupCommit:
         return self._running is not None
 
     @property
-    def has_items(self) -> bool:
-        """Whether the next flush has anything to write."""
-        return bool(self._next.items)
+    def can_flush(self) -> bool:
+        """Whether `take` returns a batch."""
+        return self._running is None and bool(self._next.items)
 
     def add(self, item: LogItem, mark: tuple[int, EntryId] | None = None) -> None:
         """Add `item` to the next flush. `mark`: term and last entry that its replica will have on disk after it."""

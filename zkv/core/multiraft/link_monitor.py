@@ -34,6 +34,12 @@ class _Lane:
         self.waiting_ms: int | None = None
         self.blocked_ms: int | None = None  # since when the link has accepted no frame, or None
 
+    def echoed(self, echo_ms: int, now_ms: int) -> None:
+        """The peer has returned this timestamp."""
+        if self.waiting_ms is not None and self.waiting_ms <= echo_ms <= self.sent_ms:
+            self.waiting_ms = now_ms if echo_ms < self.sent_ms else None
+            self.lost = False
+
 
 class _Peer:
     __slots__ = ("has_reported", "incompatible", "lanes", "protocol", "received_ms", "unacknowledged_ms")
@@ -93,10 +99,11 @@ class LinkMonitor:
         known.lanes[frame.lane].received_ms = frame.sent_ms
         if frame.messages and known.unacknowledged_ms is None:
             known.unacknowledged_ms = now_ms
-        for link, echo_ms in zip(known.lanes, frame.echoed_ms, strict=True):
-            if link.waiting_ms is not None and link.waiting_ms <= echo_ms <= link.sent_ms:
-                link.waiting_ms = now_ms if echo_ms < link.sent_ms else None
-                link.lost = False
+        messages, snapshots = known.lanes
+        if messages.waiting_ms is not None:
+            messages.echoed(frame.echoed_ms[RAFT_LANE], now_ms)
+        if snapshots.waiting_ms is not None:
+            snapshots.echoed(frame.echoed_ms[BULK_LANE], now_ms)
         return True
 
     def protocol_of(self, peer: NodeId) -> int:

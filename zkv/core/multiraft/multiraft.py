@@ -2,8 +2,8 @@
 
 A turn begins with `tick`, after the last message was received (rule 8). Then come `step` for each message, and the
 proposals through the replicas. `turn` ends it and returns what to send, write and flush. The process does that in the
-order of the fields of `Effects`, and reports each flush with `persisted`. A short turn begins with `set_time` and ends
-with `short_turn`. This module does no I/O.
+order of the fields of `Effects`, and reports each flush with `persisted`. A short turn begins with `set_time`, and
+calls `advance` before `turn`. This module does no I/O.
 """
 
 from collections.abc import Callable, Mapping
@@ -77,7 +77,6 @@ class MultiRaft(Generic[M]):
         )
         self.hosted = self.lifecycle.hosted
         self.activate = self._turn.activate
-        self.activate_later = self._turn.activate_later
         self.has_changes = True  # a replica's term, leader, role or members have changed since the node last looked
         self.rolled_back: list[tuple[Member, ReplicaRolledBack]] = []  # found by local leaders, for the node to send
         self.catch_up_floor: dict[ReplicaId, int] = {}  # by leader: the log above it is kept for its learners
@@ -88,6 +87,7 @@ class MultiRaft(Generic[M]):
         self._log_cache_grew = True  # the log cache may have grown since the last check
         self._log_cache_checked_ms = 0
         self._flush_points: dict[ReplicaId, EntryId] = {}  # the applied indexes of the checkpoint in progress
+        self._needed_snapshots: list[tuple[LocalReplica[M], Member]] = []
         self._senders: dict[ReplicaId, NodeId] = {}
         self.split_shards: list[tuple[ShardId, ShardDescriptor]] = []  # in the last turn: old shard and new shard
         self._split_at: dict[ReplicaId, tuple[int, int]] = {}  # index of the last split entry, and how long it is kept
@@ -185,43 +185,52 @@ class MultiRaft(Generic[M]):
             self._senders[message.sender] = sender
         self.activate(hosted).step(message)
 
-    def has_ready(self) -> bool:
-        """Whether the turn has any effect so far."""
-        return self.pipeline.has_items or self._turn.has_effects()
-
     @property
-    def is_used(self) -> bool:
-        """Whether the turn has activated a replica or added a message."""
-        return bool(self._turn.touched or self._turn.effects.messages)
+    def has_work(self) -> bool:
+        """Whether the turn has activated a replica, or has a message to send or a batch to flush."""
+        turn = self._turn
+        return bool(turn.touched or turn.effects.messages) or self.pipeline.can_flush
 
-    def turn(self) -> tuple[Effects, list[tuple[LocalReplica[M], Member]]]:
+    def advance(self) -> None:
+        """In a short turn: add what the replicas have ready to `effects`.
+
+        The next full turn sets their timers, notices new leaders, and applies the committed entries of followers.
+        """
+        turn = self._turn
+        for hosted in self._take_touched():
+            turn.postponed[hosted.shard] = hosted
+            self._collect(hosted, applies=not hosted.replica.may_apply_later)
+
+    def turn(self, *, is_short: bool = False) -> tuple[Effects, list[tuple[LocalReplica[M], Member]]]:
         """End the turn. Returns its effects, and each member that needs a snapshot, with the replica that sends it."""
         turn = self._turn
-        if turn.postponed:
-            for hosted in turn.postponed.values():
-                if not hosted.installing and not hosted.destroyed:
-                    self.activate(hosted)
-            turn.postponed.clear()
-        needed_snapshots: list[tuple[LocalReplica[M], Member]] = []
+        if not is_short:
+            self._advance_fully()
+        if turn.unfinished:
+            for machine in turn.unfinished.values():
+                machine.finish(turn.effects.changes)
+            turn.unfinished.clear()
+        effects, turn.effects = turn.effects, Effects({}, {}, {}, [], [])
+        effects.log = self.pipeline.take()
+        needed_snapshots, self._needed_snapshots = self._needed_snapshots, []
+        return effects, needed_snapshots
+
+    def _advance_fully(self) -> None:
+        turn = self._turn
+        for hosted in turn.postponed.values():
+            if not hosted.installing and not hosted.destroyed:
+                self.activate(hosted)
+        turn.postponed.clear()
         for hosted in self._take_touched():
             replica = hosted.replica
             if replica.has_ready():
-                self._collect(hosted, needed_snapshots, applies=True)
+                self._collect(hosted, applies=True)
             leader_view = replica.leader_view
             if leader_view != hosted.leader_view:
                 hosted.leader_view = leader_view
                 self.has_changes = True
             if self._scan_at_ms > self._scan_not_before_ms:
                 self._scan_by(replica.next_deadline_ms())
-        return self._take_effects(), needed_snapshots
-
-    def short_turn(self) -> tuple[Effects, list[tuple[LocalReplica[M], Member]]]:
-        """As `turn`. The next full turn sets the timers, notices new leaders, and applies the entries of followers."""
-        needed_snapshots: list[tuple[LocalReplica[M], Member]] = []
-        for hosted in self._take_touched():
-            self._turn.postponed[hosted.shard] = hosted
-            self._collect(hosted, needed_snapshots, applies=not hosted.replica.may_apply_later)
-        return self._take_effects(), needed_snapshots
 
     def _take_touched(self) -> list[LocalReplica[M]]:
         turn = self._turn
@@ -230,9 +239,7 @@ class MultiRaft(Generic[M]):
         self.split_shards.clear()
         return touched
 
-    def _collect(
-        self, hosted: LocalReplica[M], needed_snapshots: list[tuple[LocalReplica[M], Member]], *, applies: bool
-    ) -> None:
+    def _collect(self, hosted: LocalReplica[M], *, applies: bool) -> None:
         """Add what the replica has ready to the effects."""
         replica = hosted.replica
         while not hosted.installing and not hosted.destroyed:
@@ -245,20 +252,10 @@ class MultiRaft(Generic[M]):
                     self.rolled_back.append((member, ReplicaRolledBack(hosted.shard, member.replica, index)))
                 self.has_changes = True
             if ready.snapshots:
-                needed_snapshots += [(hosted, member) for member in ready.snapshots]
+                self._needed_snapshots += [(hosted, member) for member in ready.snapshots]
             if not self._process_ready(hosted, ready):
                 return
             self.has_changes = True
-
-    def _take_effects(self) -> Effects:
-        turn = self._turn
-        if turn.unfinished:
-            for machine in turn.unfinished.values():
-                machine.finish(turn.effects.changes)
-            turn.unfinished.clear()
-        effects, turn.effects = turn.effects, Effects()
-        effects.log = self.pipeline.take()
-        return effects
 
     def persisted(self) -> bool:
         """The flush of the last `Effects.log` has ended. Returns whether anything waited for it."""
@@ -272,7 +269,7 @@ class MultiRaft(Generic[M]):
             self.send(member, message)
         for action in flush.then:
             action()
-        return bool(flush.then) or self.has_ready()
+        return bool(flush.then) or self.has_work
 
     def next_deadline_ms(self) -> int:
         """When `tick` must run next, if no message arrives before; by the same clock as `now_ms`."""
@@ -295,7 +292,7 @@ class MultiRaft(Generic[M]):
         replica = hosted.replica
         if ready.entries or ready.hard_state:
             item = LogItem(replica.id, None, ready.hard_state, tuple(ready.entries), replica.committed)
-            self.pipeline.add(item, (replica.term, replica.last))
+            self.pipeline.add(item, (replica.term, replica.log.last))
             self._log_cache_grew = True
         for member, message in ready.messages:
             self.send(member, message)

@@ -44,9 +44,6 @@ class Effects:
     log: LogBatch | None = None  # write and flush, then call `persisted`
 
 
-_NO_EFFECTS = Effects()
-
-
 class EffectsStore(Protocol):
     """The disk of a process: log and engine."""
 
@@ -74,10 +71,6 @@ class TurnState(Generic[M]):
         self.postponed: dict[ShardId, LocalReplica[M]] = {}  # used by short turns; the next full turn activates them
         self.unfinished: dict[ReplicaId, M] = {}  # machines with applied entries that are not in `effects` yet
 
-    def has_effects(self) -> bool:
-        """Whether there is anything to do after the turn so far."""
-        return self.effects != _NO_EFFECTS or any(hosted.replica.has_ready() for hosted in self.touched)
-
     def activate(self, hosted: LocalReplica[M]) -> Replica:
         """The replica, with its clock set to the turn's time. What it has ready is collected at the end of the turn."""
         if hosted.turn != self.number:
@@ -85,10 +78,3 @@ class TurnState(Generic[M]):
             hosted.replica.tick(self.now_ms)
             self.touched.append(hosted)
         return hosted.replica
-
-    def activate_later(self, hosted: LocalReplica[M]) -> Replica:
-        """As `activate`, for a use that no message must follow: the next full turn collects what is ready."""
-        replica = hosted.replica
-        replica.tick(self.now_ms)
-        self.postponed[hosted.shard] = hosted
-        return replica

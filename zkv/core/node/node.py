@@ -316,17 +316,19 @@ class Node:
         if service.needs_full_turns or service.reads.locked.waiting:
             self.is_short = False
             return True
-        return self.host.is_used or service.has_writes_or_forwards or bool(self.pending.answers or self._out.answers)
+        return self.host.has_work or service.has_writes_or_forwards or bool(self.pending.answers or self._out.answers)
+
+    def advance(self) -> None:
+        """In a short turn: propose the writes, and make the messages and replies that need no flush."""
+        self.service.propose()
+        self.host.advance()
 
     def turn(self) -> Turn:
-        """End the turn."""
+        """End the turn. In a short one, `advance` comes first."""
         host, service = self.host, self.service
-        if self.is_short:
-            service.propose()
-            effects, needed_snapshots = host.short_turn()
-        else:
+        if not self.is_short:
             self._propose_all()
-            effects, needed_snapshots = host.turn()
+        effects, needed_snapshots = host.turn(is_short=self.is_short)
         if self.quotas.is_active:
             self.quotas.meter.add(effects.changes)
             self.quotas.save(effects.changes)
@@ -338,7 +340,7 @@ class Node:
         if host.has_changes or host.lifecycle.destroyed:
             host.has_changes = False
             self._replicas_changed(effects)
-        out, self._out = self._out, Turn(host.effects)
+        out, self._out = self._out, Turn(host.effects, [], [], [])
         if self._coordinator_spoke:
             self._coordinator_spoke, out.is_map_new = False, True
             self._stored_map.save(self.follower.map, effects.changes, host.now_ms)

@@ -79,12 +79,14 @@ class ReadService:
 
         `has_waited`: for the shard clock. It does not wait again for rows that have expired since it arrived.
         """
-        replica = self._host.activate_later(hosted)
-        replica.wake()
-        if replica.holds_lease():
+        replica = hosted.replica
+        has_lease = replica.takes_lease_read(self._host.now_ms)
+        if not has_lease:
+            self._host.activate(hosted).wake()
+        if has_lease or replica.holds_lease():
             self._read(hosted, group, route, -1, may_wait=not has_waited)
             return
-        ticket = self._host.activate(hosted).request_read_index()
+        ticket = replica.request_read_index()
         if ticket is None:
             self._refuse(group, route, Reason.UNAVAILABLE, "the leader is new and cannot serve reads yet")
             return
@@ -208,7 +210,7 @@ class ReadService:
         if rows is None:
             self._refuse(group, route, Reason.BAD_REQUEST, "a key is outside the shard's range")
             return
-        size = sum([len(row) for row in rows if row])
+        size = len(rows[0] or b"") if len(rows) == 1 else sum(map(len, filter(None, rows)))
         if size > limits.SMALL_REPLY_BYTES or sent >= limits.REPLY_BYTES_PER_TURN_MAX:
             if size >= LARGE_ROW_BYTES:
                 self._large.add(hosted.shard, group.keys, rows, self._host.now_ms)

@@ -63,6 +63,7 @@ from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.ids import ClientId, NodeId, ShardId, TableId
 
 _FOR_ONE_NODE: Final = (PinnedRequest, RenewLease, ReleaseGrants)  # never forwarded to the leader
+_READS: Final = (ReadGroup, ScanGroup, WaitForChange)
 _SWEEP_MS = 50
 _EVICT_MS = 1_000
 _WAITING_MS = 20  # the longest time between two checks of pending requests
@@ -159,7 +160,7 @@ class RequestService:
         self._request_sampler.take(group, machine)
         if isinstance(group, WriteGroup):
             self._accept_write(hosted, machine, group, route)
-        elif isinstance(group, ReadGroup | ScanGroup | WaitForChange):
+        elif isinstance(group, _READS):
             self.reads.accept(hosted, group, route)
         elif isinstance(group, PauseWrites):
             self.clocks.advance(hosted, machine)

@@ -128,7 +128,10 @@ def run_turn(node: Node, io: NodeIo, *, stopping: bool = False) -> bool:
     transferred = stopping and node.drain_leaders()
     _end_turn(node, io, now_ms)
     if io.store.flushed() and node.host.persisted():  # the flush was short: send what waited for it now
-        _end_turn(node, io, now_ms)
+        if node.is_short:
+            _send_ready(node, io)
+        if not node.is_short or node.host.has_work:
+            _end_turn(node, io, now_ms)
     io.replies_sent()
     if not node.is_short or io.store.holds_back:
         io.run_background_work(now_ms)
@@ -138,8 +141,22 @@ def run_turn(node: Node, io: NodeIo, *, stopping: bool = False) -> bool:
     return transferred
 
 
+def _send_ready(node: Node, io: NodeIo) -> None:
+    """Send messages and replies before the turn ends. Those that wait for a flush are not among them (rule 7)."""
+    messages = node.host.effects.messages
+    if messages:
+        io.send_to_peers(messages, RAFT_LANE)
+        messages.clear()
+    if node.pending.answers:
+        for client, reply in node.take_ready_replies():
+            io.reply(client, reply)
+
+
 def _end_turn(node: Node, io: NodeIo, now_ms: int) -> None:
     """Do what the turn has led to. Only messages that need no flush are among its effects (rule 7)."""
+    if node.is_short:
+        node.advance()
+        _send_ready(node, io)
     turn = node.turn()
     effects = turn.effects
     if effects.messages:

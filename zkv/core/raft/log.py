@@ -89,7 +89,7 @@ class Log:
     @property
     def uncommitted_bytes(self) -> int:
         """Size of the entries after `committed`."""
-        return self._bytes_up_to(self.last_index) - self._bytes_up_to(self.committed)
+        return self.bytes_between(self.committed, self.last_index) if self.committed < self.last_index else 0
 
     @property
     def has_work(self) -> bool:

@@ -1,4 +1,4 @@
-"""The rows of one replica, as entries read and change them. Every change of a row goes through `ShardRows.change`."""
+"""The rows of one replica, as entries read and change them. Every change of a row goes through `ShardRows`."""
 
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
@@ -100,6 +100,15 @@ class ShardRows:
         for engine_key, stored in scan_past_pieces(self.engine, self.spaces, start, end):
             if engine_key not in turn and len(engine_key) <= USER_ENGINE_KEY_BYTES_MAX:
                 yield engine_key[SPACE_BYTES:], stored
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether a put without a TTL changes only its row: there is no old expiry record, large value or history."""
+        return not (self._old.by_key or self.uploads.by_row or self._history.keep_ms)
+
+    def put_plain(self, turn: WriteBatch, key: bytes, version: int, value: bytes) -> None:
+        """As `change` for such a put, while `is_plain` holds."""
+        turn[self.spaces.row_key(key)] = pack_row(version, value)
 
     def change(
         self,

@@ -34,6 +34,13 @@ class SpaceMap:
             return self._first + partition_key
         return self._prefixes[bisect_right(self._starts, partition_key)] + partition_key
 
+    def row_keys(self, partition_keys: list[bytes]) -> list[bytes]:
+        """`row_key` of each."""
+        first = self._first
+        return (
+            [self.row_key(key) for key in partition_keys] if self._starts else [first + key for key in partition_keys]
+        )
+
     def ranges(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
         """[start, end) of the engine keys for a range of partition keys, in order. An `end` of b"" means no end.
 
@@ -95,7 +102,7 @@ def read_rows(rows: KvReader, keys: list[bytes]) -> list[bytes | None]:
     for first in range(0, len(keys), _READ_KEYS):
         some = [get(key) for key in keys[first : first + _READ_KEYS]]
         found += some
-        size += sum([len(row) for row in some if row])
+        size += sum(map(len, filter(None, some)))
         if size > limits.BATCH_BYTES_MAX:
             break
     return found

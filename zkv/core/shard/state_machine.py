@@ -209,8 +209,7 @@ class ShardStateMachine:
         partition_keys = [partition(key) for key in keys]
         if min(partition_keys) < self.descriptor.start or (end and max(partition_keys) >= end):
             return None
-        row_key = self.rows.spaces.row_key
-        return read_rows(self.rows.engine, [row_key(key) for key in partition_keys])
+        return read_rows(self.rows.engine, self.rows.spaces.row_keys(partition_keys))
 
     def row_ranges(self) -> list[tuple[bytes, bytes]]:
         """[start, end) of the engine keys of this shard's rows, in order, one for each space."""
@@ -443,15 +442,18 @@ class ShardStateMachine:
 
     def _apply_all(self, operations: tuple[Operation, ...], changes: WriteBatch) -> list[Result]:
         """Apply operations that were never applied before. A put does not read the old row."""
-        change, partition = self.rows.change, self.partition
+        rows, partition, is_plain = self.rows, self.partition, self.rows.is_plain
         results: list[Result] = []
         for operation in operations:
-            if type(operation) is Put:
-                self.counter = version = self.counter + 1
-                change(changes, partition(operation.key), version, operation.value)
-                results.append(version)
-            else:
+            if not isinstance(operation, Put):
                 results.append(self._apply_operation(operation, changes))
+                continue
+            self.counter = version = self.counter + 1
+            if is_plain:
+                rows.put_plain(changes, partition(operation.key), version, operation.value)
+            else:
+                rows.change(changes, partition(operation.key), version, operation.value)
+            results.append(version)
         return results
 
     def _apply_retry(self, group: WriteGroup, session: Session, changes: WriteBatch) -> list[Result]:

@@ -30,7 +30,7 @@ FAULTS = (
     ),
     Mutant(
         "short turn leaves its changes to the next full turn",
-        "short turns",
+        "60",
         "a read misses a write that was acknowledged before it",
         (
             Edit(
@@ -45,7 +45,7 @@ FAULTS = (
     ),
     Mutant(
         "no full turn while messages arrive",
-        "short turns",
+        "60",
         "a busy node sends no heartbeats, and its followers apply nothing",
         (Edit(_NODE, "if self.host.now_ms >= self._short_until_ms:", "if not self._short_until_ms:"),),
         seeds=0,

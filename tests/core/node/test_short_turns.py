@@ -14,6 +14,7 @@ from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplyFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import AppendReply
 from zkv.core.shard.commands import ALL, MAJORITY, Put, ReadGroup, Values, WriteGroup, Written
+from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import unpack_row
 from zkv.ids import NodeId
@@ -102,6 +103,19 @@ def test_put_takes_three_short_turns_and_the_next_read_sees_it() -> None:
         assert [row and unpack_row(row).value for row in reply.rows] == [value]
     assert leader.steps == []
     assert leader.node.request_sampler.counts[SHARD] == 4
+
+
+def test_grants_and_invalidations_take_short_turns() -> None:
+    _, leader, follower, _ = settled()
+    holder = b"h" * 16
+    read = CachedRead(8, SHARD, 1, 1_000, False, (b"a",), holder, 1)
+    assert leader.turn(RenewLease(7, SHARD, 1, 1_000, holder), read) == "short"
+    assert [reply.granted for reply in leader.replies if isinstance(reply, Granted)] == [(True,)]
+    assert leader.turn(put(1, b"1")) == "short"
+    assert ([type(reply) for reply in leader.replies], leader.sent) == ([Invalidate], [])
+    release = ReleaseGrants(0, SHARD, 0, 0, holder, 1, (b"a",))
+    assert [leader.turn(release), follower.turn(), leader.turn()] == ["short"] * 3
+    assert [type(reply) for reply in leader.replies] == [Written]
 
 
 def test_follower_acknowledges_after_its_flush() -> None:

@@ -159,9 +159,10 @@ class ReplicaLifecycle(Generic[M]):
         entries: list[Entry],
         commit: int,
         *,
-        birth: ReplicaOrigin = ReplicaOrigin.RESTARTED,
+        birth: ReplicaOrigin | None = None,
     ) -> LocalReplica[M]:
-        """Run a replica. Its rows and its log are on disk."""
+        """Run a replica. Its rows and its log are on disk. `birth` None: it is loaded."""
+        birth = self.restart_origin if birth is None else birth
         machine = self._make_machine(replica, descriptor)
         info = descriptor.descriptor
         applied = machine.applied.index

@@ -124,8 +124,7 @@ def _resume(
     if not holds(start, entries, point):
         start, entries = point, []
         lifecycle.pipeline.add(LogItem(replica, start=start, hard_state=log.hard_state, commit=start.index))
-    commit = max(log.commit, point.index)
-    lifecycle.add_replica(replica, descriptor, log.hard_state, start, entries, commit, birth=lifecycle.restart_origin)
+    lifecycle.add_replica(replica, descriptor, log.hard_state, start, entries, max(log.commit, point.index))
 
 
 def _delete_log(lifecycle: ReplicaLifecycle[M], replica: ReplicaId, log: RecoveredReplica) -> None:

@@ -5,7 +5,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
-from zkv.core.node.grants.changed_keys import changed_by_groups
+from zkv.core.node.grants.changed_keys import ChangedKeys, changed_by_groups
 from zkv.core.node.grants.earlier_leases import EarlierLeases
 from zkv.core.node.grants.lease import GrantCounts, Lease
 from zkv.core.node.grants.shard_grants import REPEAT_MS, ShardGrants
@@ -78,7 +78,7 @@ class GrantService:
                 return reply
             coming.append(changed_by_groups([write.group for write in queue.new]))
         granted = [
-            _can_be_cached(row) and not [one for one in coming if one.covers(key)] and lease.grant(key, group.serial)
+            _can_be_cached(row) and not (coming and _covers(coming, key)) and lease.grant(key, group.serial)
             for key, row in zip(group.keys, reply.rows, strict=True)
         ]
         return Granted(reply.id, reply.rows, reply.stale_ms, lease.number, tuple(granted))
@@ -176,6 +176,10 @@ class GrantService:
                 lease.end_ms += elapsed_ms
             if grants.leases:
                 self._clocks.skip(shard, elapsed_ms)
+
+
+def _covers(changes: list[ChangedKeys], key: bytes) -> bool:
+    return any(one.covers(key) for one in changes)
 
 
 def _can_be_cached(row: bytes | None) -> bool:

@@ -58,7 +58,7 @@ class ShardGrants:
         self._counts = counts
         self._reply = reply
         self._unapplied: dict[int, ChangedKeys] = {}  # by index
-        self._refused = ChangedKeys()
+        self._refused: ChangedKeys | None = None  # of the last entry that the guard has refused
         self._refused_until_ms = 0
 
     @property
@@ -130,11 +130,15 @@ class ShardGrants:
     def coming_changes(self) -> list[ChangedKeys]:
         """What waits or is in the log, and is not in the rows yet."""
         replica, known = self._hosted.replica, self._unapplied
+        if replica.applied == replica.log.last_index and not self.waiting and self._refused is None:
+            return []
         self._unapplied = {
             entry.index: known.get(entry.index) or changed_by_entry(entry.kind, entry.payload, self._user_key)
             for entry in replica.suffix(replica.applied)
         }
-        refused = [self._refused] if self._host.now_ms < self._refused_until_ms else []
+        if self._host.now_ms >= self._refused_until_ms:
+            self._refused = None
+        refused = [] if self._refused is None else [self._refused]
         return [*self._unapplied.values(), *[held.changed for held in self.waiting.values()], *refused]
 
     def repeat(self, lease: Lease) -> None:

@@ -159,8 +159,8 @@ class AsyncIo:
             is_usual = self._sockets.receive_short(finished)
         finally:
             self._is_working = False
-        for token, outcome in finished:
-            set_outcome(token, outcome)
+            for token, outcome in finished:  # also after an exception: the router does not know these calls
+                set_outcome(token, outcome)
         if not is_usual:
             self._receive()
         elif not self._is_closed:

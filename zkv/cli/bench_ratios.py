@@ -51,14 +51,16 @@ def ratios(
     names = [name for name in ROWS if name in (row or ROWS) and _can_run(name)]
     builds = [one for one in available if one in (build or available)]
     results = []
-    for result in measure(names, builds, turns=turns, seconds=seconds, warmup_s=warmup) if names else ():
-        results.append(result)
-        spread = f"{min(result.turns):,.1f} to {max(result.turns):,.1f} {result.unit}"
-        note(f"{result.row}, {result.build}: {spread}; leaders on at most {max(result.leader_nodes)} of 3 nodes")
-    if as_json:
-        print_json(msgspec.to_builtins(results))
-    else:
-        print(markdown(results), end="")
+    try:
+        for result in measure(names, builds, turns=turns, seconds=seconds, warmup_s=warmup) if names else ():
+            results.append(result)
+            spread = f"{min(result.turns):,.1f} to {max(result.turns):,.1f} {result.unit}"
+            note(f"{result.row}, {result.build}: {spread}; leaders on at most {max(result.leader_nodes)} of 3 nodes")
+    finally:  # after an error, the earlier rows are still valid
+        if as_json:
+            print_json(msgspec.to_builtins(results))
+        else:
+            print(markdown(results), end="")
 
 
 def _can_run(name: str) -> bool:

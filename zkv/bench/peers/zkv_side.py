@@ -1,7 +1,12 @@
 """zkv's side of the rows of `zkv bench ratios`: a cluster with a gateway, and its callers. Each build has a process."""
 
+import re
 import sys
 import time
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from http.client import HTTPConnection
 from typing import Final
 
 import msgspec
@@ -13,9 +18,11 @@ from zkv.bench.peers.worker import answer
 from zkv.bench.plan import Plan, Workload
 from zkv.errors import Unavailable
 from zkv.testing.cluster import Cluster
+from zkv.testing.gateway import HOST, Gateway
 
 _WARMUP_STEP_S: Final = 1.5
 _CACHING_READS: Final = 20
+_HITS: Final = re.compile(rb"^zkv_gateway_cache_hits_total\S* [1-9]", re.MULTILINE)
 
 
 class Turn(msgspec.Struct, frozen=True):
@@ -61,13 +68,26 @@ class _Side:
         with redis.Redis.from_url(self._cluster.redis_url) as writer:
             writer.set(key, VALUE)
             self._cluster.start("gateway2")
-            with redis.Redis.from_url(self._cluster.gateway("gateway2").redis_url) as reader:
-                for _ in range(_CACHING_READS):
-                    reader.get(key)
+            holder = self._cluster.gateway("gateway2")
+            with redis.Redis.from_url(holder.redis_url) as reader:
+                _read_until_cached(partial(reader.get, key), holder)
                 killed_at = time.perf_counter()
                 self._cluster.kill("gateway2")
             writer.set(key, b"new")
             return (time.perf_counter() - killed_at) * 1e3
+
+
+def _read_until_cached(read: Callable[[], object], gateway: Gateway) -> None:
+    """Raises Unavailable if the gateway's metrics show no hit: then a write would have nothing to wait for."""
+    for _ in range(_CACHING_READS):
+        read()
+        with closing(HTTPConnection(HOST, gateway.http_port, timeout=30)) as connection:
+            connection.request("GET", "/metrics")
+            has_hits = _HITS.search(connection.getresponse().read()) is not None
+        if has_hits:
+            read()  # the metrics can take longer than a lease
+            return
+    raise Unavailable(f"the gateway has not cached a key after {_CACHING_READS} reads")
 
 
 def checked_rate(store: str, rate: int, errors: dict[str, int]) -> int:

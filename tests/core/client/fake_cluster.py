@@ -47,6 +47,7 @@ class FakeCluster(FakeShards):
         given: tuple[str, ...] = (COORDINATOR,),
         direct: bool = True,
         nodes: int = 3,
+        cache: int = 0,
     ) -> None:
         addresses = tuple(f"n{number}:1" for number in range(1, nodes + 1))
         super().__init__(shards=shards, partitioner=partitioner, splits=splits, addresses=addresses)
@@ -58,7 +59,9 @@ class FakeCluster(FakeShards):
         self._arrivals: list[tuple[int, int, Callable[[], None]]] = []
         self._number = 0
         self._linked: set[str] = set()
-        self.router = Router(given, direct=direct, rng=Random(7), wall_ms=1_700_000_000_000, now_ms=self.now_ms)
+        self.router = Router(
+            given, direct=direct, rng=Random(7), wall_ms=1_700_000_000_000, now_ms=self.now_ms, cache=cache
+        )
 
     def broadcast(self, delta: MapDelta) -> None:
         """Deliver it to the client, unless broadcasts are cut."""

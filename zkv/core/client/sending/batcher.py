@@ -194,13 +194,18 @@ class Batcher:
             return ReadPiece(attempt.id, info.shard, info.range_version, budget_ms, stale, (key,), upload, place)
         keys = cast(tuple[bytes, ...], items_of(parts))
         level, protocol = first.request.level, self._endpoints.by_address[attempt.address].protocol
-        if level & CACHED and protocol >= GRANTS_SINCE and not attempt.forwarding and not first.asks_headers:
+        if level & CACHED and protocol >= GRANTS_SINCE and self._may_fill_cache(attempt, first):
             lease = self._holder.open(first.request.table, info, attempt.address, now_ms)
             attempt.cached_read = self._holder.read(lease, info.range_version, attempt.id, budget_ms, keys)
             if attempt.cached_read is not None:
                 return attempt.cached_read
         kind_of_read = GetWithTtl if level & WITH_TTL and protocol >= TRANSACTIONS_SINCE else ReadGroup
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
+
+    def _may_fill_cache(self, attempt: Attempt, part: SubRequest) -> bool:
+        """Only a first attempt at the leader does. In an election, each retry would open and end a lease."""
+        leader, node = attempt.info.leader_member(), self._endpoints.by_address[attempt.address].node
+        return leader is not None and leader.node == node and not (attempt.forwarding or part.tries)
 
     def _scan_group(self, attempt: Attempt, part: SubRequest, budget_ms: int, *, stale: bool) -> ScanGroup:
         window, info, shard_map = part.items[0], attempt.info, self._map_cache.map

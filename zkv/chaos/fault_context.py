@@ -60,7 +60,7 @@ class FaultContext:
         self._addresses = target.addresses
         self._cluster = cluster
         self._run_log = run_log
-        self._load = load
+        self.load = load
         # The name of an extra node that a fault may add.
         self.spare = f"node{len(self.nodes()) + 1}" if cluster is not None else ""
         self._interval: FaultInterval | None = None
@@ -105,7 +105,7 @@ class FaultContext:
     def check_processes(self) -> None:
         """Raises ChaosFailed if a process ended unexpectedly."""
         self._run_log.tick()
-        self._load.check_processes()
+        self.load.check_processes()
         if self._cluster is not None:
             ended = self._cluster.died()
             for name, status in [one for one in ended.items() if self._allowed_exits.get(one[0]) != one[1]]:

@@ -70,6 +70,13 @@ def pause_node(context: FaultContext) -> None:
     _pause(context, context.random_node())
 
 
+def pause_holder(context: FaultContext) -> None:
+    """SIGSTOP of a load process with a read cache, for longer than its leases."""
+    with context.load.holder_paused(context.rng) as name:
+        context.log(f"SIGSTOP of the load process {name}")
+        context.sleep(2 * _LEASE_S, 4 * _LEASE_S)
+
+
 def pause_leader(context: FaultContext) -> None:
     """SIGSTOP of a node that leads a shard of the load, for longer than a lease."""
     _pause(context, _shard_leader(context))
@@ -222,6 +229,7 @@ FAULTS: dict[str, Fault] = {
     "pause-node": Fault(pause_node, Needs.PROCESSES, "SIGSTOP of a node"),
     "pause-leader": Fault(pause_leader, Needs.PROCESSES, "SIGSTOP of a shard leader"),
     "pause-coordinator": Fault(pause_coordinator, Needs.PROCESSES, "SIGSTOP of a coordinator"),
+    "pause-holder": Fault(pause_holder, Needs.PROCESSES, "SIGSTOP of a client with a read cache"),
     "restart": Fault(restart, Needs.PROCESSES, "SIGTERM and a restart"),
     "kill-gateway": Fault(kill_gateway, Needs.GATEWAYS, "kill -9 of a gateway"),
     "pause-gateway": Fault(pause_gateway, Needs.GATEWAYS, "SIGSTOP of a gateway"),

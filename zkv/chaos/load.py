@@ -19,7 +19,9 @@ from zkv.chaos.application_load import ApplicationLoad, write_records
 from zkv.chaos.history_file import HistoryFile, now_ns
 from zkv.chaos.keys import Keys, generation_at, keys_of
 from zkv.checkers.history import Args, Outcome, Verb, text
+from zkv.client.aio import cache_of
 from zkv.core.client import operations as op
+from zkv.core.client.cache.read_cache import MISS
 from zkv.core.client.operations import Receipt
 from zkv.core.client.request import ANY_REPLICA, KeyRequest
 from zkv.errors import ZkvError
@@ -30,6 +32,7 @@ from zkv.sim.workload import history_key, recorded_call, write
 _CONNECT_S = 60.0
 _TIMEOUT_S = 5.0  # of requests without a timeout of their own
 _BATCH = 4
+_CACHED_READS = 3  # in a row, so that a key has enough hits to stay in the cache
 
 
 class LoadSettings(msgspec.Struct, frozen=True):
@@ -44,6 +47,7 @@ class LoadSettings(msgspec.Struct, frozen=True):
     tasks: int
     began_ns: int
     timeouts_s: tuple[float, ...] = (0.5, 2.0, 10.0)  # each request uses one of these
+    cache: int = 0  # bytes of its read cache
 
 
 class Load:
@@ -78,6 +82,8 @@ class Load:
         self._stopping.set()
         await asyncio.gather(*tasks)
         write_records(applications.records, Path(settings.history).with_name(f"applications-{settings.name}.jsonl"))
+        hits = self._client.cache_statistics().hits
+        Path(settings.history).with_name(f"cache-hits-{settings.name}.txt").write_text(str(hits))
 
     async def _task(self, me: str) -> None:
         pause_s = self._settings.tasks / self._settings.rate_per_s
@@ -100,13 +106,20 @@ class Load:
         elif chance < 0.19:
             await self._members(me, keys)
         else:
-            await self._run_operation(me, self._random_operation(keys))
+            call = self._random_operation(keys)
+            is_cached = self._settings.cache and call.verb is Verb.GET and call.request.level != ANY_REPLICA
+            await self._run_operation(me, call)
+            for _ in range(_CACHED_READS - 1 if is_cached else 0):
+                read = op.with_receipt(op.get(op.key_of(call.request.items[0]), table=keys.table))
+                await self._run_operation(me, call._replace(request=read))
 
     async def _run_operation(self, me: str, call: RecordedCall) -> None:
         token = self._history.begin(me, call.key, call.verb, call.args)
         stale = call.request.level == ANY_REPLICA and call.verb is Verb.GET
         try:
-            receipt = await self._client.ask(call.request, timeout_s=self._rng.choice(self._settings.timeouts_s))
+            receipt = cache_of(self._client).answer(call.request) if call.verb is Verb.GET else MISS
+            if receipt is MISS:
+                receipt = await self._client.ask(call.request, timeout_s=self._rng.choice(self._settings.timeouts_s))
         except ZkvError as error:
             self._history.end(token, error)
             return
@@ -177,6 +190,11 @@ class Load:
         return f"{self._settings.name}.{self._value_count}"
 
 
+def cache_hits_of(folder: Path) -> int:
+    """The hits of all load processes that have ended."""
+    return sum([int(path.read_text()) for path in folder.glob("cache-hits-*.txt")])
+
+
 def _version_of(version: object) -> int:
     assert isinstance(version, int), f"the result of a put in a batch is {version!r}"
     return version
@@ -189,7 +207,7 @@ def _read_outcome(value: object) -> Outcome:
 
 async def _main(settings: LoadSettings) -> None:
     with HistoryFile(Path(settings.history)) as history:
-        async with zkv.AsyncClient(*settings.addresses, timeout_s=_TIMEOUT_S) as client:
+        async with zkv.AsyncClient(*settings.addresses, timeout_s=_TIMEOUT_S, cache=settings.cache) as client:
             await client.shard_map(timeout_s=_CONNECT_S)
             await Load(settings, client, history).run()
 

@@ -1,10 +1,13 @@
 """Starts, monitors and stops the load processes."""
 
+import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
+from random import Random
 from types import TracebackType
 from typing import Self
 
@@ -27,6 +30,18 @@ class LoadProcesses:
         self._logs = [folder / f"load-{one.name}.log" for one in settings]
         self._end_s = _GATEWAY_END_S if any(isinstance(one, GatewayLoadSettings) for one in settings) else _END_S
         self._processes = [_start(one, log) for one, log in zip(settings, self._logs, strict=True)]
+        started = zip(settings, self._processes, strict=True)
+        self._holders = [(one.name, process) for one, process in started if isinstance(one, LoadSettings) and one.cache]
+
+    @contextmanager
+    def holder_paused(self, rng: Random) -> Iterator[str]:
+        """Within the block, a random process with a read cache is stopped. Yields its name."""
+        name, process = rng.choice(self._holders)
+        process.send_signal(signal.SIGSTOP)
+        try:
+            yield name
+        finally:
+            process.send_signal(signal.SIGCONT)
 
     def check_processes(self) -> None:
         """Raises ChaosFailed if a load process ended before `stop`."""

@@ -23,7 +23,7 @@ from zkv.chaos.final_reads import read_all
 from zkv.chaos.gateway_load import GatewayLoadSettings, read_result
 from zkv.chaos.history_file import now_ns
 from zkv.chaos.keys import FAULT_SPLIT_POINTS, GENERATION_S, HASH, RANGE, SHARDS, SPLITS, parse_name
-from zkv.chaos.load import LoadSettings
+from zkv.chaos.load import LoadSettings, cache_hits_of
 from zkv.chaos.load_processes import LoadProcesses, Settings
 from zkv.chaos.namespaces import Namespaces
 from zkv.chaos.network import Network
@@ -39,6 +39,7 @@ from zkv.errors import ZkvError
 from zkv.testing.cluster import Cluster, coordinator_names
 
 _PROCESSES, _TASKS = 3, 8
+_CACHES = (0, 8_192, 1_048_576)  # of each process; the small one evicts
 _QUIET_S = (1.0, 3.0)  # time between two faults
 _REPLICAS = 3
 _GATEWAY_RESULT = "gateways.json"
@@ -125,6 +126,7 @@ class _Run:
             is_recorded,
             records_of(settings.folder),
             read_result(settings.folder / _GATEWAY_RESULT),
+            cache_hits_of(settings.folder),
         )
         result = verdict.judge_run(calls, run_data, shard_of)
         title = f"zkv chaos --seed {settings.seed}: {'passed' if result.passed else 'FAILED'}"
@@ -208,6 +210,7 @@ class _Run:
                 rate_per_s=settings.rate_per_s / _PROCESSES,
                 tasks=_TASKS,
                 began_ns=began_ns,
+                cache=_CACHES[number - 1],
             )
             for number in range(1, _PROCESSES + 1)
         ]

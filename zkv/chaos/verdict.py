@@ -45,6 +45,7 @@ class RunVerdict(msgspec.Struct, frozen=True, kw_only=True):
     quiet_pause_ms: int
     lost: int
     doubled: int
+    cache_hits: int
     linearizable: Answer
     checks: dict[str, str]
     failures: list[str]
@@ -68,6 +69,7 @@ class RunData:
     is_recorded: bool = True
     applications: Sequence[application_checks.Record] | None = None
     gateways: GatewayResult | None = None
+    cache_hits: int = 0
 
     @property
     def timeline(self) -> Path:
@@ -117,6 +119,7 @@ def judge_run(calls: Sequence[Call], ran: RunData, shard_of: Callable[[Call], in
         quiet_pause_ms=quiet // _MS,
         lost=lost,
         doubled=doubled,
+        cache_hits=ran.cache_hits,
         linearizable=_ANSWERS[by_checker[linearizability.CHECKER]],
         checks={checker: status.value for checker, status in by_checker.items()},
         failures=failures,

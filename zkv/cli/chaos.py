@@ -192,6 +192,7 @@ def _show(verdict: "RunVerdict") -> None:
     for kind, reason in verdict.skipped.items():
         print(f"skipped: {kind}: {reason}")
     facts: dict[str, object] = {"acknowledged writes lost": verdict.lost, "writes applied twice": verdict.doubled}
+    facts["reads from a cache"] = verdict.cache_hits
     facts |= {"linearizable": verdict.linearizable} | {
         f"checked: {name}": status for name, status in verdict.checks.items()
     }

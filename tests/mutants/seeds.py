@@ -1,4 +1,4 @@
-"""`python -m tests.mutants.seeds FIRST COUNT [elastic] [quiet] [KIND...]`, run in a copy of the tree: find a failure.
+"""`python -m tests.mutants.seeds FIRST COUNT [elastic] [quiet] [cache] [KIND...]`, run in a copy: find a failure.
 
 Prints one line of JSON: the failed seed with its first failure, or null.
 """
@@ -7,7 +7,7 @@ import json
 import sys
 
 from zkv.loads.kinds import LOADS
-from zkv.sim.plan import Plan
+from zkv.sim.plan import Plan, for_caches
 from zkv.sim.run import simulate
 
 
@@ -22,7 +22,8 @@ def first_failure(first: int, count: int, plan: Plan) -> dict[str, object] | Non
 
 if __name__ == "__main__":
     given = sys.argv[3:]
-    kinds = tuple(kind for kind in given if kind not in ("elastic", "quiet"))
+    kinds = tuple(kind for kind in given if kind not in ("elastic", "quiet", "cache"))
     gateways = 2 if any(kind in LOADS for kind in kinds) else 0
     chosen = Plan(gateways=gateways, elastic="elastic" in given, quiet="quiet" in given, include=kinds)
+    chosen = for_caches(chosen) if "cache" in given else chosen
     sys.stdout.write(json.dumps(first_failure(int(sys.argv[1]), int(sys.argv[2]), chosen)))

@@ -9,8 +9,9 @@ import pytest
 from zkv.sim.environment.world import MS
 from zkv.sim.faults.cluster_changes import CLUSTER_CHANGE_FAULTS
 from zkv.sim.faults.coordinator_group import COORDINATOR_GROUP_FAULTS
+from zkv.sim.faults.holders import HOLDER_FAULTS
 from zkv.sim.faults.swarm import FAULT_KINDS, TIMED_FAULTS
-from zkv.sim.plan import Plan, decode_plan
+from zkv.sim.plan import Plan, decode_plan, for_caches
 from zkv.sim.run import SETTLE_US, simulate
 
 SLICE = (202, 203, 206, 208, 213)  # short runs that together have every kind of fault
@@ -63,8 +64,15 @@ def test_selected_seeds_pass_with_every_fault_kind() -> None:
         assert report.operations > 30
         kinds |= set(report.kinds)
         injected |= set(report.faults)
-    assert kinds == set(FAULT_KINDS) - {"lost map"}
-    assert injected == set(TIMED_FAULTS) - {"lost map"}
+    assert kinds - set(HOLDER_FAULTS) == set(FAULT_KINDS) - {"lost map"}
+    assert injected - set(HOLDER_FAULTS) == set(TIMED_FAULTS) - {"lost map"}
+
+
+def test_seed_with_caches_has_hits_and_every_fault_of_holders() -> None:
+    report = simulate(4, for_caches(Plan(include=HOLDER_FAULTS)))
+    assert report.passed, report.failures
+    assert report.cache_hits > 50
+    assert set(report.faults) >= set(HOLDER_FAULTS)
 
 
 @pytest.mark.parametrize("coordinators", [1, 3])

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from zkv.cli import options as o
 from zkv.cli.render import is_terminal, note, print_json
-from zkv.sim.plan import Plan, decode_plan, encode_plan
+from zkv.sim.plan import Plan, decode_plan, encode_plan, for_caches
 from zkv.sim.report import Report
 
 _HOUR_MS = 3_600_000
@@ -31,6 +31,7 @@ def sim(
     ] = None,
     quiet: Annotated[bool, typer.Option("--quiet", help="Run without faults.")] = False,
     elastic: Annotated[bool, typer.Option("--elastic", help="Also add, drain, replace and remove nodes.")] = False,
+    cache: Annotated[bool, typer.Option("--cache", help="Short runs in which all clients have read caches.")] = False,
     coordinators: Annotated[
         int | None,
         typer.Option(metavar="N", min=1, max=5, help="Number of coordinators."),
@@ -54,6 +55,7 @@ def sim(
     Example: zkv sim --seed 7 --json
     Example: zkv sim --seed 1000 --runs 500 --jobs 2
     Example: zkv sim --seed 1 --runs 100 --elastic
+    Example: zkv sim --seed 1 --runs 100 --cache
     Example: zkv sim --seed 1 --runs 100 --coordinators 3
     Example: zkv sim --seed 1 --runs 100 --gateways 2
     """
@@ -63,6 +65,7 @@ def sim(
     settings = replace(settings, **{name: value for name, value in changes.items() if value is not None})
     settings = replace(settings, quiet=True) if quiet else settings
     settings = replace(settings, elastic=True) if elastic else settings
+    settings = for_caches(settings) if cache else settings
     settings = replace(settings, coordinators=coordinators) if coordinators is not None else settings
     failed = _run(seed, runs, jobs, settings, keep_going=keep_going, trace=trace, as_json=as_json)
     if failed is not None and shrink:
@@ -84,10 +87,11 @@ def _run(seed: int, runs: int, jobs: int, plan: Plan, *, keep_going: bool, trace
     else:
         reports = search(seed, runs, plan, jobs)
     first: Report | None = None
-    done = simulated_ms = not_passed = 0
+    done = simulated_ms = not_passed = hits = 0
     for report in _with_progress(reports, runs):
         done += 1
         simulated_ms += report.simulated_ms
+        hits += report.cache_hits
         not_passed += not report.passed
         first = first or (None if report.passed else report)
         if as_json:
@@ -100,7 +104,7 @@ def _run(seed: int, runs: int, jobs: int, plan: Plan, *, keep_going: bool, trace
         minutes = (time.monotonic() - started) / 60
         hours = simulated_ms / _HOUR_MS
         rates = f"{done / minutes:.0f} runs/min, {simulated_ms / 60_000 / minutes:.0f} simulated seconds per second"
-        note(f"{done} runs, {not_passed} not passed, {hours:.2f} simulated cluster hours; {rates}")
+        note(f"{done} runs, {not_passed} not passed, {hours:.2f} simulated cluster hours; {rates}; {hits} cache hits")
     return first
 
 

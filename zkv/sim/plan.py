@@ -4,6 +4,8 @@ import msgspec
 
 from zkv.errors import InvalidRequest
 
+_CACHE_BURST_MS = 3_000
+
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A run: one or more fault bursts under load, each followed by a quiet period with little load.
@@ -25,9 +27,17 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     coordinators: int = 1
     gateways: int = 0  # with these, the loads are those of Redis and MongoDB clients (zkv.sim.gateways)
     elastic: bool = False  # also add, drain, replace and remove nodes (zkv.sim.faults.cluster_changes)
+    cache: bool = False  # all clients have read caches, and shards split and merge (zkv.sim.faults.holders)
     whims: bool = False  # also send conflicting admin commands (zkv.sim.faults.conflicting_admin)
     # rounds of all availability tests at the end; 0: the seed selects the tests (zkv.sim.faults.availability)
     trials: int = 0
+
+
+def for_caches(plan: Plan) -> Plan:
+    """The plan of `zkv sim --cache`: short runs, so that many seeds fit into a search."""
+    return msgspec.structs.replace(
+        plan, cache=True, burst_ms=min(plan.burst_ms, _CACHE_BURST_MS), clients=min(plan.clients, 3)
+    )
 
 
 def decode_plan(text: str) -> Plan:

@@ -27,6 +27,7 @@ class Report:
     short_turns: int = 0
     leaders: int = 0
     operations: int = 0
+    cache_hits: int = 0
     outcomes: dict[str, int] = field(default_factory=dict)
 
     def fail(self, why: str) -> None:
@@ -54,6 +55,6 @@ class Report:
             f"  {self.turns} turns of nodes, {self.short_turns} of them short",
             f"  faults: {faults}",
             f"  {self.weather}",
-            f"  {self.operations} operations: {outcomes}",
+            f"  {self.operations} operations: {outcomes}; {self.cache_hits} cache hits",
             *(f"  FAILED: {failure}" for failure in self.failures),
         ]

@@ -35,6 +35,7 @@ from zkv.sim.faults.cluster_changes import (
 )
 from zkv.sim.faults.conflicting_admin import with_conflicting_admin
 from zkv.sim.faults.coordinator_group import coordinator_group_errors, with_coordinator_group
+from zkv.sim.faults.holders import HolderFaults, draw_capacity, with_caches
 from zkv.sim.faults.injector import FaultInjector
 from zkv.sim.faults.swarm import draw, small_limits
 from zkv.sim.gateways.part import Gateways, traced_log
@@ -56,6 +57,7 @@ _START_US = 20 * SECOND
 _NODES = 3
 _STEPS_MAX = 3_000_000  # half an hour of faults leaves many writes of unknown effect; this bound uses at most 900 MB
 _ORDER_MS = 5_000
+_CACHE_PAUSES_MS = (100, 200, 400)  # between the writes of a client; keys must last long enough for hits
 _READ_INTERVAL_US = 200 * MS
 
 
@@ -94,6 +96,7 @@ class Run:
         self.swarm = swarm = with_conflicting_admin(self.world.rng, swarm, plan.without) if plan.whims else swarm
         if plan.gateways:
             self.swarm = swarm = with_gateways(self.world.rng, swarm, plan.without, plan.include)
+        self.swarm = swarm = with_caches(self.world.rng, swarm, plan)
         self.limits = swarm.limits | (
             draw_snapshot_limits(self.world.rng("chunks"), swarm.kinds) if plan.elastic else {}
         )
@@ -129,6 +132,7 @@ class Run:
         self.loads: list[ClientWorkload] = []
         self._tables = list(TABLES)
         self.injector = FaultInjector(self.cluster, self.swarm, plan.skip, self._join, self._order, self._create_table)
+        self._holder_faults = HolderFaults(self.cluster, self.injector, self.clients)
 
     def _register_coordinator(self, coordinator: SimCoordinator) -> None:
         self._processes[coordinator.name] = coordinator
@@ -224,6 +228,7 @@ class Run:
         for load in self.loads:
             load.stop()
         self.injector.stop()
+        self._holder_faults.stop()
         if self.gateways is not None:
             self.gateways.stop()
 
@@ -257,6 +262,7 @@ class Run:
             report.turns += node.turns
             report.short_turns += node.short_turns
         report.leaders = self.checkers.leaders_elected
+        report.cache_hits = sum([client.cache_hits for client in self._connected])
         report.operations = len(self.recorder.calls)
         for client in self.clients:
             for kind, count in client.outcomes.items():
@@ -272,13 +278,13 @@ class Run:
             rng = self.world.rng(f"client {name}")
             group = tuple(self.cluster.coordinator_addresses())
             known = rng.choice([group, tuple(nodes), (rng.choice(nodes),), (*group, *nodes)])
-            direct = known == group or rng.random() < 0.7
-            client = self._new_client(name, known, direct=direct)
+            direct = known == group or rng.random() < 0.7 or self._plan.cache
+            client = self._new_client(name, known, direct=direct, has_cache=direct and not self._plan.gateways)
             client.watch = partial(self.checkers.after_client_turn, client)
             self.clients.append(client)
             if self._plan.gateways:  # this client only sends admin commands and final reads
                 return
-            pause_us = rng.choice([4, 15, 50]) * MS
+            pause_us = rng.choice(_CACHE_PAUSES_MS if self._plan.cache else [4, 15, 50]) * MS
             load = ClientWorkload(
                 self.world,
                 client,
@@ -290,7 +296,7 @@ class Run:
             )
             self.loads.append(load)
 
-    def _new_client(self, name: str, addresses: tuple[str, ...], *, direct: bool) -> SimClient:
+    def _new_client(self, name: str, addresses: tuple[str, ...], *, direct: bool, has_cache: bool) -> SimClient:
         self.cluster.clients.append(name)
         client = SimClient(
             self.world,
@@ -301,6 +307,7 @@ class Run:
             direct=direct,
             process_at=self._process,
             recorder=self.recorder,
+            cache=draw_capacity(self.world.rng(f"cache {name}"), self.swarm) if has_cache else 0,
         )
         for process in self._processes.values():
             process.on_lifecycle_change(client.wake)
@@ -309,7 +316,7 @@ class Run:
 
     def _new_program(self, name: str) -> SimClient:
         addresses = (*self.cluster.coordinator_addresses(), *[node.address for node in self.cluster.nodes])
-        return self._new_client(name, addresses, direct=True)
+        return self._new_client(name, addresses, direct=True, has_cache=True)
 
     def _process(self, name: str) -> Process:
         return self._processes[name]
@@ -323,7 +330,7 @@ class Run:
             create_table(scattered, rng.getrandbits(60), shards=rng.choice([1, 2, 3]), replicas=3),
             create_table(ordered, rng.getrandbits(60), partitioner="range", replicas=3, splits=(b"r",)),
         ]
-        if rng.random() < 0.8 and not self._alone_ms:  # its twelve shards only cost time
+        if (rng.random() < 0.8 or self._plan.cache) and not self._alone_ms:  # its twelve shards only cost time
             orders.append(drop_table(DEFAULT_TABLE))
         if self._hot_shards is not None:
             orders.append(set_load_split(self._hot_shards.requests, self._hot_shards.ms / 1_000))
@@ -390,7 +397,7 @@ class Run:
         return False
 
     def _availability_tests(self) -> list[AvailabilityScenario]:
-        is_tested = not self._plan.quiet and not self._plan.gateways
+        is_tested = not (self._plan.quiet or self._plan.gateways or self._plan.cache)
         return draw_tests(self.world.rng, self._plan.without, self._plan.trials) if is_tested else []
 
     def _test_availability(self, scenario: AvailabilityScenario, rng: Random) -> None:

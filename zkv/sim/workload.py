@@ -8,6 +8,7 @@ Some seeds add further kinds of request (`ClientWorkload`), each with its own ra
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import cast
 
@@ -19,12 +20,13 @@ from zkv.core.shard.commands import ALL
 from zkv.sim.changefeeds import Consumer
 from zkv.sim.environment.world import MS, SECOND, World
 from zkv.sim.expiry import ExpiryLoad
-from zkv.sim.faults.swarm import Swarm
+from zkv.sim.faults.swarm import READ_CACHE, Swarm
 from zkv.sim.large_values import LargeValueLoad
 from zkv.sim.mixed_transactions import MixedTransactions
 from zkv.sim.processes.client import PagedScan, RecordedCall, SimClient
 from zkv.sim.queues import QueueLoad
 from zkv.sim.quotas import CacheLoad
+from zkv.sim.schedule import Schedule
 from zkv.sim.transfers import Transfers
 
 TABLES = ("scattered", "ordered")
@@ -40,6 +42,9 @@ _SHORT_DEADLINE_PROBABILITY = 0.2
 _PAGES_PROBABILITY = 0.1
 _DEADLINES_MS = (300, 1_500, 5_000)
 _SHORT_DEADLINES_MS = (1, 3, 10, 30, 100)  # close to the usual response time, so many requests time out
+_HOT_READ_US = 12 * MS
+_HOT_WRITE_PROBABILITY = 0.02
+_HOT_MISS_PROBABILITY = 0.3  # the other reads end at a miss, which costs no messages
 _REST_US = 300 * SECOND
 
 
@@ -51,6 +56,7 @@ class ClientWorkload:
     "transactions" transfers amounts between accounts, and reads and writes a few rows in many ways. "changefeeds" reads
     the changes of a table. "expiry" takes locks, writes rows with a TTL, and waits for changes. "queue" puts and
     claims the jobs of work queues. "quota" lets the first client write a cache. "large values" uploads and reads them.
+    "read cache" reads a few keys again and again.
     """
 
     def __init__(
@@ -92,6 +98,9 @@ class ClientWorkload:
         self.large = LargeValueLoad(world, client) if "large values" in kinds else None
         scheduled = (self.large, self.cache, self.transfers, self.mixed, self.expiry, self.queue)
         self._schedules = [load.schedule for load in scheduled if load is not None]
+        if READ_CACHE in kinds:
+            hot = world.rng(f"hot reads {client.name}")
+            self._schedules.append(Schedule(world, hot, _HOT_READ_US, partial(self._use_hot_key, hot)))
         watched = world.rng(f"watched table {client.name}").choice(TABLES)
         self.consumer = Consumer(world, client, watched) if "changefeeds" in kinds else None
         self._added = 0
@@ -135,6 +144,21 @@ class ClientWorkload:
                 send_extra(rng)
         pause_us = _REST_US if self._rest else self._pause_us
         self._later(int(self._rng.expovariate(1.0) * pause_us) + MS // 10)
+
+    def _use_hot_key(self, rng: Random) -> None:
+        """A client whose requests get no replies still reads its cache."""
+        table, key = rng.choice(TABLES), rng.choice(REGISTERS[:2])
+        call = recorded_call(table, key, Verb.GET, Args(), op.get(key, table=table))
+        draw = rng.random() if self._client.pending_calls < _OUTSTANDING else 1
+        if draw < _HOT_WRITE_PROBABILITY:
+            self.asked += 1
+            value = f"{self._client.name}.{self.asked}"
+            put = recorded_call(table, key, Verb.PUT, Args(value), op.put(key, value, table=table))
+            self._client.submit(put, _DEADLINES_MS[1])
+        elif draw < _HOT_MISS_PROBABILITY:
+            self._client.submit(call, _DEADLINES_MS[0])
+        else:
+            self._client.try_cache(call)
 
     def _record_versions(self) -> None:
         """Record the versions that recent replies have shown."""

@@ -41,6 +41,7 @@ CLUSTER_CHANGE_FAULTS = (
     _SPLIT_HASH,
     _MERGE_HASH,
 )
+RANGE_CHANGE_FAULTS = ("split shard", "merge shards", _SPLIT_HASH, _MERGE_HASH)
 _NODES_MAX = 6
 _NODES_MIN = 4  # serving nodes that must exist before one of them is drained or removed
 _ALONE_SHARE = 0.4  # of the seeds use no other faults: few replicas move while many other faults occur

@@ -41,6 +41,7 @@ TIMED_FAULTS = (
     "creation",  # a table is created during faults
     "ploys",  # scripted sequences against leases, votes and flushes
 )
+READ_CACHE = "read cache"
 CONDITIONS = (
     "squeeze",  # very small limits
     "loss",  # lost messages; "doubles" and "reorder" duplicate and reorder them
@@ -59,6 +60,7 @@ CONDITIONS = (
     "quota",  # a cache with a tiny quota
     "large values",  # in tiny pieces
     "queue",  # workers of work queues that pause and fail
+    READ_CACHE,  # clients have tiny caches, and faults of their own
 )
 FAULT_KINDS = TIMED_FAULTS + CONDITIONS
 _TIMINGS = ((limits.HEARTBEAT_MS, limits.ELECTION_MS_MIN, limits.LEASE_MS), (300, 1_800, 1_500))
@@ -71,7 +73,7 @@ _FACTOR = {
     "failed flush": 3,
 }  # factor on the time between faults
 # Factor on the probability of a kind that impairs most other cluster-wide faults, or that tests only clients.
-_RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4, "large values": 0.4}
+_RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4, "large values": 0.4, READ_CACHE: 0.6}
 # Each time for which unnamed pieces are kept, well below the wait of the final check. A snapshot whose close is lost
 # keeps them until it expires.
 _SHORT_UPLOADS = {

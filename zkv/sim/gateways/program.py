@@ -7,6 +7,7 @@ from typing import Any, cast
 
 from zkv.client.aio import AsyncClient
 from zkv.client.async_io import AsyncIo, Done, set_outcome
+from zkv.client.cache import ClientCache
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.short_calls import CALLS_MAX
 from zkv.errors import ZkvError
@@ -64,6 +65,7 @@ class _Io:
     def __init__(self, process: SimClient, loop: SimulatedLoop) -> None:
         self._process = process
         self._loop = loop
+        self.cache = ClientCache(process.router.cache, process.clock.now_ms)
 
     def check_caller(self) -> None:
         """There is no other thread or process."""
@@ -90,5 +92,5 @@ class _Io:
 class _Client(AsyncClient):
     def __init__(self, io: _Io) -> None:
         self._timeout_ms = _TIMEOUT_MS
-        self._io = cast(AsyncIo, io)
+        self._cache, self._io = io.cache, cast(AsyncIo, io)
         self._documents = None

@@ -7,8 +7,9 @@ from typing import NamedTuple, cast
 
 from zkv.checkers.history import Args, Outcome, Recorder, Token, Verb, text
 from zkv.core.client.attempts import SubRequest
+from zkv.core.client.cache.read_cache import MISS
 from zkv.core.client.operations import Receipt
-from zkv.core.client.request import ANY_REPLICA, WRITE, AtomicRequest, KeyRequest
+from zkv.core.client.request import ANY_REPLICA, READ, WRITE, AtomicRequest, KeyRequest
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router
 from zkv.core.client.scan import Scan, ScanPage
@@ -68,7 +69,7 @@ class RecordedCall(NamedTuple):
 class SimClient(Process):
     """A simulated client. `process_at` returns the process with an address, to show whether it accepts connections."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913  those of a process, and those of `connect`
         self,
         world: World,
         network: Network,
@@ -79,6 +80,7 @@ class SimClient(Process):
         direct: bool,
         process_at: Callable[[str], Process],
         recorder: Recorder,
+        cache: int = 0,
     ) -> None:
         super().__init__(world, network, name, clock)
         self.outcomes: dict[str, int] = {}
@@ -89,7 +91,8 @@ class SimClient(Process):
         self._links: dict[str, int] = {}  # address -> `starts` of the connected process
         self._calls: dict[Token, RecordedCall] = {}
         self._unrecorded: list[tuple[object, Callable[[object], None]]] = []
-        self._new_router = partial(Router, addresses, direct=direct, rng=world.rng(f"core {name}"))
+        self._new_router = partial(Router, addresses, direct=direct, rng=world.rng(f"core {name}"), cache=cache)
+        self._earlier_hits = 0  # of ended processes
         self._lanes_rng = world.rng(f"lanes {name}")
         self.start()
 
@@ -97,6 +100,11 @@ class SimClient(Process):
     def pending_calls(self) -> int:
         """The number of unfinished requests."""
         return self._lanes.unfinished
+
+    @property
+    def cache_hits(self) -> int:
+        """The number of keys that its caches have returned."""
+        return self._earlier_hits + self.router.cache.statistics().hits
 
     def start(self) -> None:
         """Start the client, without any state."""
@@ -110,6 +118,7 @@ class SimClient(Process):
     def crash(self) -> None:
         """End the process and start a new one. Its unfinished calls have an unknown effect."""
         self.ended()
+        self._earlier_hits = self.cache_hits
         self.network.connect(self._identity, self._deliver_late)
         self._identity = f"{self.name}.{self.starts}"
         self.network.connect(self._identity, self.deliver)
@@ -125,11 +134,29 @@ class SimClient(Process):
 
     def submit(self, call: RecordedCall, deadline_ms: int) -> None:
         """Submit one operation and record its start."""
+        if self.try_cache(call):
+            return
         token = self._recorder.invoke(self.name, call.key, call.verb, call.args, self.moment_ns())
         self._calls[token] = call
         now_ms = self.clock.now_ms()
         self._lanes.submit(call.request, token, now_ms + deadline_ms, now_ms)
         self.wake()
+
+    def try_cache(self, call: RecordedCall) -> bool:
+        """Record the whole operation if it is a hit. Returns whether it is."""
+        found = self._from_cache(call.request)
+        if found is not MISS:
+            token = self._recorder.invoke(self.name, call.key, call.verb, call.args, self.moment_ns())
+            self._calls[token] = call
+            self._finish(token, found)
+        return found is not MISS
+
+    def _from_cache(self, request: object) -> object:
+        """Here all reads of keys use the cache, also those of transactions and locks: their checkers see the hits."""
+        cache = self.router.cache
+        if cache.capacity and self.has_lanes and type(request) is KeyRequest and request.kind == READ:
+            return cache.answer(request, self.clock.now_ms())
+        return MISS
 
     def submit_batch(self, calls: dict[bytes, RecordedCall], request: KeyRequest[object], deadline_ms: int) -> None:
         """Submit one request for several keys. The history has one operation for each key."""
@@ -144,6 +171,9 @@ class SimClient(Process):
 
     def send_admin(self, request: object, deadline_ms: int, on_result: Callable[[object], None]) -> None:
         """Submit a request that is not recorded here. `on_result` receives its result or ZkvError."""
+        if (found := self._from_cache(request)) is not MISS:
+            self.world.after(0, partial(on_result, found))
+            return
         self._unrecorded.append((request, on_result))
         now_ms = self.clock.now_ms()
         lanes = self._lanes if self.has_lanes else self.router

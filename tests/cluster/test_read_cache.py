@@ -120,7 +120,7 @@ def test_asyncio_client_has_hits(cluster: Cluster) -> None:
 
 def test_write_of_a_key_of_a_killed_holder_completes(cluster: Cluster, client: zkv.Client) -> None:
     def waited() -> int:
-        return sum([one["grants"]["waited_writes"] for one in client.status().values() if one and "grants" in one])
+        return sum([one.get("cache_waited_writes", 0) for one in client.status().values() if one])
 
     before, end_s = waited(), time.monotonic() + 60
     while waited() == before:  # on a slow machine, the lease can end before the write arrives

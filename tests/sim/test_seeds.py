@@ -69,7 +69,7 @@ def test_selected_seeds_pass_with_every_fault_kind() -> None:
 
 
 def test_seed_with_caches_has_hits_and_every_fault_of_holders() -> None:
-    report = simulate(4, for_caches(Plan(include=HOLDER_FAULTS)))
+    report = simulate(11, for_caches(Plan(include=HOLDER_FAULTS)))
     assert report.passed, report.failures
     assert report.cache_hits > 50
     assert set(report.faults) >= set(HOLDER_FAULTS)

@@ -5,6 +5,7 @@ from tests.mutants.mutant import Edit, Mutant
 _REDIS = "zkv/gateway/redis/"
 _STORE = "zkv/documents/store/"
 _ATTEMPTS = _REDIS + "attempts.py"
+_SHORT = _REDIS + "short_commands.py"
 
 FAULTS = (
     Mutant(
@@ -17,6 +18,46 @@ FAULTS = (
             ),
         ),
         include=("redis model", "quiet"),
+    ),
+    Mutant(
+        "short command trusts its cached row",
+        "40",
+        "INCR loses the increments of another gateway",
+        (Edit(_SHORT, "put_operation(key, row, version=version, ttl_ms", "put_operation(key, row, ttl_ms"),),
+        include=("redis registers", "quiet"),
+    ),
+    Mutant(
+        "short command is executed again after any error",
+        "40",
+        "INCR takes effect twice",
+        (Edit(_SHORT, "reply = None if may_execute_after(outcome) else", "reply = None if outcome else"),),
+        seeds=0,
+        tests=("tests/gateway/redis/test_short_commands.py",),
+        why="it needs an outage of seconds that begins after the commit",
+    ),
+    Mutant(
+        "hit ignores the state of its connection",
+        "45",
+        "a client without the right reads cached keys",
+        (Edit(_SHORT, "len(words) != 2 or not session.is_plain:", "len(words) != 2:"),),
+        seeds=0,
+        tests=("tests/gateway/test_read_cache.py",),
+        why="the simulated gateways have no users",
+    ),
+    Mutant(
+        "find by _id trusts the cached collection",
+        "40",
+        "a document of a dropped collection is found, or one of its successor is not",
+        (
+            Edit(
+                _STORE + "reading/id_cursor.py",
+                "if is_current(self._collection, self.bucket, rows[self.index_key]) else None",
+                "",
+            ),
+        ),
+        seeds=0,
+        tests=("tests/gateway/test_read_cache.py",),
+        why="few finds of a load follow a drop through another gateway",
     ),
     Mutant(
         "changed Redis string keeps its old pieces",

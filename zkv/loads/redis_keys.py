@@ -106,7 +106,9 @@ class Registers(RedisLoad):
             (Verb.INCREMENT, Args(by=3), ("INCRBY", counter, 3)),
             (Verb.GET, Args(), ("GET", counter)),
         ]
-        await self._record(*self.rng.choice(choices))
+        verb, args, words = self.rng.choice(choices)
+        for _ in range(self.rng.choice((1, 4)) if words[0] == "GET" else 1):  # a gateway caches what is read again
+            await self._record(verb, args, words)
 
     async def _record(self, verb: Verb, args: Args, words: Words) -> None:
         token = self._recorder.invoke("redis", str(words[1]).encode(), verb, args, self.driver.now_ns())

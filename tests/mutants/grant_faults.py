@@ -7,21 +7,32 @@ _LEASE = "zkv/core/node/grants/lease.py"
 _SHARD = "zkv/core/node/grants/shard_grants.py"
 _SERVICE = "zkv/core/node/grants/grant_service.py"
 _LEADER = "zkv/core/raft/leader.py"
+_TESTS = ("tests/core/node/test_grants.py",)
 _STALE = "a cache serves an old row"
+_RARE = "the change must begin while a holder gets no messages, and that holder must read the key afterwards"
+_LATE = "a release must be overtaken by the next read of its key"
+_UNSEEDED = "it needs a sequence of events that a short seed rarely has"
 
 
 def _tested(name: str, edit: Edit, why: str, breaks: str = _STALE) -> Mutant:
-    return Mutant(name, "58", breaks, (edit,), seeds=0, tests=("tests/core/node/test_grants.py",), why=why)
+    return Mutant(name, "58", breaks, (edit,), seeds=0, tests=_TESTS, why=why)
 
 
-_UNSEEDED = "the simulator has no holder"
+def _seeded(name: str, edit: Edit, *include: str) -> Mutant:
+    return Mutant(name, "58", _STALE, (edit,), seeds=20, tests=_TESTS, include=("cache", *include))
+
 
 FAULTS = (
-    _tested("write does not wait for holders", Edit(_SHARD, "is_granted = True", "is_granted = False"), _UNSEEDED),
-    _tested(
+    _seeded(
+        "write does not wait for holders",
+        Edit(_SHARD, "is_granted = True", "is_granted = False"),
+        "cut holder",
+        "pause holder",
+    ),
+    _seeded(
         "prepare does not wait for holders",
         Edit(_CHANGED, "in group.operations:", 'in () if getattr(group, "prepares", False) else group.operations:'),
-        _UNSEEDED,
+        "quiet",
     ),
     _tested("append does not wait for holders", Edit(_LEASE, "if changed.prefixes:", "if False:"), _UNSEEDED),
     _tested(
@@ -29,29 +40,29 @@ FAULTS = (
         Edit(_CHANGED, "if kind == EntryKind.EVICT_ROWS:", "if False:"),
         _UNSEEDED,
     ),
-    _tested(
+    _seeded(
         "key with an unapplied write is granted",
         Edit(_SHARD, "[*self._unapplied.values(), ", "["),
-        _UNSEEDED,
+        "quiet",
     ),
-    _tested(
+    _seeded(
         "locked key is granted",
         Edit(
             "zkv/core/node/read_service.py",
             "        if holders:",
             "        if holders and type(group) is not CachedRead:",
         ),
-        _UNSEEDED,
+        "quiet",
     ),
     _tested(
         "late release ends a later grant",
         Edit(_LEASE, "self.serials.get(key, serial + 1) <= serial", "key in self.serials"),
-        _UNSEEDED,
+        _LATE,
     ),
     _tested(
         "late release ends a lease with later grants",
         Edit(_SERVICE, "elif lease.top_serial <= group.serial:", "else:"),
-        _UNSEEDED,
+        _LATE,
     ),
     _tested(
         "write overtakes a waiting one of its session",
@@ -59,10 +70,11 @@ FAULTS = (
         _UNSEEDED,
         "the writes of a pipeline change their order",
     ),
-    _tested(
+    _seeded(
         "lease of a cache ends early",
         Edit(_SERVICE, "until_ms + limits.LEASE_DRIFT_MS)", "until_ms - 300)"),
-        _UNSEEDED,
+        "cut holder",
+        "pause holder",
     ),
     _tested(
         "lease of a cache outlasts that of the leader",
@@ -83,7 +95,7 @@ FAULTS = (
     _tested(
         "leadership is transferred during leases of caches",
         Edit(_LEADER, "return  # the target could", "pass  # the target could"),
-        _UNSEEDED,
+        _RARE,
     ),
     _tested(
         "members change during leases of caches",
@@ -93,12 +105,12 @@ FAULTS = (
     _tested(
         "source of a merge freezes during leases of caches",
         Edit(_SHARD, "self.revoke()\n            return False", "return True"),
-        _UNSEEDED,
+        _RARE,
     ),
     _tested(
         "table is dropped during leases of caches",
         Edit(_SERVICE, " or (grants is not None and bool(grants.leases))", ""),
-        _UNSEEDED,
+        _RARE,
     ),
     _tested(
         "restarted leader obeys a drop at once",

@@ -9,6 +9,7 @@ from tests.mutants import (
     gathering_faults,
     grant_faults,
     guard_faults,
+    holder_faults,
     large_value_faults,
     queue_faults,
     quota_faults,
@@ -35,4 +36,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *large_value_faults.FAULTS,
     *gathering_faults.FAULTS,
     *grant_faults.FAULTS,
+    *holder_faults.FAULTS,
 )

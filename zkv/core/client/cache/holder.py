@@ -1,4 +1,4 @@
-"""Keeps the promises of a read cache to the leaders: renews leases, stores granted rows, and releases keys.
+"""Keeps the promises of a read cache to the leaders: renews leases, stores granted rows, and releases keys (rule 61).
 
 Each release raises the serial. So it ends the grants of all earlier reads of its keys, and of no later one.
 """

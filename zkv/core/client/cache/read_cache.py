@@ -1,4 +1,4 @@
-"""The rows that a client may return without a request. `holder` adds and drops them.
+"""The rows that a client may return without a request (rule 61). `holder` adds and drops them.
 
 Any thread may call `answer` and `statistics`. They change only counters, so they need no lock.
 """

@@ -1,5 +1,6 @@
 """Lone calls of the synchronous client use lanes, and end as in the I/O thread whatever happens meanwhile."""
 
+import select
 import signal
 import threading
 import time
@@ -160,3 +161,11 @@ def test_threads_have_few_sessions_and_connections(
     assert counts == sorted([*range(1, 101)] * 6)
     assert len({group.client for group in server.seen}) <= limits.CLIENT_LANES + 1
     assert len(client._io.lanes._lines) <= 4
+
+
+def test_client_works_without_select_poll(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    """eventlet removes the function."""
+    monkeypatch.delattr(select, "poll")
+    with zkv.connect(server.coordinator, timeout_s=_DEADLINE_S) as client:
+        assert [client.increment("n") for _ in range(5)] == [1, 2, 3, 4, 5]
+    assert client._io._sockets.context.closed

@@ -192,7 +192,9 @@ class Lanes:
         return self._lines.keys().isdisjoint(places)
 
     def _line(self, lane: _Lane, address: str, now: int) -> _Line | None:
-        """The line that the lane has returned if it may still connect, else a new one. None: there are too many."""
+        """The line that the lane has returned if it may still connect, else a new one. None: it gets no line."""
+        if not hasattr(select, "poll"):  # eventlet removes it
+            return None
         line, target = self._lines.get((lane, address)), self._loop.target_of(address)
         if line is not None:
             line.tried_ms = line.tried_ms or now

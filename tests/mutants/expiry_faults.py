@@ -5,6 +5,8 @@ from tests.mutants.mutant import Edit, Mutant
 _EXPIRATIONS = "zkv/core/shard/expiry/expirations.py"
 _CLOCKS = "zkv/core/node/shard_clocks.py"
 _DELETIONS = "zkv/core/shard/expiry/deletions.py"
+_LOCKS = "zkv/core/shard/transactions/locks.py"
+_KEEPS_WRITTEN_ROW = "(key in writers and not writers[key].is_blind(key))"
 _IN_ROWS = "tests/core/shard/test_expiry_in_rows.py"
 _SEARCH = "tests/core/node/test_expiry_search.py"
 _LATE = "the simulator does not bound the time for which a row stays after its expiry"
@@ -77,6 +79,24 @@ FAULTS = (
         seeds=0,
         tests=(_IN_ROWS,),
         why="a transaction must lock a row between its expiry and its deletion",
+    ),
+    Mutant(
+        "lock of a blind put keeps its row",
+        "34",
+        "an expired row returns",
+        (Edit(_LOCKS, _KEEPS_WRITTEN_ROW, "key in writers"),),
+        seeds=0,
+        tests=(_IN_ROWS,),
+        why="a transaction must lock a row between its expiry and its deletion",
+    ),
+    Mutant(
+        "each prepared write counts as blind",
+        "34",
+        "a row expires while a transaction relies on it, and its increment loses the TTL",
+        (Edit(_LOCKS, _KEEPS_WRITTEN_ROW, "False"),),
+        seeds=0,
+        tests=(_IN_ROWS,),
+        why="a row must expire between the prepare and the commit",
     ),
     Mutant(
         "target of a merge does not log its clock",

@@ -80,7 +80,8 @@ class ReadService:
         `has_waited`: for the shard clock. It does not wait again for rows that have expired since it arrived.
         """
         replica = hosted.replica
-        has_lease = replica.takes_lease_read(self._host.now_ms)
+        leader = replica.leader_state
+        has_lease = leader is not None and leader.takes_lease_read(self._host.now_ms)
         if not has_lease:
             self._host.activate(hosted).wake()
         if has_lease or replica.holds_lease():

@@ -256,6 +256,13 @@ class LeaderState:
             return False
         return self.has_quorum_contact(now_ms)
 
+    def takes_lease_read(self, now_ms: int) -> bool:
+        """Whether a read can be served at this time without `tick` and `ready`. If so, it postpones hibernation."""
+        if self.hibernation.offered or not self._timing.lease_reads or not self.holds_lease(now_ms):
+            return False
+        self.hibernation.last_request_ms = now_ms
+        return True
+
     def promise_lease(self, timer: ElectionTimer) -> int:
         """See `Replica.promise_lease`. There is no promise while the leader or the members change."""
         is_changing = self.transfer.target is not None or bool(self._log.pending_memberships)

@@ -424,14 +424,6 @@ class Replica:
         """The end of the lease, for caches, or 0. Until then it refuses votes, also as a follower (rule 58)."""
         return 0 if self.leader_state is None else self.leader_state.promise_lease(self._election_timer)
 
-    def takes_lease_read(self, now_ms: int) -> bool:
-        """Whether a read can be served at this time without `tick` and `ready`. If so, it postpones hibernation."""
-        leader = self.leader_state
-        if leader is None or leader.hibernation.offered or not self.holds_lease_at(now_ms):
-            return False
-        leader.hibernation.last_request_ms = now_ms
-        return True
-
     def complete_as_of_ms(self) -> int | None:
         """The time, on this clock, up to which the applied state is complete (rule 19), or None if unknown."""
         if self.holds_lease():

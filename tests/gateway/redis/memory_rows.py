@@ -73,7 +73,7 @@ class MemoryRows:
             rows |= {address: self._get(address) for address in addresses[start : start + limits.LOAD_ROWS_MAX]}
         return Loaded(rows, len(addresses) <= limits.LOAD_ROWS_MAX)
 
-    async def read(self, addresses):
+    async def load_cached(self, addresses):
         return await self.load(addresses)
 
     def _get(self, address):

@@ -155,7 +155,7 @@ class Attempts(Generic[T]):
     async def _load(self) -> None:
         used, self._snapshot_ms = self._used, 0
         if self._has_writes or self._conflicts < limits.READ_CONFLICTS_MAX:
-            load = await (self._rows.read if used.only_reads else self._rows.load)(used.next_load())
+            load = await (self._rows.load_cached if used.only_reads else self._rows.load)(used.next_load())
             if not await on_rows(len(load.rows) + len(used.loaded), used.add, load):
                 self._count_conflict()
             return

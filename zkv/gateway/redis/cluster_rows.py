@@ -119,8 +119,8 @@ class ClusterRows:
 
     # Reads -----------------------------------------------------------------------------------------------------------
 
-    async def read(self, addresses: Sequence[RowAddress]) -> Loaded:
-        """See Rows.read."""
+    async def load_cached(self, addresses: Sequence[RowAddress]) -> Loaded:
+        """See Rows.load_cached."""
         return await self.load(addresses, is_cached=True)
 
     async def load(self, addresses: Sequence[RowAddress], *, is_cached: bool = False) -> Loaded:

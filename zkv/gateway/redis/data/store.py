@@ -60,7 +60,7 @@ class Rows(Protocol):
     async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
         """Read rows. Raises RedisError if they are larger than what one execution may read."""
 
-    async def read(self, addresses: Sequence[RowAddress]) -> Loaded:
+    async def load_cached(self, addresses: Sequence[RowAddress]) -> Loaded:
         """As `load`, for commands that write nothing. It can use the read cache."""
 
     async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:

@@ -248,12 +248,15 @@ def test_status_nodes_and_shards_show_cluster(zkv_command: Zkv, zkv_cluster: Clu
 
 
 def test_locate_shows_leader_of_key(zkv_command: Zkv, zkv_cluster: Cluster) -> None:
-    found = json.loads(zkv_command("locate", "greeting", "--json")[1])
-    assert found["hash"] == hash_slot(b"greeting")
-    assert found["leader"] == zkv_cluster.leader_of("greeting")
-    assert sorted(found["replicas"]) == ["node1", "node2", "node3"]
-    assert any(found["leader"] in reason for reason in found["why"])
-    assert f"leader      {found['leader']}" in zkv_command("locate", "greeting")[1]
+    def shows_leader() -> bool:
+        leader = zkv_cluster.leader_of("greeting")
+        found = json.loads(zkv_command("locate", "greeting", "--json")[1])
+        assert found["hash"] == hash_slot(b"greeting")
+        assert sorted(found["replicas"]) == ["node1", "node2", "node3"]
+        is_shown = f"leader      {leader}" in zkv_command("locate", "greeting")[1]
+        return is_shown and found["leader"] == leader and any(leader in reason for reason in found["why"])
+
+    wait_until(shows_leader, "both forms show the leader, between two transfers")
 
 
 def test_locate_accepts_key_with_invalid_utf8(zkv_command: Zkv) -> None:

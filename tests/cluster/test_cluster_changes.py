@@ -101,11 +101,11 @@ def test_move_completes_although_a_participant_is_killed(
     cluster: Cluster, victim: Callable[[Cluster, ShardMap], str]
 ) -> None:
     with cluster.client() as client:
+        client.ask(admin.change_settings(bytes_per_s=RATE_BYTES_MIN, balance=False)).result()  # nor do leaders gather
         client.create_table("big", partitioner="range")
         for first in range(0, ROWS, 500):
             rows = {f"{number:06d}": b"x" * ROW_BYTES for number in range(first, first + 500)}
             client.mput(rows, table="big", timeout_s=30)
-        client.ask(admin.change_settings(bytes_per_s=RATE_BYTES_MIN, balance=False)).result()
         leaving = source(cluster, ShardMap(client.shard_map()))
         load = CheckedLoad(cluster.address, outstanding=16, clients=2, readers=4, tag=victim.__name__)
         load.start()

@@ -66,7 +66,7 @@ FAULTS = (
         "Expire deletes each named row",
         "34",
         "a client gets a lock that its holder has renewed",
-        (Edit(_DELETIONS, "return is_gone(key, stored, horizon_ms, self._rows.keeps_row)", "return True"),),
+        (Edit(_DELETIONS, "return is_gone(key, stored, horizon_ms, self._is_locked)", "return True"),),
         seeds=10,
         include=("expiry", "quiet"),
         tests=(_IN_ROWS,),

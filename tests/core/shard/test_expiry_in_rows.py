@@ -179,7 +179,8 @@ def test_gone_row_does_not_return_under_a_lock(shard: Shard, operation: AtomicOp
 def test_row_expires_under_the_lock_of_a_blind_put(shard: Shard, is_committed: bool) -> None:
     batch(shard, 1, Put(b"d", b"2"), home=HOME)
     expire(shard, 2_000, b"d")
-    assert (stored(shard), pinned(pin_of(shard))) == ({}, {})
+    assert pinned(pin_of(shard)) == {}
+    assert b"d" in stored(shard), "a changefeed must not show a deletion before a put that may be committed"
     resolve(shard, ResolveTransactions(outcomes=((MINE, is_committed),)))
     expire(shard, 9_000, b"d")
     assert scanned(shard) == ({b"d": b"2"} if is_committed else {})

@@ -108,7 +108,9 @@ class ShardStateMachine:
         spaces = SpaceMap(descriptor.space, descriptor.more)
         self.uploads = UploadTable(self.metadata)
         self.rows = ShardRows(rows, spaces, self.expirations, self.history, self.transactions.keeps_row, self.uploads)
-        self._deletions = ExpiryDeletions(self.rows, self.expirations, self._delete_expired)
+        self._deletions = ExpiryDeletions(
+            self.rows, self.expirations, self._delete_expired, self.transactions.is_locked
+        )
         self.atomic = AtomicApplier(
             self.rows, partition, self._write, self.transactions, self.expirations, self._deletions
         )

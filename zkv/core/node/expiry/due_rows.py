@@ -48,7 +48,7 @@ class DueRows:
         """The row has this expiry time."""
         clock_ms = self.machine.expirations.clock_ms
         if expires_at <= clock_ms:
-            self._urgent.add(key, clock_ms + LOCKED_MS if self.machine.transactions.keeps_row(key) else clock_ms)
+            self._urgent.add(key, clock_ms + LOCKED_MS if self.machine.transactions.is_locked(key) else clock_ms)
         else:
             self._remember(key, expires_at)
 

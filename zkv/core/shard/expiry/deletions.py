@@ -14,9 +14,20 @@ from zkv.core.shard.transactions.records import PreparedWrites
 
 
 class ExpiryDeletions:
-    """Deletes the expired rows of one replica. `delete` deletes one row by its partition key."""
+    """Deletes the expired rows of one replica. `delete` deletes one row by its partition key.
 
-    def __init__(self, rows: ShardRows, expirations: Expirations, delete: Callable[[WriteBatch, bytes], None]) -> None:
+    It deletes no locked row, not even a gone one under a blind put: that put may be committed already, and a changefeed
+    would show a deletion before it.
+    """
+
+    def __init__(
+        self,
+        rows: ShardRows,
+        expirations: Expirations,
+        delete: Callable[[WriteBatch, bytes], None],
+        is_locked: Callable[[bytes], bool],
+    ) -> None:
+        self._is_locked = is_locked
         self._rows = rows
         self._expirations = expirations
         self._delete = delete
@@ -24,7 +35,7 @@ class ExpiryDeletions:
     def advance_clock(self, turn: WriteBatch, clock_ms: int) -> None:
         """Move the clock, and delete the rows whose old records have expired."""
         if self._expirations.advance(clock_ms):
-            for key in self._expirations.old.take_expired(clock_ms, self._rows.keeps_row):
+            for key in self._expirations.old.take_expired(clock_ms, self._is_locked):
                 self._delete(turn, key)
 
     def expire(self, turn: WriteBatch, entry: Expire, own: ShardDescriptor) -> None:
@@ -43,12 +54,12 @@ class ExpiryDeletions:
                 continue
             if self._may_delete(key, stored, entry.horizon_ms):
                 self._delete(turn, key)
-            elif expiry_of(stored) > entry.horizon_ms or self._rows.keeps_row(key):
+            elif expiry_of(stored) > entry.horizon_ms or self._is_locked(key):
                 notice(key, expiry_of(stored))
 
     def _may_delete(self, key: bytes, stored: bytes, horizon_ms: int) -> bool:
         """Whether Expire deletes this named row, which has an expiry time."""
-        return is_gone(key, stored, horizon_ms, self._rows.keeps_row)
+        return is_gone(key, stored, horizon_ms, self._is_locked)
 
     def before_locks(self, turn: WriteBatch, held: PreparedWrites) -> None:
         """Delete the gone rows that a prepare will lock. Otherwise they would return: a locked row is never gone."""

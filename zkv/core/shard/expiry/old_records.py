@@ -62,7 +62,7 @@ class OldRecords:
                 heappush(places, (heap[child], child))
         return reached_ms
 
-    def take_expired(self, clock_ms: int, keeps_row: Callable[[bytes], bool]) -> list[bytes]:
+    def take_expired(self, clock_ms: int, is_locked: Callable[[bytes], bool]) -> list[bytes]:
         """Remove the records up to this time. Returns the partition keys of the rows to delete.
 
         A row that a transaction has locked stays until a later entry, because the transaction relies on it.
@@ -71,7 +71,7 @@ class OldRecords:
         locked: list[tuple[int, bytes]] = []
         while (first := self.earliest()) is not None and first[0] <= clock_ms:
             _, key = heappop(self._heap)
-            if keeps_row(key):
+            if is_locked(key):
                 locked.append(first)
             else:
                 expired.append(key)

@@ -1,7 +1,8 @@
 """Compiles modules of zkv to C extensions with mypyc, for `setup.py`.
 
 Compiled code raises TypeError for a value that does not have its declared type. Compiled tuples have no identity, so
-`is` must not compare tuples. A `Final` tuple of floats cannot be read.
+`is` must not compare tuples. A `Final` tuple of floats cannot be read. After `if self.x is not None`, reading `self.x`
+raises TypeError if a call has set it to None meanwhile: test a local variable.
 """
 
 import ast

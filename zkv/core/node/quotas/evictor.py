@@ -63,8 +63,9 @@ class Evictor:
     def step(self, now_ms: int) -> bool:
         """Read some rows, or propose an entry. Returns False if there is nothing to do now."""
         self._entries = [one for one in self._entries if one[0] > self._machine.applied.index]
-        if self._waiting is not None:
-            self._offer(*self._waiting)
+        waiting = self._waiting  # a test of the attribute would narrow it: compiled code then rejects None below
+        if waiting is not None:
+            self._offer(*waiting)
             return self._waiting is None
         if self._owners:
             return not self._entries and self._evict_dependents()

@@ -14,6 +14,7 @@ import pytest
 import zkv
 from tests.conformance.test_client_guards import run_in_child
 from zkv import limits
+from zkv.core.client.cache.read_cache import MISS
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -97,6 +98,7 @@ def test_forked_child_has_a_cache_of_its_own(cluster: Cluster, client: zkv.Clien
     hit(client, lambda: client.get("forked"))
 
     def child() -> None:
+        assert client._cache.answer(zkv.requests.get("forked")) is MISS  # at once, while the parent's lease lasts
         with cluster.client(timeout_s=20) as other:
             other.put("forked", "new")
         assert client.cache_statistics().keys == 0

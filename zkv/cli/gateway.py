@@ -12,6 +12,11 @@ from zkv.server.logs import begin_logging
 if TYPE_CHECKING:
     from zkv.gateway.service import Listener
 
+CacheOption = Annotated[
+    int | None,
+    typer.Option(metavar="N", parser=o.byte_count, help="Size of the read cache; 0: none. The default is 32MiB."),
+]
+
 
 def gateway(
     address: o.AddressOption = o.ADDRESS,
@@ -48,10 +53,7 @@ def gateway(
     anonymous: Annotated[
         bool, typer.Option("--anonymous", help="Serve clients without a login, too, until all programs have passwords.")
     ] = False,
-    cache: Annotated[
-        int | None,
-        typer.Option(metavar="N", parser=o.byte_count, help="Size of the read cache; 0: none. The default is 32MiB."),
-    ] = None,
+    cache: CacheOption = None,
     allow_host: o.AllowHostOption = None,
     only_free: Annotated[bool, typer.Option("--only-free", help="Skip addresses that are in use.")] = False,
     timeout: o.TimeoutOption = o.TIMEOUT_S,

@@ -201,3 +201,18 @@ def test_explain_gives_the_reason() -> None:
     reason = f"gather on {home}, because the nodes compete for the cores of their machine (3 nodes had 1.3 cores for 9,"
     assert reason in "\n".join(explain.node("n2"))
     assert reason in "\n".join(explain.shard(cluster.map.shards[0].shard))
+
+
+def test_leaders_stay_spread_and_the_setting_is_refused_beside_a_coordinator_of_protocol_3() -> None:
+    cluster, protocols = Machines(), {"coordinator old": 3}
+    cluster.state.version_floor = None
+    cluster.coordinator.requests.set_protocols(lambda: protocols)
+    cluster.load(BUSY, 5_000)
+    cluster.ask(SetGathering(1, is_on=False))
+    refusal = cluster.answer_to(1)
+    assert isinstance(refusal, m.AdminError)
+    assert "upgrade coordinator old first" in refusal.what
+    assert (len(cluster.leaders()), cluster.state.gathers) == (3, True)
+    protocols["coordinator old"] = 4
+    cluster.load(BUSY, 5_000)
+    assert len(cluster.leaders()) == 1

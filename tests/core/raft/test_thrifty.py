@@ -148,6 +148,14 @@ def test_deferred_appends_have_deadline_until_committed() -> None:
     assert leader.deferred_until_ms == 0
 
 
+def test_peer_that_can_get_no_append_sets_no_deadline() -> None:
+    """The deadline would stay in the past, and the node would not sleep until the commit."""
+    leader = new_leader(1, 2, 3)
+    leader.leader_state.peers[3].become_probe(1, paused=True)
+    put(leader)
+    assert leader.deferred_until_ms == 0
+
+
 def test_large_entries_are_not_deferred() -> None:
     leader = new_leader(1, 2, 3)
     assert put(leader, b"x" * (limits.THRIFTY_BYTES_MAX // 2)) == {2: [2]}

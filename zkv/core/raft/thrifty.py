@@ -112,6 +112,6 @@ class ThriftyReplication:
         last = self._log.last_index
         if self._log.committed < last:
             for peer in self._second_group:
-                if peer.next <= last:
+                if peer.next <= last and peer.may_send(self._log):
                     return self.commit_overdue_ms
         return 0

@@ -120,6 +120,34 @@ def test_asyncio_client_has_hits(cluster: Cluster) -> None:
     asyncio.run(run())
 
 
+def test_task_with_only_hits_lets_other_tasks_run(cluster: Cluster) -> None:
+    """The client's own turns are among them. Without those, each write of the key waits until the lease ends."""
+
+    async def run() -> None:
+        async with await zkv.connect_async(cluster.address, timeout_s=20, cache=CACHE) as client, asyncio.timeout(60):
+            for read in (client.get, client.get_entry):
+                while not client.cache_statistics().hits:
+                    await read("polled")
+                for _ in range(20):
+                    other, before = asyncio.create_task(asyncio.sleep(0)), client.cache_statistics().hits
+                    while not other.done():
+                        await read("polled")
+                    assert client.cache_statistics().hits - before < 500
+
+    asyncio.run(run())
+
+
+def test_hits_end_with_their_table(cluster: Cluster, client: zkv.Client) -> None:
+    with cluster.client(timeout_s=20) as other:
+        for value in (b"1", b"2"):
+            other.create_table("dropped", shards=1)
+            other.put("k", value, table="dropped")
+            assert hit(client, lambda: client.get("k", table="dropped")) == value
+            other.drop_table("dropped")
+            with pytest.raises(zkv.NoSuchTable):
+                client.get("k", table="dropped")
+
+
 def test_write_of_a_key_of_a_killed_holder_completes(cluster: Cluster, client: zkv.Client) -> None:
     def waited() -> int:
         return sum([one.get("cache_waited_writes", 0) for one in client.status().values() if one])

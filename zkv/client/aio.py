@@ -60,7 +60,8 @@ def _read(call: Callable[P, calls.ReadCall[T]]) -> Callable[Concatenate["AsyncCl
     async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
         request, timeout_s = call(*args, **kwargs)
         if self._cache.is_on and (found := self._cache.answer(request, timeout_s)) is not MISS:
-            self._io.check_caller()
+            if self._io.yields_after_hit():
+                await asyncio.sleep(0)
             return found  # type: ignore[no-any-return]  # the type of the request determines it
         return await self.ask(request, timeout_s=timeout_s)
 
@@ -118,7 +119,8 @@ class AsyncClient:
     ) -> bytes | None:
         request = ops.get(key, table=table, r=r)
         if self._cache.is_on and (found := self._cache.answer(request, timeout_s)) is not MISS:
-            self._io.check_caller()
+            if self._io.yields_after_hit():
+                await asyncio.sleep(0)
             return found  # type: ignore[no-any-return]  # the type of the request determines it
         return await self.ask(request, timeout_s=timeout_s)
 

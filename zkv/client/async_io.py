@@ -27,6 +27,7 @@ from zkv.net.clock import now_ms
 
 T = TypeVar("T")
 _TIMER_S_MAX: Final = 3_600.0
+_HITS_PER_YIELD: Final = 64
 Submitted = tuple[Request[object], object, int, int]  # ..., future or Done, deadline_ms, submitted_ms
 Done = Callable[[object], None]  # gets the result or the ZkvError
 Call = Callable[[KeyRequest[Any], int, Done], None]  # see `AsyncIo.call`
@@ -49,6 +50,7 @@ class AsyncIo:
         self._is_working = False  # on the sockets or the router; a request of a signal handler or callback must wait
         self._is_closed = False
         self._is_unreferenced = False
+        self._hits = 0
         self._loop.add_reader(sockets.poller.fileno(), self._read)
         self._sending = self._loop.call_soon(self._send)
 
@@ -61,6 +63,12 @@ class AsyncIo:
         running = asyncio._get_running_loop()
         if running is not self._loop and (running is not None or self._loop.is_running() or self._loop.is_closed()):
             raise guards.other_loop()
+
+    def yields_after_hit(self) -> bool:
+        """Whether the caller must let the event loop run, which also confirms invalidations. Checks the caller."""
+        self.check_caller()
+        self._hits += 1
+        return not self._hits % _HITS_PER_YIELD
 
     def ask(self, request: Request[T], deadline_ms: int, now: int) -> "asyncio.Future[T]":
         """Submit a request. Raises InvalidRequest as `check_caller`."""

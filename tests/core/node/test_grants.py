@@ -13,19 +13,32 @@ from tests.core.node.three_nodes import CLUSTER, RIGHT, SHARD, Trio
 from tests.core.shard.atomic_groups import as_part, atomic_group
 from zkv import limits
 from zkv.core.node.grants.changed_keys import KEEPING_GRANTS, NAMING_KEYS
+from zkv.core.node.merge import merge_source
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.raft.messages import AppendReply, EntryKind, Member, Membership, VoteRequest
 from zkv.core.raft.replica import Replica, Role
 from zkv.core.shard import atomic_batch as a
-from zkv.core.shard.commands import EFFECT_NONE, MAJORITY, Delete, Increment, Put, PutIf, Reason, Rejected, Written
+from zkv.core.shard import records
+from zkv.core.shard.commands import (
+    EFFECT_NONE,
+    MAJORITY,
+    Delete,
+    Evict,
+    Increment,
+    Put,
+    PutIf,
+    Reason,
+    Rejected,
+    Written,
+)
 from zkv.core.shard.grants.messages import ALL_KEYS, CachedRead, Granted, Invalidate, ReleaseGrants, Renewed, RenewLease
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.split import Split
 from zkv.core.shard.transactions.records import CommitShard
-from zkv.ids import NodeId, ReplicaId, ShardId, TableId
+from zkv.ids import ClientId, NodeId, ReplicaId, ShardId, TableId
 
 OTHER = b"\0\0\0\0\0\x09" + b"client-two"
 WAIT_MS_MAX = limits.LEASE_MS + limits.LEASE_DRIFT_MS + 30  # with the commit
@@ -467,3 +480,49 @@ def test_too_many_invalidations_become_one_of_all_keys(holder: Holder) -> None:
     assert holder.invalidated() == [(b"k",), ALL_KEYS]
     holder.send(holder.release())
     holder.trio.run(lambda: len(holder.replies(Written)) == 2, ms_max=30)
+
+
+def merge_into_it(holder: Holder) -> None:
+    begin_merge(holder.trio, holder.node)
+    holder.trio.run(lambda: not info_of(holder.trio, holder.node, SHARD).end)
+
+
+def evict_the_session(holder: Holder) -> None:
+    host = holder.trio.machines[holder.node].node.host
+    assert host.activate(host.hosted[SHARD]).propose(EntryKind.EVICT, records.encode(Evict((ClientId(ME),))))
+    holder.trio.pass_ms(50)
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"), [(merge_into_it, Reason.STALE_RANGE), (evict_the_session, Reason.SESSION_EXPIRED)]
+)
+def test_a_waiting_write_that_the_shard_will_reject_is_not_acknowledged_before_its_commit(
+    change: Callable[[Holder], None], reason: Reason
+) -> None:
+    trio = Trio()
+    trio.answer(trio.leader(), write(1, Put(b"k", b"1")))
+    trio.split(b"m")
+    holder = Holder(trio)
+    assert holder.get(b"k") == [b"k"]
+    trio.answers[holder.node].clear()
+    holder.send(structs.replace(write(2, Put(b"k", b"2"), copies=1), range_version=2))
+    trio.turn()
+    change(holder)
+    assert holder.figure("waiting_writes") == 1
+    holder.send(holder.release(b"k"))
+    trio.pass_ms(50)
+    assert (holder.replies(Written), [one.reason for one in holder.replies(Rejected)]) == ([], [reason])
+
+
+def test_a_merge_ends_although_its_size_check_outlasts_a_revocation(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(merge_source, "SLICE_ROWS", 1)
+    trio = Trio()
+    trio.answer(trio.leader(), write(1, *[Put(b"x%d" % number, b"") for number in range(100)]))
+    trio.split(b"m")
+    holder = Holder(trio, RIGHT)
+    begin_merge(trio, holder.node)
+    source, end_ms = trio.machines[holder.node].node.host.hosted[RIGHT].machine, trio.now_ms + 8_000
+    while source.merging.state.frozen is None:
+        assert trio.now_ms < end_ms
+        holder.send(holder.renewal())
+        trio.turn(30)

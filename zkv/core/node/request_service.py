@@ -405,11 +405,21 @@ class RequestService:
         is_certain = hosted.replica.is_current and self._evicted_at.get(hosted.shard, 0) <= hosted.replica.applied
         for write in writes:
             copies = write.group.copies
-            if copies > 0 and is_certain and is_below_majority(copies, self._voters_of(hosted.machine.descriptor)):
+            if copies > 0 and is_certain and self._may_reply_early(hosted, hosted.machine, write.group):
                 queue.copies.append(PendingReplication(write, EntryId(entry.index, entry.term), copies, None))
                 self._pending.has_waiting = True
             elif copies == ALL or 2 * copies > voters + 1:
                 hosted.replica.send_to_all()
+
+    def _may_reply_early(
+        self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: WritingGroup
+    ) -> bool:
+        """Whether the reply precedes the commit. While the write has waited, its range or session may have ended."""
+        return (
+            is_below_majority(group.copies, self._voters_of(machine.descriptor))
+            and refusals.reject_reason(group, hosted, machine) is None
+            and machine.sessions.known(ClientId(group.client))
+        )
 
     def _acknowledge_replicated(self, hosted: LocalReplica[ShardStateMachine] | None, queue: ShardRequestQueue) -> None:
         if hosted is None or hosted.machine is None:

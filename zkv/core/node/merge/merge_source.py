@@ -257,13 +257,13 @@ class MergeSource:
         is_small_enough = self._size_checks[hosted.shard].step()
         if is_small_enough is None:
             return
-        del self._size_checks[hosted.shard]
-        if is_small_enough:
-            self._host.activate(hosted).propose(EntryKind.FREEZE, encode(PrepareMerge(request.merge)))
-        else:
+        if not is_small_enough:
             del self._requests[hosted.shard]
             reason = f"the source has more than {request.merge.bytes_max} bytes"
             self._peers.send(sender, MergeRejected(request.merge.target, request.merge.number, reason))
+        elif self._host.activate(hosted).propose(EntryKind.FREEZE, encode(PrepareMerge(request.merge))) is None:
+            return  # it waits for read caches; during a new check, they would get new leases
+        del self._size_checks[hosted.shard]
 
     def _request_outcome(self, hosted: LocalReplica[ShardStateMachine], merge: Merge) -> None:
         now_ms = self._host.now_ms

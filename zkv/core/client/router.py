@@ -159,6 +159,11 @@ class Router:
         """The number of submitted requests that `finished` has not returned."""
         return self._results.awaited + len(self._results.finished)
 
+    @property
+    def has_queued(self) -> bool:
+        """Whether requests wait in the queue of a shard, such as for the reply to the last frame."""
+        return bool(self._routing.nonempty)
+
     def finished(self) -> list[Finished]:
         """(token, result or ZkvError) of each request that has ended since the last call."""
         if self.transfers.running:

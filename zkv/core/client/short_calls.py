@@ -1,13 +1,13 @@
-"""The lone requests of an event loop. Each takes a ShortPath over the router's own connection (rule 58).
+"""The lone requests of an event loop. Each takes a ShortPath over the router's own connection (rule 12).
 
 The router adopts a call after LOOK_MS, or as soon as it has other work. While requests come in batches, none takes a
-short path: in the router's queues they share their groups and frames.
+short path: in the router's queues they share their groups and frames. No write overtakes those queues.
 """
 
 from typing import Any, Final
 
 from zkv.core.client.attempts import NEVER
-from zkv.core.client.request import KeyRequest
+from zkv.core.client.request import WRITE, KeyRequest
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router, ToClient
 from zkv.core.client.short_path import LOOK_MS, UNUSUAL, Handover, ShortPath
@@ -39,6 +39,8 @@ class ShortCalls:
     ) -> Message | None:
         """The message to send to `address`. None: submit the request. With `open_max` open calls, a batch begins."""
         if now_ms < self.batching_until_ms or deadline_ms - now_ms < LOOK_MS:
+            return None
+        if request.kind == WRITE and self._router.has_queued:
             return None
         free = self._free
         if len(self.open) >= open_max or (not free and len(self.open) + len(self._adopted) >= CALLS_MAX):

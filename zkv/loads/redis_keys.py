@@ -1,5 +1,6 @@
-"""Redis clients that share keys: lists that only grow, registers, pipelines and a bank."""
+"""Redis clients that share keys: lists that only grow, registers, pipelines, a bank and hot keys."""
 
+import asyncio
 from collections.abc import Sequence
 from functools import partial
 from random import Random
@@ -12,11 +13,13 @@ from zkv.checkers.list_append import Elements, ListTransaction
 from zkv.checkers.serializability import ReadRow, Transaction
 from zkv.checkers.verdict import Status
 from zkv.loads.driver import Driver, Unanswered, Words
-from zkv.loads.load import Scale, Step, expect, persist, unpadded
+from zkv.loads.load import Scale, Step, WrongReply, expect, persist, unpadded
 from zkv.loads.redis_load import RedisLoad, success_of
 
 _CLIENTS: Final = 3
 _LONG_BYTES: Final = 150  # several pieces, where the simulator makes them tiny
+_HOT_READS: Final = 16  # in one step
+_HOT_PAUSE_S: Final = 0.01  # between them
 _READ_SCRIPT: Final = """local all = {}
 for i, key in ipairs(KEYS) do
   if key:sub(1, 4) == 'list' then all[i] = redis.call('LRANGE', key, 0, -1) else all[i] = redis.call('GET', key) end
@@ -223,3 +226,38 @@ class Bank(RedisLoad):
     async def check(self) -> None:
         """See Load.check."""
         await persist(self._audit)
+
+
+class HotKeys(RedisLoad):
+    """Two counters that are read far more often than written, so that the read caches answer most reads.
+
+    A transaction adds 1 to both. No read returns less than a reply has shown before it began.
+    """
+
+    name = "redis hot keys"
+    _keys: Final = ("hot:ada", "hot:bob")
+    _shown = 0
+
+    def steps(self) -> Sequence[Step]:
+        """See Load.steps."""
+        return [self._write, self._read, self._read]
+
+    async def _write(self) -> None:
+        await asyncio.sleep(self.rng.random() * _HOT_READS * _HOT_PAUSE_S)  # amid the reads
+        least = self._shown + 1
+        self._note(await self.multi([("INCR", key) for key in self._keys]), least, "INCR")
+
+    async def _read(self) -> None:
+        async with self.connection() as connection:
+            for _ in range(_HOT_READS):
+                words = self.rng.choice([("MGET", *self._keys), *[("GET", key) for key in self._keys]])
+                least = self._shown
+                reply = success_of((await connection.send([words], self.timeout_s()))[0], words)
+                self._note(reply if isinstance(reply, list) else [reply], least, words)
+                await asyncio.sleep(_HOT_PAUSE_S)
+
+    def _note(self, replies: Sequence[Any], least: int, what: object) -> None:
+        counts = [int(reply or 0) for reply in replies]
+        if min(counts) < max(*counts, least):
+            raise WrongReply(f"{what} returned {counts}, not equal counts of at least {least}")
+        self._shown = max(self._shown, *counts)

@@ -67,6 +67,9 @@ class _Io:
         self._loop = loop
         self.cache = ClientCache(process.router.cache, process.clock.now_ms)
 
+    def check_caller(self) -> None:
+        """There is no other thread or process."""
+
     def yields_after_hit(self) -> bool:
         """Always, so that more tasks interleave."""
         return True

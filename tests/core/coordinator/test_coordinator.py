@@ -86,7 +86,7 @@ def test_rows_without_space_are_migrated() -> None:
     assert hosted is not None
     assert hosted.machine is not None
     prefix = row_key(hosted.machine.space, b"")
-    for key, value in list(office.rows.scan(*hosted.machine.row_ranges()[0])):
+    for key, value in list(office.rows.scan(*hosted.machine.row_slices()[0])):
         office.rows.apply({key: None, key[len(prefix) :]: value})
     assert office.old_rows()
     for _ in range(2):

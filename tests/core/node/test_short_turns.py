@@ -1,4 +1,4 @@
-"""Short turns: they give a sender all that it waits for, and a full turn follows within 5 ms."""
+"""Short turns: they give a sender all that it waits for, and a full turn follows within 20 ms."""
 
 from collections.abc import Mapping, Sequence
 
@@ -136,20 +136,20 @@ def test_follower_applies_in_the_next_full_turn() -> None:
     assert follower.replica.applied == follower.replica.committed
 
 
-def test_full_turn_runs_every_five_ms_under_constant_reads() -> None:
+def test_full_turn_runs_every_20_ms_under_constant_reads() -> None:
     trio, leader, _, _ = settled()
     kinds = []
-    for _ in range(10):
+    for _ in range(40):
         trio.now_ms += 1
         kinds.append(leader.turn(READ))
-    assert kinds == (["short"] * 4 + ["full"]) * 2
+    assert kinds == (["short"] * 19 + ["full"]) * 2
 
 
 def test_short_turn_asks_for_a_full_one_that_sends_deferred_appends() -> None:
     trio, leader, _, other = settled()
     began_ms = trio.now_ms
     assert leader.turn(put(1, b"1")) == "short"
-    assert leader.node.next_ms() < began_ms + 5
+    assert leader.node.next_ms() == began_ms + 10
     while not other.machine.inbox:  # the first follower does not answer
         trio.now_ms = leader.node.next_ms()
         assert leader.turn() == "full"

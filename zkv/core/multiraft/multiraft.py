@@ -44,6 +44,7 @@ _MERGING = frozenset({int(EntryKind.ABSORB), int(EntryKind.MERGE)})
 _term_of = attrgetter("term")
 _SPLIT_KEPT_MS = 600_000  # how long a split entry is kept for voters that may lack it
 _IDLE_MS = 1_000
+_DEFERRED_CHECK_MS = 5
 _SCAN_MS = 20  # minimum time between two checks of all replicas for due timers
 _LOG_CACHE_CHECK_MS = 100  # how often the bytes of log entries in memory are added up
 
@@ -162,6 +163,15 @@ class MultiRaft(Generic[M]):
                     self.activate(hosted)
                 else:
                     self._defer(hosted, until_ms)
+
+    def deferred_due_ms(self) -> int:
+        """When deferred appends are due. A near time is checked again, because most are committed before it."""
+        if self._deferred_until_ms <= self.now_ms + _DEFERRED_CHECK_MS:
+            held, self._deferred, self._deferred_until_ms = self._deferred, {}, FOREVER_MS
+            for hosted in held.values():
+                if until_ms := hosted.replica.deferred_until_ms:
+                    self._defer(hosted, until_ms)
+        return self._deferred_until_ms
 
     def _defer(self, hosted: LocalReplica[M], until_ms: int) -> None:
         """Activate the leader again at this time, for its deferred appends."""

@@ -78,7 +78,7 @@ _NORMAL = NodeConditions()
 _RAFT = (AppendRequest, AppendReply, VoteRequest, VoteReply, TimeoutNow)
 _MERGES = (FetchMergeChunk, MergeChunkReply, MergeRejected, MergeOutcomeRequest, MergeOutcome)
 _SNAPSHOT_TURN_MS = 20  # between two turns while a snapshot is sent or received
-_SHORT_TURNS_MS = 5  # for this long after the start of a full turn, turns may be short
+_SHORT_TURNS_MS = 20  # for this long after the start of a full turn, turns may be short
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 _RareMessage = ReplicaRolledBack | ReplicaRemoved | TransactionStatus | MergeMessage | SnapshotMessage
@@ -385,7 +385,7 @@ class Node:
     def next_ms(self) -> int:
         """When the next turn is needed, by the clock of the process, if no message arrives and no flush ends before."""
         if self.is_short:  # 1 ms early, so that the full turn rarely delays a request
-            return self._short_until_ms - 1 - self.host.clock.shift_ms
+            return min(self._short_until_ms - 1, self.host.deferred_due_ms()) - self.host.clock.shift_ms
         due_ms = min(
             self.host.next_deadline_ms(),
             self.service.next_ms(),

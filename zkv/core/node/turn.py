@@ -1,6 +1,6 @@
 """One turn of a node's process. The server and the simulator both run `run_turn`, each with its own `NodeIo`.
 
-A full turn does everything that is due. The turns of the next 5 ms are short: they handle their messages by the same
+A full turn does everything that is due. The turns of the next 20 ms are short: they handle their messages by the same
 functions, and leave to the next full turn what no sender waits for. That is timers, periodic and background work, and
 the committed entries of followers.
 """

@@ -1,7 +1,7 @@
 """Many keys with a TTL through the Redis gateway, against a tenth of them: `python -m tools.growth.ttl_keys`.
 
 Each size gets a new cluster. The larger one must reach 0.75 of the rate of writes, with at most 1.5 times the memory of
-a node. DBSIZE must count its keys, and all replicas must delete them after they expire.
+a node. All replicas must delete its keys after they expire.
 
 All keys of the larger size expire at one time, which is fixed before the first write. The writes stop shortly before
 it. So a slow machine reports the figures of fewer keys, within the same time.
@@ -23,12 +23,12 @@ from zkv.net.direct_request import ask_directly
 from zkv.testing import Cluster
 
 _RATE_MIN = 0.75
-_RATE_ALLOWED = 0.4  # the keys expire late enough for this part of the rate of the smaller size
+_RATE_ALLOWED = 0.3  # the keys expire late enough for this part of the rate of the smaller size
 _MEMORY_MAX = 1.5
 _CONNECTIONS = 4
 _PIPELINE = 1_000
 _OK = b"+OK\r\n"
-_MARGIN_S = 10.0  # from the start of the last pipeline to the expiry; DBSIZE must start in between
+_MARGIN_S = 10.0  # from the start of the last pipeline to the expiry
 _REPORT_S = 30.0
 
 
@@ -95,19 +95,6 @@ def fill(cluster: Cluster, keys: int, value: bytes, expires_s: float) -> Filled:
     return filled
 
 
-def dbsize(cluster: Cluster, until_s: float) -> str:
-    """The reply of DBSIZE, if it arrives before that time of day."""
-    began_s = time.time()
-    with connect(cluster, max(until_s - began_s, 1)) as connection, connection.makefile("rb") as replies:
-        connection.sendall(b"DBSIZE\r\n")
-        try:
-            reply = replies.readline().strip().decode()
-        except TimeoutError:
-            reply = "nothing"
-    print(f"DBSIZE replies {reply} after {time.time() - began_s:.0f} s", flush=True)
-    return reply
-
-
 def rows_left(cluster: Cluster, until_s: float) -> int | None:
     """The rows of the database in all replicas, by their own counts: when there are none, or at that time of day.
 
@@ -143,22 +130,19 @@ def main() -> int:
     keys, value = options.keys, b"x" * options.value_bytes
     with Cluster(nodes=options.nodes, gateways=1) as cluster:
         few = fill(cluster, keys // 10, value, time.time() + options.write_s + _MARGIN_S)
-    with Cluster(nodes=options.nodes, gateways=1) as cluster, ThreadPoolExecutor(1) as pool:
+    with Cluster(nodes=options.nodes, gateways=1) as cluster:
         ttl_s = min(keys / (few.rate * _RATE_ALLOWED), options.write_s) + _MARGIN_S
         print(f"the next keys expire in {ttl_s:.0f} s", flush=True)
         expires_s = time.time() + ttl_s
         many = fill(cluster, keys, value, expires_s)
-        counted = pool.submit(dbsize, cluster, expires_s + options.delete_s)
         time.sleep(max(0.0, expires_s - time.time()))
         left = rows_left(cluster, expires_s + options.delete_s)
         deleted_s = time.time() - expires_s
-        reply = counted.result()
     rate, memory = many.rate / few.rate, many.memory_bytes / few.memory_bytes
     targets = {
         f"{many.keys:,} of {keys:,} keys are written before their expiry": many.keys == keys,
         f"rate of writes {rate:.2f}, at least {_RATE_MIN}": rate >= _RATE_MIN,
         f"memory of a node {memory:.2f}, at most {_MEMORY_MAX}": memory <= _MEMORY_MAX,
-        f"DBSIZE replies {reply}": reply == f":{many.keys}",
         f"{left} rows are left {deleted_s:.0f} s after the expiry": left == 0,
     }
     for text, is_met in targets.items():

@@ -103,19 +103,22 @@ class SnapshotStreams(Generic[M]):
                     self._host.lifecycle.drop_partial_snapshot(replica)
 
     def _start_requested(self, now_ms: int) -> None:
-        """Start requested streams, a few at a time for each node: parallel streams take longer, while the log grows."""
+        """Start requested streams, a few at a time for each node: parallel streams take longer, while the log grows.
+
+        Streams to a data directory that the node has lost get no reply, and must not delay its repair.
+        """
         requested, self._requested = self._requested, {}
-        streams = Counter(member.node for _, member, _ in self._outgoing.values())
+        streams = Counter((member.node, member.incarnation) for _, member, _ in self._outgoing.values())
         for names, (hosted, member) in requested.items():
             if hosted.replica.role is not Role.LEADER or hosted.destroyed:
                 continue
-            if streams[member.node] >= _STREAMS_MAX:
+            if streams[member.node, member.incarnation] >= _STREAMS_MAX:
                 self._requested[names] = (hosted, member)
             elif _may_apply_split(hosted, member, now_ms) or self._is_too_old(hosted, member):
                 self._host.activate(hosted).snapshot_failed(member.replica)  # the leader requests it again
             else:
                 self._start(hosted, member, now_ms)
-                streams[member.node] += 1
+                streams[member.node, member.incarnation] += 1
 
     def _is_too_old(self, hosted: LocalReplica[M], member: Member) -> bool:
         """Whether the member's node would misread the rows. It gets them after its upgrade (rule 16)."""

@@ -12,6 +12,7 @@ from tests.cluster.blackhole_proxy import BlackholeProxy
 from tests.cluster.load import CheckedLoad
 from tests.cluster.supervised import ROOT, Supervised, with_fault
 from tests.cluster.waits import wait_until
+from zkv.core.client import admin
 from zkv.errors import StartError
 from zkv.server.exit_codes import Exit
 from zkv.testing import Cluster
@@ -124,8 +125,15 @@ def test_clocks_that_go_back_lose_and_duplicate_no_write(cluster: Cluster, tmp_p
     assert found.faults == []
 
 
+def leading_nodes(client: zkv.Client) -> set[str]:
+    return {leader.node for info in client.shard_map().shards if (leader := info.leader_member())}
+
+
 @pytest.mark.release
 def test_black_hole_connections_are_replaced(cluster: Cluster, tmp_path: Path) -> None:
+    with cluster.client() as client:  # only a leader sends to node1, and an earlier load may have gathered them
+        client.ask(admin.set_gathering(is_on=False)).result()
+        wait_until(lambda: len(leading_nodes(client)) == len(NODES), "each node leads")
     cluster.wait_until_whole()
     cluster.kill("node1")
     with BlackholeProxy(cluster.address_of("node1")) as proxy:

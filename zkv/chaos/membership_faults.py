@@ -15,7 +15,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NotPossible
 from zkv.server.exit_codes import Exit
 
-_MOVED_S = 60.0  # time limit for all moves of an operation
+_MOVED_S = 180.0  # for all moves of an operation: the splits of a long run leave 50 shards, and a move can take 2 s
 _MapCondition = Callable[[ShardMap], bool]
 
 

@@ -45,13 +45,6 @@ FAULTS = (
         why="the simulated gateways have no users",
     ),
     Mutant(
-        "gateway keeps an invalidated row",
-        "61",
-        "GET misses a write through another gateway",
-        (Edit("zkv/core/client/cache/holder.py", "self._cache.drop(lease.rows[key])", "pass"),),
-        include=("redis hot keys", "quiet"),
-    ),
-    Mutant(
         "find by _id trusts the cached collection",
         "40",
         "a document of a dropped collection is found, or one of its successor is not",

@@ -30,7 +30,7 @@ class Index(NamedTuple):
     `fields`: (path, descending). `options`: what `createIndexes` was given beside the key and the name. `is_ready`: all
     documents have their entries. `is_multikey`: a document may have several entries. `build`: equal in the unready
     indexes of one command, which become ready or are dropped together. `has_progress_rows`: the build has had its row
-    in each bucket from its start, unlike one of release 0.2.0.
+    in each bucket from its start, unlike one of release 0.2.0. `kind`: a name of `KINDS`; empty: an ordinary index.
     """
 
     number: int
@@ -41,6 +41,7 @@ class Index(NamedTuple):
     is_multikey: bool = False
     build: int = 0
     has_progress_rows: bool = False
+    kind: str = ""
 
     @property
     def is_unique(self) -> bool:
@@ -161,7 +162,7 @@ def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes)
                     "number": index.number,
                     "name": index.name,
                     "fields": [[path, descending] for path, descending in index.fields],
-                    "options": dict(index.options),
+                    "options": _stored_options(index),
                     "ready": index.is_ready,
                     "multikey": index.is_multikey,
                     **({} if index.is_ready else {"build": index.build, "progress": index.has_progress_rows}),
@@ -172,6 +173,17 @@ def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes)
     )
 
 
+def _stored_options(index: Index) -> Document:
+    """The options in the row. A gateway of 0.2.0 would give an index of a new kind wrong entries.
+
+    So it finds a collation that it refuses, and a filter, which makes it compute the entries for each write.
+    """
+    if not index.kind:
+        return dict(index.options)
+    refused = {"collation": {"locale": f"of the index {index.name} (use a gateway of zkv 0.3.0)"}}
+    return {**refused, "partialFilterExpression": {}, "kind": index.kind, "own": dict(index.options)}
+
+
 def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) -> Collection:
     """The collection with the indexes in the value of an index row."""
     content = decode(value)
@@ -180,11 +192,12 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             row["number"],
             row["name"],
             tuple((path, descending) for path, descending in row["fields"]),
-            row["options"],
+            row["options"].get("own", row["options"]),
             row["ready"],
             row["multikey"],
             0 if row["ready"] else row.get("build", row["number"]),
             not row["ready"] and row.get("progress", False),
+            row["options"].get("kind", ""),
         )
         for row in content["indexes"]
     )

@@ -1,6 +1,6 @@
 """The entries of a document in an index."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 from itertools import chain
@@ -13,6 +13,7 @@ from zkv.documents.query import Filter, compile_filter
 from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.collection import Index
+from zkv.documents.store.indexes.kinds import KINDS
 from zkv.documents.values import encode_key, index_entries, is_exact, lookup
 
 VALUES_BYTES_MAX: Final = 2_000  # of an entry, so that the encoded `_id` fits into the key, too
@@ -37,13 +38,7 @@ def entries_of(index: Index, document: Document) -> Entries:
     tick()
     if index.partial_filter is not None and not _filter_of(encode(index.partial_filter)).matches(document):
         return NO_ENTRIES
-    if index.is_sparse and not any(lookup(document, path) for path, _ in index.fields):
-        return NO_ENTRIES
-    collation = index.collation
-    if collation is not None:
-        names = {path.partition(".")[0] for path, _ in index.fields}
-        document = {name: fold(document[name], collation) for name in names if name in document}
-    found = index_entries(document, [path for path, _ in index.fields])
+    found = _values_of_kind(index, document) if index.kind else _ordinary_values(index, document)
     if len(found) > limits.INDEX_ENTRIES_MAX:
         what = f"the document has {len(found)} entries in the index {index.name}"
         raise DocumentError(f"{what}; the maximum is {limits.INDEX_ENTRIES_MAX}", Code.CannotCreateIndex)
@@ -58,6 +53,21 @@ def entries_of(index: Index, document: Document) -> Entries:
     return Entries(frozenset(map(shortened, joined)), len(found) > 1 or is_long)
 
 
+def _ordinary_values(index: Index, document: Document) -> Sequence[tuple[Any, ...]]:
+    if index.is_sparse and not any(lookup(document, path) for path, _ in index.fields):
+        return ()
+    collation = index.collation
+    if collation is not None:
+        names = {path.partition(".")[0] for path, _ in index.fields}
+        document = {name: fold(document[name], collation) for name in names if name in document}
+    return index_entries(document, [path for path, _ in index.fields])
+
+
+def _values_of_kind(index: Index, document: Document) -> Sequence[tuple[Any, ...]]:
+    found, collation = KINDS[index.kind].values(index, document), index.collation
+    return found if collation is None else [tuple(fold(list(values), collation)) for values in each(found)]
+
+
 def sorted_entries(values: frozenset[bytes]) -> Iterable[bytes]:
     """The values in order, for one loop. Other operations can run between many of them."""
     return each(ordered(values)) if len(values) > limits.READ_ROWS else sorted(values)
@@ -65,9 +75,10 @@ def sorted_entries(values: frozenset[bytes]) -> Iterable[bytes]:
 
 def has_same_entries(index: Index, before: Document, after: Document) -> bool:
     """Whether a change surely leaves the entries as they are: no indexed field differs, and none is an array."""
-    if index.partial_filter is not None:
+    paths = KINDS[index.kind].paths(index) if index.kind else [path for path, _ in index.fields]
+    if paths is None or index.partial_filter is not None:
         return False
-    for path, _ in index.fields:
+    for path in paths:
         name = path.partition(".")[0]
         old, new = before.get(name), after.get(name)
         if type(old) is not type(new) or isinstance(new, dict | list) or old != new:

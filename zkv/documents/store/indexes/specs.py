@@ -1,6 +1,7 @@
 """Checks what `createIndexes` was given."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import starmap
 from typing import Any, Final
 
 from bson import Regex
@@ -12,6 +13,8 @@ from zkv.documents.query import compile_filter
 from zkv.documents.query.conditions import is_operators
 from zkv.documents.store import limits
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.indexes.kind import Definition, ordered_field
+from zkv.documents.store.indexes.kinds import kind_of_key
 
 _IGNORED: Final = frozenset(("background", "v", "ns", "comment"))
 _KEPT: Final = frozenset(("unique", "sparse", "partialFilterExpression", "expireAfterSeconds", "hidden"))
@@ -59,9 +62,11 @@ def _index(number: int, spec: Mapping[str, Any]) -> Index:
     key = spec.get("key")
     if not isinstance(key, Mapping) or not key:
         raise DocumentError("Index keys cannot be empty.", Code.CannotCreateIndex)
-    fields = tuple((path, _is_descending(path, direction)) for path, direction in each(key.items()))
-    options: dict[str, Any] = {"key": dict(key)}
+    kind = kind_of_key(key)
+    fields, options = kind.define(spec) if kind is not None else _ordinary(key)
     for name, value in spec.items():
+        if kind is not None and name in kind.options:
+            continue
         if name in _KEPT:
             options[name] = value
         elif name == "collation" and (collation := parse_collation(value)) is not None:
@@ -73,7 +78,11 @@ def _index(number: int, spec: Mapping[str, Any]) -> Index:
     name = spec.get("name") or default_name(key)
     if name == ID_INDEX and fields != (("_id", False),):
         raise DocumentError(f"The index name '{ID_INDEX}' is reserved for the _id index", Code.BadValue)
-    return Index(number, name, fields, options, is_ready=False)
+    return Index(number, name, fields, options, is_ready=False, kind=kind.name if kind is not None else "")
+
+
+def _ordinary(key: Mapping[str, Any]) -> Definition:
+    return Definition(tuple(starmap(ordered_field, each(key.items()))), {"key": dict(key)})
 
 
 def check_options(options: Mapping[str, Any], fields: Sequence[tuple[str, bool]]) -> None:
@@ -121,19 +130,6 @@ def _unsupported(spec: Mapping[str, Any]) -> Iterator[str]:
             yield from (operator for operator in value if operator not in _PARTIAL_OPERATORS)
             if not value.get("$exists", True):
                 yield "$exists: false"
-
-
-def _is_descending(path: str, direction: object) -> bool:
-    if not path or path.startswith("$") or "" in path.split(".") or path == "$**" or path.endswith(".$**"):
-        raise DocumentError(f"Index keys cannot have the field {path!r}", Code.CannotCreateIndex)
-    if direction == "hashed":
-        return False  # an ordered index finds equal values, too
-    if isinstance(direction, str):
-        raise DocumentError(f"Unknown index plugin '{direction}': it is not supported", Code.CannotCreateIndex)
-    if isinstance(direction, bool) or not isinstance(direction, int | float) or not direction:
-        what = f"Values in the index key pattern must be 1 or -1, not {direction!r}"
-        raise DocumentError(what, Code.CannotCreateIndex)
-    return direction < 0
 
 
 def _identity(index: Index) -> tuple[object, ...]:

@@ -42,6 +42,8 @@ class IndexUse(NamedTuple):
 
 def use_index(index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any]) -> IndexUse | None:
     """How the index serves the query; None if it lacks documents that can match."""
+    if index.kind:
+        return None
     ranges: Ranges = intervals(spec, has_arrays=index.is_multikey)
     if not _has_all(index, spec, ranges):
         return None

@@ -1,0 +1,23 @@
+"""The kinds of indexes beside the ordinary one."""
+
+from collections.abc import Mapping
+from itertools import starmap
+from typing import Any, Final
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.indexes.kind import Kind
+
+_ALL: Final[tuple[Kind, ...]] = ()  # the first that claims a field has it
+KINDS: Final = {kind.name: kind for kind in _ALL}
+
+
+def kind_of_key(key: Mapping[str, Any]) -> Kind | None:
+    """The kind that a key asks for; None: an ordinary index. Raises DocumentError if it asks for several."""
+    found = {kind.name: kind for kind in starmap(_claimant, key.items()) if kind is not None}
+    if len(found) > 1:
+        raise DocumentError("Can't use more than one index plugin for a single index.", Code.CannotCreateIndex)
+    return next(iter(found.values()), None)
+
+
+def _claimant(path: str, value: object) -> Kind | None:
+    return next((kind for kind in _ALL if kind.claims(path, value)), None)

@@ -54,6 +54,10 @@ def tune(
     gather: Annotated[
         Literal["on", "off"] | None, typer.Option(help="Move leaders to one of the nodes that compete for cores.")
     ] = None,
+    spread: Annotated[
+        Literal["on"] | None,
+        typer.Option(help="State that no gateway or document client of 0.2.0 is left. This cannot be undone."),
+    ] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
@@ -64,7 +68,8 @@ def tune(
     the command shows them. The grace period begins again when another coordinator becomes leader.
 
     Splits by load need two nodes and --balance on. Neighbours merge only below a quarter of --split and of --hot.
-    Leaders gather only with --balance on.
+    Leaders gather only with --balance on. With --spread on, a collection or a Redis key can outgrow a shard. It is on
+    in clusters that 0.3.0 or a later release has created.
 
     Example: zkv tune --balance off --grace 300
     Example: zkv tune --split off --hot 5000
@@ -85,6 +90,8 @@ def tune(
         requests.append(admin.set_merge_delay(cold))
     if gather is not None:
         requests.append(admin.set_gathering(is_on=gather == "on"))
+    if spread is not None:
+        requests.append(admin.allow_spreading())
     with o.connected(address, timeout) as client:
         for request in requests:
             client.ask(request).result()
@@ -109,6 +116,7 @@ def _tuning_of(client: zkv.Client) -> dict[str, object]:
         "hot_s": None if (hot_ms := view.threshold("hot_ms")) is None else hot_ms / 1_000,
         "cold_s": None if (cold_ms := view.threshold("cold_ms")) is None else cold_ms / 1_000,
         "gather": None if (gathers := view.threshold("gathers")) is None else "on" if gathers else "off",
+        "spread": None if (spreads := view.threshold("spreads")) is None else "on" if spreads else "off",
     }
 
 

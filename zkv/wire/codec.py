@@ -23,6 +23,7 @@ from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
 from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, UseReply, UseReport
+from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import BadFrame
 from zkv.wire.version_handshake import decode_incompatible_hello
@@ -38,7 +39,9 @@ ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | Adm
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader
 FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | UseReply
-AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | PolicyAnswer | NotLeader
+AdminReply = (
+    m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
+)
 ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses
 Broadcast = MapDelta | MapVersion | CoordinatorAddresses
 

@@ -20,6 +20,7 @@ from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
+from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
@@ -70,10 +71,13 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.DropTable(1, "orders"), TABLE_ADMINS),
     (m.DropTableById(1, "orders", 2), TABLE_ADMINS),
     (m.SplitTable(1, "orders", b"k"), TABLE_ADMINS),
+    (CutGroup(1, "orders", b"k"), TABLE_ADMINS),
     (m.MergeTable(1, "orders", b"k"), TABLE_ADMINS),
     (SetQuota(1, ("orders",), 5, None), TABLE_ADMINS),
     (SetQuota(1, ("orders", "logs"), 5, None), ADMINS),
     (QuotaRequest(1), USERS),
+    (SpreadRequest(1), USERS),
+    (AllowSpreading(1), ADMINS),
     (m.SetSplitThresholds(1, 0), ADMINS),
     (m.SetMergeThresholds(1, 0), ADMINS),
     (m.ChangeNode(1, NODE, "drain"), ADMINS),

@@ -28,6 +28,7 @@ from zkv.core.client.transactions.snapshot_requests import (
     SnapshotEntry,
     SnapshotRequest,
 )
+from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     CheckRange,
@@ -69,6 +70,7 @@ class MemoryStore:
         self.keys: list[bytes] = []  # sorted
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
+        self.spreads = True  # False: an upgraded cluster before `zkv tune --spread on`
         self.version = 0
         self.requests = 0
         self.writes: list[tuple[object, ...]] = []  # the operations of each atomic batch
@@ -113,8 +115,7 @@ class MemoryStore:
             return batch
         self.before(request)
         if isinstance(request, AdminRequest):
-            self.has_table = True
-            return None
+            return self.administer(request.command)
         if isinstance(request, NewUploadId):
             return self.requests
         if not self.has_table:
@@ -124,6 +125,13 @@ class MemoryStore:
         if isinstance(request, SnapshotRequest | PageRequest | CloseRequest):
             return self.snapshot(request)
         return self.on_rows(request)
+
+    def administer(self, command: object) -> Any:
+        """The coordinator's answer."""
+        if isinstance(command, SpreadRequest):
+            return SpreadAnswer(0, self.spreads)
+        self.has_table = True
+        return None
 
     def on_rows(self, request: Request[Any]) -> Any:
         """The result of a read or write."""

@@ -15,6 +15,7 @@ from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorI
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
+from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.messages import MapSnapshot, Name, Partitioner
 from zkv.errors import InvalidRequest
@@ -110,6 +111,21 @@ def quotas() -> AdminRequest[QuotaAnswer]:
 def set_gathering(*, is_on: bool) -> AdminRequest[None]:
     """Set whether the leaders of nodes that compete for the cores of a machine move to one of them."""
     return AdminRequest(SetGathering(0, is_on))
+
+
+def allow_spreading() -> AdminRequest[None]:
+    """State that no gateway or document client of release 0.2.0 uses the cluster any more. This cannot be undone."""
+    return AdminRequest(AllowSpreading(0))
+
+
+def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
+    """Read whether spreading is allowed, and the sizes of the shards of the table `name`."""
+    return AdminRequest(SpreadRequest(0, name))
+
+
+def cut_group(name: str, at: Bytes) -> AdminRequest[None]:
+    """As `split_table`, also inside a key group, which then splits as other keys do. Spreading must be allowed."""
+    return AdminRequest(CutGroup(0, _table_name(name), key_bytes(at)))
 
 
 def set_merge_size(size: int) -> AdminRequest[None]:

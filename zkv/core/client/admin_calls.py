@@ -18,6 +18,7 @@ from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota
+from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
@@ -25,6 +26,12 @@ from zkv.ids import TableId
 _NEEDS: Final[dict[type, tuple[str, int]]] = {  # the protocol that the coordinator must have for a command
     SetQuota: ("quotas", versions.QUOTAS_SINCE),
     SetGathering: ("gathered leaders", versions.GATHERING_SINCE),
+    AllowSpreading: ("cut key groups", versions.SPREADING_SINCE),
+    CutGroup: ("cut key groups", versions.SPREADING_SINCE),
+}
+_EMPTY_ANSWERS: Final[dict[type, object]] = {  # what a coordinator of protocol 3 would answer
+    QuotaRequest: QuotaAnswer(0, ()),
+    SpreadRequest: SpreadAnswer(0, is_on=False),
 }
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
@@ -186,8 +193,8 @@ class AdminCalls:
         call.next_ms = now_ms + (0 if at_once else pause_ms(call.redirects, 0, self._rng))
         return True
 
-    def result_received(self, answer: m.PlanAnswer | QuotaAnswer) -> None:
-        """A coordinator has computed a plan, or listed the quotas."""
+    def result_received(self, answer: m.PlanAnswer | QuotaAnswer | SpreadAnswer) -> None:
+        """A coordinator has computed a plan, or listed quotas or sizes."""
         call = self._in_flight.get(answer.id)
         if call is not None:
             self._results.complete(call.request.token, answer)
@@ -262,12 +269,12 @@ class AdminCalls:
             coordinator = self._endpoints.coordinator() or coordinator
         if isinstance(command, PolicyRequest):
             command = PolicyRequest(0, self._rules.version)
-        elif isinstance(command, m.DropTable | SetQuota | QuotaRequest | SetGathering) and not coordinator.protocol:
+        elif isinstance(command, (m.DropTable, *_NEEDS, *_EMPTY_ANSWERS)) and not coordinator.protocol:
             self._outbox.add_message(coordinator.address, m.Hello(0, versions.PROTOCOL_VERSION, 0))
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its Welcome is on the way, or was lost
             return
-        elif isinstance(command, QuotaRequest) and coordinator.protocol < versions.QUOTAS_SINCE:
-            self._results.complete(call.request.token, QuotaAnswer(0, ()))
+        elif type(command) in _EMPTY_ANSWERS and coordinator.protocol < versions.QUOTAS_SINCE:
+            self._results.complete(call.request.token, _EMPTY_ANSWERS[type(command)])
             self._forget(call)
             return
         elif (needs := _NEEDS.get(type(command))) is not None and coordinator.protocol < needs[1]:
@@ -349,4 +356,4 @@ class AdminCalls:
 
 
 def _changes(command: AdminCommand | None) -> bool:
-    return command is not None and not isinstance(command, QuotaRequest)
+    return command is not None and type(command) not in _EMPTY_ANSWERS

@@ -11,6 +11,7 @@ from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
+from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
 from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, LARGE_VALUES_SINCE, PARTS_SINCE, TRANSACTIONS_SINCE
 from zkv.core.shard.atomic_batch import OF_PROTOCOL_4, AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
@@ -42,6 +43,8 @@ AdminCommand = (
     | MoveReplica
     | MoveLeadership
     | SetGathering
+    | AllowSpreading
+    | SpreadRequest
     | SetQuota
     | QuotaRequest
     | PolicyRequest

@@ -36,6 +36,7 @@ from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
 from zkv.core.protocol.key_migration import KeyStepAnswer
 from zkv.core.protocol.quotas import QuotaAnswer
+from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.raft.ready import Rng
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import AccessDeniedError, InvalidRequest, Unavailable, ZkvError
@@ -43,7 +44,9 @@ from zkv.errors import AccessDeniedError, InvalidRequest, Unavailable, ZkvError
 LOGIN_ADVICE: Final = "give a user and its password, as in zkv://USER:PASSWORD@HOST:PORT"
 CLOSED: Final = "the client was closed before an answer arrived"
 
-AdminReply = m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | PolicyAnswer | NotLeader
+AdminReply = (
+    m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
+)
 ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses
 
 
@@ -224,7 +227,7 @@ class Router:
                 self._admin.rejected(message, now_ms)
             case NotLeader():
                 self._on_redirect(endpoint, message, now_ms)
-            case m.PlanAnswer() | QuotaAnswer():
+            case m.PlanAnswer() | QuotaAnswer() | SpreadAnswer():
                 self._admin.result_received(message)
             case PolicyAnswer():
                 self._admin.policy_received(message)

@@ -6,15 +6,16 @@ from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
-ChangeMessage = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | SetGathering
+ChangeMessage = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | SetGathering | AllowSpreading
 PendingMessage = TableMessage | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
 AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard
 NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport
 NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
-ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | QuotaRequest | AdminMessage
+ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | QuotaRequest | SpreadRequest | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest
 AdmittedMessage = ClientMessage | NodeMessage | RecoveryMessage  # `CoordinatorAccess` handles the others
 IncomingMessage = AdmittedMessage | AccessMessage  # without the group's own traffic

@@ -48,6 +48,7 @@ from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo, NotLeader
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, QuotaRequest, UseReport
+from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
@@ -314,6 +315,9 @@ class PlacementDriver:
                 self._handle_stats(message)
             case QuotaRequest():
                 self._outbox.append((source, QuotaAnswer(message.id, self.table_sizes.quotas())))
+            case SpreadRequest():
+                sizes = self.split_scheduler.sizes_of(message.name, self.state)
+                self._outbox.append((source, SpreadAnswer(message.id, self.state.spreads, sizes)))
             case UseReport():
                 self._outbox += [(source, self.table_sizes.record(source, message))] if self._leading else []
             case CpuReport():
@@ -432,6 +436,7 @@ class PlacementDriver:
         update_tables(changeset, self.requests.tables, self.default_table, now_ms, is_stable=is_stable)
         self.requests.quotas.apply_to(changeset)
         self.requests.gathering.apply_to(changeset)
+        self.requests.spreading.apply_to(changeset)
         return changeset.command()
 
     def _node_view(self, changeset: Changeset) -> NodeView:

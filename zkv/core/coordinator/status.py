@@ -81,7 +81,11 @@ def coordinator_stats(
     """Return the statistics by name. `messages` counts received messages by type since the start of the process."""
     shard_map = state.map
     reporters = reachability.reporters_by_node()
-    tuning = structs.asdict(shard_map.tuning) | state.thresholds._asdict() | {"gathers": state.gathers}
+    tuning = (
+        structs.asdict(shard_map.tuning)
+        | state.thresholds._asdict()
+        | {"gathers": state.gathers, "spreads": state.spreads}
+    )
     return {
         "role": "coordinator",
         "leading": leading,

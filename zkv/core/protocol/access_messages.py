@@ -17,6 +17,7 @@ from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
+from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 
 SaslData = Annotated[bytes, Meta(max_length=MESSAGE_BYTES_MAX)]
 Token = Annotated[bytes, Meta(max_length=64)]
@@ -93,7 +94,7 @@ PolicyChange = PutUser | RemoveUser | ChangeGrant
 DropFrame = m.DropTable | m.DropTableById
 TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeFrame = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | m.RecoverMap | m.RecoverShard
-SettingFrame = ChangeFrame | SetQuota | QuotaRequest | SetGathering
+SettingFrame = ChangeFrame | SetQuota | QuotaRequest | SetGathering | AllowSpreading | SpreadRequest | CutGroup
 AdminFrame = TableFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyRequest | PolicyChange
 ClientRequest = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | AdminFrame
 

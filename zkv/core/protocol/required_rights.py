@@ -19,6 +19,7 @@ from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.key_migration import SetKeyStep
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
@@ -44,6 +45,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.MapRequest: Sender.USER,
     m.StatsRequest: Sender.USER,
     QuotaRequest: Sender.USER,
+    SpreadRequest: Sender.USER,
     RequestFrame: Sender.USER,  # each group needs its own right
     m.CreateTable: Right.ADMIN,
     m.DropTable: Right.ADMIN,
@@ -56,6 +58,8 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.ChangeNode: Right.ADMIN,
     m.CancelOperator: Right.ADMIN,
     m.ChangeSettings: Right.ADMIN,
+    AllowSpreading: Right.ADMIN,
+    CutGroup: Right.ADMIN,
     SetGathering: Right.ADMIN,
     ChangeCoordinators: Right.ADMIN,
     m.RecoverMap: Right.ADMIN,

@@ -30,6 +30,7 @@ SHORT_REGISTRATION_SINCE: Final = 4  # first version whose nodes accept a regist
 GATHERING_SINCE: Final = 4  # first version with reports of CPU use, and gathered leaders
 FAST_WRITES_SINCE: Final = 4  # first version whose coordinators split a large shard for its rate of writes
 GRANTS_SINCE: Final = 4  # first version whose leaders grant keys to read caches
+SPREADING_SINCE: Final = 4  # first version that cuts key groups
 APART_MAX: Final = 1
 
 

@@ -12,6 +12,7 @@ from zkv.core.coordinator.admin.nodes import NodeRequests
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequests
 from zkv.core.coordinator.admin.quotas import QuotaRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
+from zkv.core.coordinator.admin.spreading import SpreadingRequests
 from zkv.core.coordinator.admin.tables import TableRequests
 from zkv.core.coordinator.admin.users import UserRequests
 from zkv.core.coordinator.incoming import PendingMessage
@@ -28,6 +29,7 @@ from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
+from zkv.core.protocol.spreading import AllowSpreading
 from zkv.core.raft.ready import Rng
 
 
@@ -54,6 +56,7 @@ class AdminRequests:
         self.users = UserRequests(state, rng)
         self.quotas = QuotaRequests(state)
         self.gathering = GatheringRequests(state)
+        self.spreading = SpreadingRequests(state)
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
             self.splits,
@@ -64,6 +67,7 @@ class AdminRequests:
             self.users,
             self.quotas,
             self.gathering,
+            self.spreading,
         )
 
     def __len__(self) -> int:
@@ -72,7 +76,7 @@ class AdminRequests:
     def set_protocols(self, protocols: Callable[[], Mapping[str, int]]) -> None:
         """`protocols` returns the protocol version of each process, see `stated_protocols`."""
         self.tables.protocols = self.tables.first_versions.protocols = self.moves.protocols = protocols
-        self.quotas.protocols = self.gathering.protocols = protocols
+        self.quotas.protocols = self.gathering.protocols = self.spreading.protocols = protocols
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
         """Keep a request until its reply is due. Return an error if there are too many."""
@@ -89,6 +93,8 @@ class AdminRequests:
                 return self.quotas.submit(source, message, now_ms)
             case SetGathering():
                 return self.gathering.submit(source, message, now_ms)
+            case AllowSpreading():
+                return self.spreading.submit(source, message, now_ms)
             case ChangeCoordinators():
                 return self.coordinators.submit(source, message, now_ms)
             case PutUser() | RemoveUser() | ChangeGrant():

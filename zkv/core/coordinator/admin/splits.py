@@ -7,10 +7,10 @@ from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, Pendi
 from zkv.core.coordinator.admin.tables import dropping_tables
 from zkv.core.coordinator.operators.split import plan_split
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
-from zkv.core.coordinator.state.state import SplitMergeThresholds
+from zkv.core.coordinator.state.state import CoordinatorState, SplitMergeThresholds
 from zkv.core.protocol.messages import AdminError, AdminOk, SetSplitThresholds, SplitTable
+from zkv.core.protocol.spreading import CutGroup
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shardmap.key_groups import group_start, key_text, split_key_between_groups
 from zkv.core.shardmap.messages import TableInfo
@@ -38,7 +38,7 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
             if table is None or pending.plan:
                 continue
             at = border_at(table.partitioner, request.at)
-            if _reject_reason(self._state.map, table, at):
+            if _reject_reason(self._state, request, table, at):
                 continue
             shards = [info for info in changeset.shards() if info.table == table.table and info.owns(at)]
             busy = {plan.shard for plan in changeset.splits() if not plan.is_applied}
@@ -65,7 +65,7 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
         info = shard_map.locate(table.table, at)
         if info is not None and info.start == at:
             return AdminOk(request.id, shard_map.version)
-        reason = _reject_reason(shard_map, table, at)
+        reason = _reject_reason(self._state, request, table, at)
         if reason:
             return AdminError(request.id, "NotPossible", reason, EFFECT_NONE)
         if self._was_aborted(pending.plan):
@@ -95,12 +95,15 @@ def _size_reject_reason(size: int) -> str:
     return f"the split size is at least {least} bytes, or 0 for no splits by size" if 0 < size < least else ""
 
 
-def _reject_reason(shard_map: IndexedMap, table: TableInfo, at: bytes) -> str:
+def _reject_reason(state: CoordinatorState, request: SplitTable, table: TableInfo, at: bytes) -> str:
     """Return why the table cannot be split at this key. Empty: it can."""
+    shard_map = state.map
     if shard_map.bytes >= limits.MAP_BYTES_MAX:
         return "the shard map is full: drop a table or merge shards"
     if table.table in dropping_tables(shard_map):
         return f"table {table.name} is being dropped"
+    if isinstance(request, CutGroup):
+        return "" if state.spreads else "a key group is cut only after `zkv tune --spread on`"
     return _group_reject_reason(shard_map, table, at)
 
 

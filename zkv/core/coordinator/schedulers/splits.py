@@ -30,6 +30,7 @@ from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.placement.shard_counts import spread_size
 from zkv.core.protocol.messages import ShardStats
+from zkv.core.protocol.spreading import ShardSize
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import NodeState, Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
@@ -157,6 +158,16 @@ class SplitScheduler:
             "hot_keys": [size.shard for size in hot if size.sampled and not size.load_split_key],
             "one_group": [size.shard for size in self.latest.values() if _is_one_group(size, state.map)],
         }
+
+    def sizes_of(self, name: str, state: CoordinatorState) -> tuple[ShardSize, ...]:
+        """Return the last reported sizes of the shards of a table."""
+        self._follow(state)
+        table = state.map.table(name)
+        shards = state.map.shards_of(table.table) if table is not None else ()
+        sizes = [size for info in shards if (size := self.latest.get(info.shard)) is not None]
+        return tuple(
+            ShardSize(size.shard, size.bytes, self._is_large(size) and _is_one_group(size, state.map)) for size in sizes
+        )
 
     def kept_and_recomputed(self, state: CoordinatorState) -> tuple[dict[str, object], dict[str, object]]:
         """Return the sums and sets that each report updates, and the same computed from all statistics."""

@@ -55,6 +55,7 @@ class Changeset:
         self._coordinators: tuple[CoordinatorInfo, ...] = ()
         self._quotas: Quotas | None = None
         self._gathers: bool | None = None
+        self._spreads: bool | None = None
         self._access: AccessPolicy | None = None
         self._version_floor: int | None = None
 
@@ -262,6 +263,10 @@ class Changeset:
         """Set whether leaders gather."""
         self._gathers = is_on if is_on != self._state.gathers else None
 
+    def allow_spreading(self) -> None:
+        """Allow cuts of key groups, and stored forms that release 0.2.0 cannot use."""
+        self._spreads = None if self._state.spreads else True
+
     def put_quotas(self, quotas: Iterable[Quota]) -> None:
         """Replace all quotas. They get the version of this command."""
         tables = tuple(sorted(quotas, key=lambda quota: quota.name))
@@ -351,6 +356,7 @@ class Changeset:
             access=self._access,
             quotas=self._quotas,
             gathers=self._gathers,
+            spreads=self._spreads,
             version_floor=self._version_floor,
             **self._bounds,
         )

@@ -34,7 +34,8 @@ _ACCESS: Final = b"ca"
 _VERSION_FLOOR: Final = b"cv"
 _QUOTAS: Final = b"ck"
 _GATHERS: Final = b"cl"
-_FIELDS_OF_PROTOCOL_4: Final = 3  # the last ones of MapCommand
+_SPREADS: Final = b"cr"
+_FIELDS_OF_PROTOCOL_4: Final = 4  # the last ones of MapCommand
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recoveries of its map
@@ -126,6 +127,7 @@ class MapCommand(Message, frozen=True, gc=False):
     version_floor: int | None = None
     quotas: Quotas | None = None
     gathers: bool | None = None
+    spreads: bool | None = None
 
     def bounds(self) -> dict[str, int]:
         """Return the changed thresholds by name."""
@@ -190,6 +192,7 @@ class CoordinatorState:
         self.access = AccessPolicy()
         self.quotas = Quotas()
         self.gathers = True  # see `schedulers.gathering`
+        self.spreads = False  # see `admin.spreading`
         self.version_floor: int | None = None  # see `first_versions`
 
     @classmethod
@@ -220,6 +223,8 @@ class CoordinatorState:
                     state.quotas = _quotas.decode(value)
                 case b"cl":
                     state.gathers = bool(value[0])
+                case b"cr":
+                    state.spreads = True
                 case b"cv":
                     state.version_floor = int.from_bytes(value, "big")
                 case b"ct":
@@ -297,6 +302,7 @@ class CoordinatorState:
         self.thresholds = self.thresholds._replace(**command.bounds())
         self.access = command.access or self.access
         self.quotas = command.quotas or self.quotas
+        self.spreads = self.spreads or bool(command.spreads)
         if command.gathers is not None:
             self.gathers = command.gathers
         if command.version_floor is not None:
@@ -344,6 +350,8 @@ class CoordinatorState:
             changes[_QUOTAS] = encode(command.quotas)
         if command.gathers is not None:
             changes[_GATHERS] = bytes([command.gathers])
+        if command.spreads:
+            changes[_SPREADS] = b"\1"
         if command.access is not None:
             changes[_ACCESS] = encode(command.access)
         if command.version_floor is not None:

@@ -11,7 +11,7 @@ from zkv.documents.store.keys import COUNT, DOCUMENT, INDEXES
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.moments import at_one_moment
 from zkv.documents.store.reading.open_collection import OpenCollection, read_checked
-from zkv.documents.store.reading.plans import Plan
+from zkv.documents.store.reading.plan import Plan
 from zkv.documents.store.reading.sources import IndexSource
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
@@ -60,9 +60,9 @@ def _count_matches(matches: Matches) -> Steps[int]:
 def _count_entries(state: StoreState, matches: Matches, opened: OpenCollection) -> Steps[int | None]:
     """Count by the entries of an index alone; None if none expresses the filter completely."""
     plan = matches.plan_for(opened.collection)
-    if plan.by_index is None or not plan.is_exact:
+    if not plan.scans or not plan.is_exact:
         return None
-    opened.index = plan.by_index
+    opened.indexes = plan.indexes
     found = yield from at_one_moment(state, opened, partial(_entries_in, state, plan, opened), ())
     yield from opened.check()
     return found
@@ -70,7 +70,7 @@ def _count_entries(state: StoreState, matches: Matches, opened: OpenCollection) 
 
 def _entries_in(state: StoreState, plan: Plan, opened: OpenCollection) -> Steps[int]:
     buckets = range(len(opened.collection.prefixes))
-    counts = [IndexSource(opened, bucket, plan.ranges, state.run_all).count() for bucket in buckets]
+    counts = [IndexSource(opened, bucket, plan.scans, state.run_all).count() for bucket in buckets]
     return sum((yield from state.run_all(counts)))
 
 

@@ -8,7 +8,7 @@ from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.reading.bounds import hint_of
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.reading.plans import Plan
+from zkv.documents.store.reading.plan_stages import stages
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 
@@ -17,7 +17,7 @@ def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: 
     """The plan of a query. `executes`: also read the documents and count them."""
     collection = yield from state.catalogue.current(namespace)
     matches = Matches(state, namespace, query)
-    stage = _stages(matches.plan_for(collection), query) if collection is not None else {"stage": "EOF"}
+    stage = stages(matches.plan_for(collection), query) if collection is not None else {"stage": "EOF"}
     result: Document = {
         "queryPlanner": {
             "namespace": str(namespace),
@@ -51,40 +51,10 @@ def _execute(state: StoreState, matches: Matches) -> Steps[Document]:
     returned = 0
     while not matches.is_finished:
         returned += len((yield from matches.next_page()))
-    by_index = matches.plan is not None and matches.plan.by_index is not None
     return {
         "executionSuccess": True,
         "nReturned": returned,
         "executionTimeMillis": state.environment().now_ms - started_ms,
-        "totalKeysExamined": matches.examined if by_index else 0,
+        "totalKeysExamined": matches.keys_examined,
         "totalDocsExamined": matches.examined,
     }
-
-
-def _stages(plan: Plan, query: Query) -> Document:
-    """The stages from the last to the first, as MongoDB nests them."""
-    direction = "backward" if plan.reverse else "forward"
-    if plan.ids is not None:
-        stage: Document = {"stage": "IDHACK" if len(plan.ids) == 1 else "FETCH", "indexName": "_id_"}
-    elif plan.by_index is not None:
-        entries = {
-            "stage": "IXSCAN",
-            "keyPattern": plan.by_index.key_pattern,
-            "indexName": plan.by_index.name,
-            "isMultiKey": plan.by_index.is_multikey,
-            "isUnique": plan.by_index.is_unique,
-            "isSparse": plan.by_index.is_sparse,
-            "isPartial": plan.by_index.partial_filter is not None,
-            "direction": direction,
-            "ranges": len(plan.ranges),
-        }
-        stage = {"stage": "FETCH", "inputStage": entries}
-    else:
-        stage = {"stage": "COLLSCAN", "direction": direction}
-    if plan.needs_filter:
-        stage["filter"] = dict(query.filter)
-    if query.sort and not plan.is_sorted:
-        stage = {"stage": "SORT", "sortPattern": dict(query.sort), "inputStage": stage}
-    if query.skip:
-        stage = {"stage": "SKIP", "skipAmount": query.skip, "inputStage": stage}
-    return {"stage": "LIMIT", "limitAmount": query.limit, "inputStage": stage} if query.limit else stage

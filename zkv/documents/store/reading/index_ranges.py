@@ -36,8 +36,8 @@ class IndexUse(NamedTuple):
     ranges: tuple[KeyRange, ...]
     points: int
     is_limited: bool
-    order: int
-    is_exact: bool
+    order: int = 0
+    is_exact: bool = False
 
 
 def use_index(index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any]) -> IndexUse | None:
@@ -71,6 +71,11 @@ def use_index(index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any]) ->
         all(len(one.high) < _KEPT_BYTES for one in key_ranges)
         and _is_exact(index, spec, {path for path, _ in index.fields[: len(points) + (last is not None)]}),
     )
+
+
+def has_all(index: Index, spec: Mapping[str, Any]) -> bool:
+    """Whether the index has every document that can match the filter."""
+    return _has_all(index, spec, intervals(spec))
 
 
 def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:

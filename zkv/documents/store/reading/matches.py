@@ -19,7 +19,8 @@ from zkv.documents.store.keys import DOCUMENT, PIECE
 from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.moments import at_one_moment
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection, read_checked, read_on
-from zkv.documents.store.reading.plans import Plan, make_plan
+from zkv.documents.store.reading.plan import Plan
+from zkv.documents.store.reading.plans import make_plan
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.sources import Source
 from zkv.documents.store.requests import Steps
@@ -105,6 +106,11 @@ class Matches:
         return self._opened.gone()
 
     @property
+    def keys_examined(self) -> int:
+        """The index entries that were read."""
+        return self._opened.keys_examined if self._opened is not None else 0
+
+    @property
     def is_begun(self) -> bool:
         """Whether a page was asked for."""
         return self.is_finished or self._opened is not None
@@ -161,7 +167,7 @@ class Matches:
 
     def _begin(self, opened: OpenCollection) -> None:
         assert self.plan is not None
-        if self.plan.by_index is not None and self.plan.by_index not in opened.collection.indexes:
+        if any(index not in opened.collection.indexes for index in self.plan.indexes):
             raise ChangedCollection  # during the attempt before
         recent = self._state.entries if self._wants_one else None
         self._opened = opened

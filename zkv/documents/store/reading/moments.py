@@ -42,8 +42,8 @@ def at_one_moment(
 ) -> Steps[T]:
     """Do a read of one collection that can be repeated, with the requests `requests.read_rows` and `scan_page`.
 
-    `kinds`: of the rows that it reads beside index rows and the entries of `opened.index`; None: only a small read is
-    checked, and none takes a snapshot. Then, and above the limits of a snapshot, the result can be of several moments.
+    `kinds`: of the rows that it reads beside index rows and the entries of `opened.indexes`; None: only a small read
+    is checked, and none takes a snapshot. Then, and above a snapshot's limits, the result can be of several moments.
     """
     if state.is_in_transaction:
         return (yield from read())
@@ -89,7 +89,7 @@ def _on_snapshot(
     state: StoreState, opened: OpenCollection, read: Callable[[], Steps[T]], kinds: Sequence[bytes], cost_max: int
 ) -> Steps[T]:
     snapshot: OpenSnapshot = yield SnapshotRequest([TABLE])
-    entries = [opened.index.prefix] if opened.index is not None else []
+    entries = [index.prefix for index in opened.indexes]
     rows = SnapshotRows(snapshot, opened.collection, [*kinds, *entries], cost_max)
     opened.is_in_key_order = True
     try:

@@ -25,17 +25,18 @@ class ChangedCollection(Exception):
 
 
 class OpenCollection:
-    """A collection that is being read. `index`: the one that the read needs. Without a `catalogue`, nothing may change.
+    """A collection that is being read. `indexes`: those that the read needs. Without a `catalogue`, nothing may change.
 
     `is_confirmed`: the collection was current at some moment of the read. `is_in_key_order`: the read is cheaper if it
-    takes one bucket after the other.
+    takes one bucket after the other. `keys_examined`: the index entries that were read.
     """
 
-    __slots__ = ("_catalogue", "collection", "index", "is_confirmed", "is_in_key_order")
+    __slots__ = ("_catalogue", "collection", "indexes", "is_confirmed", "is_in_key_order", "keys_examined")
 
     def __init__(self, collection: Collection, catalogue: Catalogue | None = None) -> None:
         self.collection = collection
-        self.index: Index | None = None
+        self.indexes: Sequence[Index] = ()
+        self.keys_examined = 0
         self.is_confirmed = False
         self.is_in_key_order = False
         self._catalogue = catalogue
@@ -51,7 +52,7 @@ class OpenCollection:
         found = yield from self._catalogue.current(known.namespace)
         if found is None or not found.continues(known):
             raise ChangedCollection
-        if self.index is not None and found.index_numbered(self.index.number) is None:
+        if any(found.index_numbered(index.number) is None for index in self.indexes):
             raise ChangedCollection
         self.collection = found
 
@@ -64,7 +65,8 @@ class OpenCollection:
 
     def gone(self) -> DocumentError:
         """The error for a read that cannot go on."""
-        index = f", or its index {self.index.name} was dropped" if self.index is not None else ""
+        names = " or ".join(index.name for index in self.indexes)
+        index = f", or its index {names} was dropped" if names else ""
         what = f"the collection {self.collection.namespace} was dropped, renamed or replaced{index}"
         return DocumentError(f"{what}, while the query was read; repeat the query", Code.QueryPlanKilled)
 

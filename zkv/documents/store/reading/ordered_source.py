@@ -1,9 +1,7 @@
 """Keeps documents in the order of an index, also those that change after their entry was read."""
 
-from collections.abc import Sequence
-
 from zkv.documents.store.indexes.entries import entries_of
-from zkv.documents.store.reading.sources import IndexSource, KeyRange, Source
+from zkv.documents.store.reading.sources import IndexSource, Scan, Source
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import Stored
 
@@ -13,10 +11,10 @@ Place = tuple[bytes, bytes]  # the encoded values and `_id`
 class OrderedSource:
     """The documents of `source`, which reads `entries`. A changed one comes at its new place, if that is ahead."""
 
-    def __init__(self, source: Source, entries: IndexSource, ranges: Sequence[KeyRange]) -> None:
+    def __init__(self, source: Source, entries: IndexSource, scan: Scan) -> None:
         self._source = source
         self._entries = entries
-        self._ranges = ranges
+        self._by, self._ranges = scan.by, scan.ranges
         self._waiting: list[tuple[Place, Stored]] = []
         self._passed: Place | None = None
 
@@ -45,7 +43,7 @@ class OrderedSource:
 
     def _place(self, stored: Stored, before: bytes) -> Place | None:
         """The present place of the document; None: it is outside of the ranges."""
-        found = entries_of(self._entries.by, stored.document).values
+        found = entries_of(self._by, stored.document).values
         if before in found:
             return before, stored.encoded_id
         inside = [one for one in found if any(low <= one and (not high or one < high) for low, high in self._ranges)]

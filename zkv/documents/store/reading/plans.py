@@ -1,75 +1,19 @@
 """Chooses how a query reads its documents."""
 
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any
 
 from zkv.documents.collation import Collation, fold, fold_filter, without_strings
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import intervals
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
-from zkv.documents.store.parallel import RunAll
 from zkv.documents.store.reading.bounds import Bounds, Hint, key_range
-from zkv.documents.store.reading.combined_source import CombinedSource, SortKey
 from zkv.documents.store.reading.index_ranges import IndexUse, order_of, use_index
-from zkv.documents.store.reading.large_documents import CompleteSource
-from zkv.documents.store.reading.open_collection import OpenCollection
-from zkv.documents.store.reading.ordered_source import OrderedSource
-from zkv.documents.store.reading.sources import (
-    BucketSource,
-    IdSource,
-    IndexSource,
-    KeyRange,
-    LookupSource,
-    Source,
-)
-from zkv.documents.store.recent_documents import RecentEntries
+from zkv.documents.store.reading.kinds import OFFERS, OWN_PLANS
+from zkv.documents.store.reading.plan import Plan
+from zkv.documents.store.reading.sources import KeyRange, Scan
 from zkv.documents.values import encode_key, is_exact, sort_key
-
-_EVERYTHING: Final = (KeyRange(),)
-
-
-class Plan(NamedTuple):
-    """How to read the documents that can match.
-
-    `ids`: these documents. Else `ranges` of the index, or of `_id` if `by_index` is None. `is_sorted`: they come in the
-    order of the query. `is_exact`: each of them matched when its entry was read. `needs_filter`: some may not match.
-    `is_bounded`: the query has `min` or `max`.
-    """
-
-    ids: tuple[bytes, ...] | None = None
-    by_index: Index | None = None
-    ranges: tuple[KeyRange, ...] = _EVERYTHING
-    reverse: bool = False
-    is_sorted: bool = False
-    is_exact: bool = False
-    needs_filter: bool = True
-    is_bounded: bool = False
-
-    def source(
-        self, opened: OpenCollection, sort_key: SortKey | None, run_all: RunAll, recent: RecentEntries | None
-    ) -> Source:
-        """Begin to read. `recent`: any one document that matches is wanted."""
-        opened.index = self.by_index
-        if self.ids is not None:
-            return CompleteSource(opened, IdSource(opened, self.ids))
-        buckets = range(len(opened.collection.prefixes))
-        sources = [self._in_bucket(opened, bucket, run_all, recent) for bucket in buckets]
-        if len(sources) == 1:
-            return sources[0]
-        order = sort_key if self.is_sorted else None
-        return CombinedSource(sources, order, run_all, is_one_by_one=opened.is_in_key_order and order is None)
-
-    def _in_bucket(self, opened: OpenCollection, bucket: int, run_all: RunAll, recent: RecentEntries | None) -> Source:
-        if self.by_index is None:
-            return CompleteSource(opened, BucketSource(opened, bucket, self.ranges[0], reverse=self.reverse))
-        is_ordered = self.is_sorted or self.is_bounded
-        entries = IndexSource(opened, bucket, self.ranges, run_all, reverse=self.reverse, keeps_entries=is_ordered)
-        if is_ordered:
-            return OrderedSource(CompleteSource(opened, entries), entries, self.ranges)
-        if recent is not None and len(self.ranges) == 1 and not self.by_index.is_multikey:
-            return CompleteSource(opened, LookupSource(entries, recent))
-        return CompleteSource(opened, entries)
 
 
 def make_plan(
@@ -80,6 +24,9 @@ def make_plan(
     collation: Collation | None = None,
 ) -> Plan:
     """The plan for a filter and an order. Raises DocumentError if there is no index of the hint."""
+    for own_plan in OWN_PLANS:
+        if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
+            return own
     if isinstance(hint, Bounds):
         return _within_bounds(collection, spec, sort, hint)
     by_bytes = spec if collation is None else without_strings(spec)
@@ -96,7 +43,7 @@ def make_plan(
     usable = [index for index in collection.ready_indexes if not index.options.get("hidden")]
     uses = [_use(index, spec, sort, collation) for index in usable]
     best = max((one for one in uses if one is not None), key=_value, default=None)
-    if best is None or by_id.ids is not None or (by_id.ranges != _EVERYTHING and not best.points):
+    if best is None or by_id.ids is not None or (by_id.of_ids != KeyRange() and not best.points):
         return by_id
     is_useful = best.points or best.is_limited or (sort and best.order and not by_id.is_sorted)
     return _by_index(best) if is_useful else by_id
@@ -106,6 +53,8 @@ def _use(
     index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any], collation: Collation | None
 ) -> IndexUse | None:
     """How the index serves the query. In another collation, its strings are of no use."""
+    if index.kind:
+        return OFFERS[index.kind](index, spec, collation) if index.kind in OFFERS else None
     if index.collation != collation:
         found = use_index(index, without_strings(spec), {})
         return found._replace(is_exact=False) if found is not None else None
@@ -119,6 +68,8 @@ def _use(
 def _within_bounds(collection: Collection, spec: Mapping[str, Any], sort: Mapping[str, Any], bounds: Bounds) -> Plan:
     """Read a part of an index. Raises DocumentError if it has other fields."""
     index = _hinted(collection, bounds.hint) if bounds.hint else None
+    if index is not None and index.kind:
+        raise DocumentError("The index chosen is not compatible with min/max", 51174)
     fields = index.fields if index is not None else (("_id", False),)
     if index is not None and index.collation is not None:
         low, high = (fold(dict(values), index.collation) for values in (bounds.low, bounds.high))
@@ -126,10 +77,10 @@ def _within_bounds(collection: Collection, spec: Mapping[str, Any], sort: Mappin
     ranges = (key_range(fields, bounds),)
     if index is None:
         is_sorted = next(iter(sort), None) == "_id"
-        plan = Plan(ranges=ranges, reverse=is_sorted and sort["_id"] == -1, is_sorted=is_sorted)
+        plan = Plan(of_ids=ranges[0], reverse=is_sorted and sort["_id"] == -1, is_sorted=is_sorted)
     else:
         order = 0 if index.is_multikey else order_of(index, sort, set())
-        plan = Plan(by_index=index, ranges=ranges, reverse=order < 0, is_sorted=order != 0)
+        plan = Plan(scans=(Scan(index, ranges),), reverse=order < 0, is_sorted=order != 0)
     return plan._replace(is_exact=not spec, needs_filter=bool(spec), is_bounded=True)
 
 
@@ -150,8 +101,7 @@ def _by_index(found: IndexUse) -> Plan:
     if not found.ranges:
         return Plan(ids=(), is_sorted=True)  # no value satisfies the filter
     return Plan(
-        by_index=found.by,
-        ranges=found.ranges,
+        scans=(Scan(found.by, found.ranges),),
         reverse=found.order < 0,
         is_sorted=found.order != 0,
         is_exact=found.is_exact,
@@ -169,7 +119,7 @@ def _by_id(spec: Mapping[str, Any], sort: Mapping[str, Any]) -> Plan:
         ids = tuple(encode_key(one.low) for one in each(found[::-1] if reverse else found))
         return Plan(ids=ids, is_sorted=is_sorted)
     ranges = [one.key_range() for one in each(found)]
-    return Plan(ranges=(KeyRange(ranges[0][0], ranges[-1][1]),), reverse=reverse, is_sorted=is_sorted)
+    return Plan(of_ids=KeyRange(ranges[0][0], ranges[-1][1]), reverse=reverse, is_sorted=is_sorted)
 
 
 def _hinted(collection: Collection, hint: str | Mapping[str, Any]) -> Index | None:

@@ -26,6 +26,17 @@ class KeyRange(NamedTuple):
     high: bytes = b""
 
 
+class Scan(NamedTuple):
+    """Ranges of the values of an index, ascending and without overlaps.
+
+    `skipped`: the first bytes of the values, which are equal in all entries and do not count in a merge.
+    """
+
+    by: Index
+    ranges: tuple[KeyRange, ...]
+    skipped: int = 0
+
+
 class Source(Protocol):
     """The documents of a collection that can match a query."""
 
@@ -97,7 +108,7 @@ class BucketSource:
 
 
 class IndexSource:
-    """The documents of one bucket by an index, within ranges of its values, in the order of their entries.
+    """The documents of one bucket that have entries in the scans, in the order of these, one scan after the other.
 
     Each comes once, also if it has several entries or gets another one. `keeps_entries`: for `take_entry`.
     """
@@ -106,21 +117,19 @@ class IndexSource:
         self,
         opened: OpenCollection,
         bucket: int,
-        ranges: Sequence[KeyRange],
+        scans: Sequence[Scan],
         run_all: RunAll,
         *,
         reverse: bool = False,
         keeps_entries: bool = False,
     ) -> None:
-        assert opened.index is not None
-        self.by: Index = opened.index
         self.run_all = run_all
         self.reverse = reverse
         self._unread: Sequence[bytes] = ()  # the encoded `_id`s of documents whose entries were read
         self._opened = opened
         self._bucket = bucket
-        self._prefix = opened.collection.prefixes[bucket] + self.by.prefix
-        self._ranges = list(reversed(ranges)) if reverse else list(ranges)
+        self._prefix = opened.collection.prefixes[bucket]
+        self._ranges = [(scan.by, one) for scan in scans for one in (scan.ranges[::-1] if reverse else scan.ranges)]
         self._position: bytes | None = None
         self._size = _ReadSize()
         self._seen: set[bytes] = set()
@@ -134,8 +143,8 @@ class IndexSource:
     @property
     def lookup(self) -> tuple[bytes, bytes]:
         """The first range of keys."""
-        (low, high), *_ = self._ranges
-        return self._prefix + low, high
+        index, (low, high) = self._ranges[0]
+        return self._prefix + index.prefix + low, high
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """See Source."""
@@ -169,13 +178,13 @@ class IndexSource:
         Several ranges, such as those of `$in`, are read at once.
         """
         reads = [
-            self._read_range(one, self._position if place == 0 else None, limit)
+            self._read_range(*one, self._position if place == 0 else None, limit)
             for place, one in enumerate(self._ranges[: limits.RANGES_AT_ONCE])
         ]
         pages = yield from self.run_all(reads)
         ids: list[bytes] = []
         for page in pages:
-            ids += self._new_ids(page)
+            ids += self._new_ids(self._ranges[0][0], page)
             self._position = page.position
             if page.position is not None:
                 break  # the order requires the rest of this range first
@@ -187,16 +196,18 @@ class IndexSource:
         assert self._entries is not None
         return self._entries.pop(encoded_id)
 
-    def _read_range(self, one: KeyRange, position: bytes | None, limit: int) -> Steps[ScanPage]:
-        end = self._prefix + one.high if one.high else after_prefix(self._prefix)
+    def _read_range(self, index: Index, one: KeyRange, position: bytes | None, limit: int) -> Steps[ScanPage]:
+        prefix = self._prefix + index.prefix
+        end = prefix + one.high if one.high else after_prefix(prefix)
         page: ScanPage = yield requests.scan_page(
-            self._prefix + one.low, end, limit=limit, reverse=self.reverse, position=position
+            prefix + one.low, end, limit=limit, reverse=self.reverse, position=position
         )
+        self._opened.keys_examined += len(page.rows)
         return page
 
-    def _new_ids(self, page: ScanPage) -> list[bytes]:
+    def _new_ids(self, index: Index, page: ScanPage) -> list[bytes]:
         ids: list[bytes] = []
-        start, is_unique = len(self._prefix), self.by.is_unique
+        start, is_unique = len(self._prefix) + len(index.prefix), index.is_unique
         for key, version, value in page.rows:
             end = len(key) if is_unique else start + int.from_bytes(value, "big")
             encoded = value if is_unique else key[end:]

@@ -1,0 +1,19 @@
+"""How the kinds of indexes beside the ordinary one take part in plans: see `Index.kind`."""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from zkv.documents.collation import Collation
+from zkv.documents.store.collection import Collection, Index
+from zkv.documents.store.reading.bounds import Hint
+from zkv.documents.store.reading.index_ranges import IndexUse
+from zkv.documents.store.reading.plan import Plan
+
+Spec = Mapping[str, Any]
+# The ranges in which each document that matches the filter has an entry; None: the index cannot serve it.
+Offer = Callable[[Index, Spec, Collation | None], IndexUse | None]
+# The plan for a filter and a sort that no other plan can serve; None for other queries. Raises DocumentError.
+OwnPlan = Callable[[Collection, Spec, Spec, Hint, Collation | None], Plan | None]
+
+OFFERS: Final[Mapping[str, Offer]] = {}
+OWN_PLANS: Final[tuple[OwnPlan, ...]] = ()

@@ -1,0 +1,93 @@
+"""How a query reads its documents. `plans` chooses that."""
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
+
+from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.collection import Index
+from zkv.documents.store.parallel import RunAll
+from zkv.documents.store.reading.combined_source import CombinedSource, SortKey
+from zkv.documents.store.reading.large_documents import CompleteSource
+from zkv.documents.store.reading.open_collection import OpenCollection
+from zkv.documents.store.reading.ordered_source import OrderedSource
+from zkv.documents.store.reading.sources import (
+    BucketSource,
+    IdSource,
+    IndexSource,
+    KeyRange,
+    LookupSource,
+    Scan,
+    Source,
+)
+from zkv.documents.store.recent_documents import RecentEntries
+
+
+class Reader(Protocol):
+    """A way to read documents that ranges of keys cannot express. It keeps no state: a read can begin again."""
+
+    @property
+    def indexes(self) -> Sequence[Index]:
+        """The indexes that it reads."""
+        ...
+
+    def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
+        """Begin to read complete documents, each once, from all buckets."""
+        ...
+
+    def stage(self) -> Document:
+        """What `explain` shows."""
+        ...
+
+
+class Plan(NamedTuple):
+    """How to read the documents that can match.
+
+    By the first that is given: `reader`; the entries in `scans`; `ids`; the range `of_ids`. `is_sorted`: they come in
+    the order of the query. `is_exact`: each of them matched when its entry was read. `needs_filter`: some may not
+    match. `is_bounded`: the query has `min` or `max`.
+    """
+
+    reader: Reader | None = None
+    scans: tuple[Scan, ...] = ()
+    ids: tuple[bytes, ...] | None = None
+    of_ids: KeyRange = KeyRange()
+    reverse: bool = False
+    is_sorted: bool = False
+    is_exact: bool = False
+    needs_filter: bool = True
+    is_bounded: bool = False
+
+    @property
+    def indexes(self) -> Sequence[Index]:
+        """The indexes that the plan reads, beside that of `_id`."""
+        if self.reader is not None:
+            return self.reader.indexes
+        return tuple({scan.by.number: scan.by for scan in self.scans}.values())
+
+    def source(
+        self, opened: OpenCollection, sort_key: SortKey | None, run_all: RunAll, recent: RecentEntries | None
+    ) -> Source:
+        """Begin to read. `recent`: any one document that matches is wanted."""
+        opened.indexes, opened.keys_examined = self.indexes, 0
+        if self.reader is not None:
+            return self.reader.source(opened, run_all)
+        if self.ids is not None and not self.scans:
+            return CompleteSource(opened, IdSource(opened, self.ids))
+        buckets = range(len(opened.collection.prefixes))
+        sources = [self._in_bucket(opened, bucket, run_all, recent) for bucket in buckets]
+        if len(sources) == 1:
+            return sources[0]
+        order = sort_key if self.is_sorted else None
+        return CombinedSource(sources, order, run_all, is_one_by_one=opened.is_in_key_order and order is None)
+
+    def _in_bucket(self, opened: OpenCollection, bucket: int, run_all: RunAll, recent: RecentEntries | None) -> Source:
+        if not self.scans:
+            return CompleteSource(opened, BucketSource(opened, bucket, self.of_ids, reverse=self.reverse))
+        is_ordered = self.is_sorted or self.is_bounded
+        entries = IndexSource(opened, bucket, self.scans, run_all, reverse=self.reverse, keeps_entries=is_ordered)
+        first, *others = self.scans
+        if is_ordered:
+            return OrderedSource(CompleteSource(opened, entries), entries, first)
+        if recent is not None and not others and len(first.ranges) == 1 and not first.by.is_multikey:
+            return CompleteSource(opened, LookupSource(entries, recent))
+        return CompleteSource(opened, entries)

@@ -1,0 +1,45 @@
+"""A plan as the stages that `explain` shows."""
+
+from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.reading.matches import Query
+from zkv.documents.store.reading.plan import Plan
+from zkv.documents.store.reading.sources import Scan
+
+
+def stages(plan: Plan, query: Query) -> Document:
+    """The stages from the last to the first, as MongoDB nests them."""
+    stage = _reading(plan)
+    if plan.needs_filter:
+        stage["filter"] = dict(query.filter)
+    if query.sort and not plan.is_sorted:
+        stage = {"stage": "SORT", "sortPattern": dict(query.sort), "inputStage": stage}
+    if query.skip:
+        stage = {"stage": "SKIP", "skipAmount": query.skip, "inputStage": stage}
+    return {"stage": "LIMIT", "limitAmount": query.limit, "inputStage": stage} if query.limit else stage
+
+
+def index_stage(scan: Scan, *, reverse: bool = False) -> Document:
+    """The stage that reads the entries of a scan."""
+    return {
+        "stage": "IXSCAN",
+        "keyPattern": scan.by.key_pattern,
+        "indexName": scan.by.name,
+        "isMultiKey": scan.by.is_multikey,
+        "isUnique": scan.by.is_unique,
+        "isSparse": scan.by.is_sparse,
+        "isPartial": scan.by.partial_filter is not None,
+        "direction": "backward" if reverse else "forward",
+        "ranges": len(scan.ranges),
+    }
+
+
+def _reading(plan: Plan) -> Document:
+    if plan.reader is not None:
+        return plan.reader.stage()
+    if plan.scans:
+        inputs = [index_stage(scan, reverse=plan.reverse) for scan in plan.scans]
+        joined = {"stage": "SORT_MERGE" if plan.is_sorted else "OR", "inputStages": inputs}
+        return {"stage": "FETCH", "inputStage": joined if len(inputs) > 1 else inputs[0]}
+    if plan.ids is not None:
+        return {"stage": "IDHACK" if len(plan.ids) == 1 else "FETCH", "indexName": "_id_"}
+    return {"stage": "COLLSCAN", "direction": "backward" if plan.reverse else "forward"}

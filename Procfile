@@ -2,4 +2,4 @@ coordinator: exec python -m zkv.server.restarter coordinator -- zkv coordinator 
 node1: exec python -m zkv.server.restarter node1 -- zkv node --id node1 --data "${ZKV_DATA:-data}/node1" --listen "127.0.0.1:$((${ZKV_PORT:-7400} + 10))" --join "127.0.0.1:${ZKV_PORT:-7400}"
 node2: exec python -m zkv.server.restarter node2 -- zkv node --id node2 --data "${ZKV_DATA:-data}/node2" --listen "127.0.0.1:$((${ZKV_PORT:-7400} + 20))" --join "127.0.0.1:${ZKV_PORT:-7400}"
 node3: exec python -m zkv.server.restarter node3 -- zkv node --id node3 --data "${ZKV_DATA:-data}/node3" --listen "127.0.0.1:$((${ZKV_PORT:-7400} + 30))" --join "127.0.0.1:${ZKV_PORT:-7400}"
-gateway: exec python -m zkv.server.restarter gateway -- zkv gateway --only-free --address "127.0.0.1:${ZKV_PORT:-7400}" --http "127.0.0.1:$((${ZKV_PORT:-7400} + 80))" --redis 127.0.0.1:6379 --mongo localhost:27017-27019 --course 127.0.0.1:5001-5003
+gateway: exec python -m zkv.server.restarter gateway -- zkv gateway --only-free --address "127.0.0.1:${ZKV_PORT:-7400}" --http "127.0.0.1:$((${ZKV_PORT:-7400} + 80))" --redis 127.0.0.1:6379 --mongo localhost:27017-27019 --mongos localhost:27020 --course 127.0.0.1:5001-5003

@@ -132,7 +132,7 @@ def test_gateway_uses_free_ports_only(monkeypatch: pytest.MonkeyPatch) -> None:
     assert command[command.index("--address") :] == [
         "--address", "127.0.0.1:7400", "--http", "127.0.0.1:7480",
         "--redis", "127.0.0.1:6379",  # it is in use, and the gateway says so
-        "--mongo", "localhost:27018", "--course", "127.0.0.1:5002",
+        "--mongo", "localhost:27018", "--mongos", "localhost:27020", "--course", "127.0.0.1:5002",
     ]  # fmt: skip
     free.clear()
     assert local_gateway.LocalGateway(LocalCluster(7400)).commands() == {}

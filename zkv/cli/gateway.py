@@ -27,6 +27,10 @@ def gateway(
     mongo: Annotated[
         list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve the MongoDB protocol here.")
     ] = None,
+    mongos: Annotated[
+        list[str] | None,
+        typer.Option(metavar="HOST:PORT", help="Serve the MongoDB protocol here as a mongos: drivers use all of them."),
+    ] = None,
     advertise: Annotated[
         list[str] | None,
         typer.Option(metavar="HOST:PORT", help="How MongoDB clients reach each address of --mongo, if differently."),
@@ -71,7 +75,7 @@ def gateway(
     from zkv.gateway.run import run, serve
     from zkv.server.audit import AuditLog
 
-    given = {"http": http, "redis": redis, "mongo": mongo, "course": course}
+    given = {"http": http, "redis": redis, "mongo": [*(mongo or ()), *(mongos or ())], "course": course}
     listeners = {name: parse_listeners(texts) for name, texts in given.items() if texts}
     begin_logging("gateway")
     if only_free:
@@ -82,7 +86,9 @@ def gateway(
         raise StartError("--tls-key has no certificate", advice="give --tls-cert, too")
     certificate = Certificate(tls_cert, tls_key) if tls_cert is not None else None
     audit = AuditLog(audit_log, "gateway") if audit_log is not None else None
-    options = {"mongo": {"advertised": parse_listeners(advertise or ()), "has_test_commands": test_commands}}
+    routers = [one for one in parse_listeners(mongos or ()) if one in listeners.get("mongo", ())]
+    advertised = parse_listeners(advertise or ())
+    options = {"mongo": {"advertised": advertised, "mongos": routers, "has_test_commands": test_commands}}
     serving = serve(
         address,
         listeners,

@@ -60,7 +60,7 @@ def up(
 
     All listen on 127.0.0.1. The coordinator has the ports BASE and BASE+1, and the nodes BASE+10, +20 and +30. --ha
     adds BASE+2 to +5, +40 and +50. A gateway serves HTTP at BASE+80. Where the ports are free, it serves Redis at 6379,
-    MongoDB at 27017 to 27019, and the course's routes from 5001. A process that fails is restarted.
+    MongoDB at 27017 to 27019, a mongos at 27020, and the course's routes from 5001. A process that fails is restarted.
 
     Example: zkv up --data /tmp/second --port 7500
     Example: zkv up --ha

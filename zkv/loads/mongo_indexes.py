@@ -56,6 +56,8 @@ class Indexes(MongoLoad):
             await self.command(drop if self.rng.random() < 0.4 else create_indexes("users", *fields, unique="email"))
 
     async def _use_cursor(self) -> None:
+        if self.rng.random() < 0.2:
+            await validate(self, "users")
         where, mark = {"kind": "fixed"}, self.unique()
         is_marked = self.rng.random() < 0.3
         if is_marked:
@@ -72,8 +74,15 @@ class Indexes(MongoLoad):
         await persist(partial(check_indexes, self, "users"))
 
 
+async def validate(load: MongoLoad, collection: str) -> None:
+    """Let a gateway compare the indexes with the documents, also while clients write. Raises WrongReply."""
+    report = await load.command({"validate": collection})
+    expect(report["errors"], [], f"the errors that validate finds in {collection}")
+
+
 async def check_indexes(load: MongoLoad, collection: str) -> None:
     """Compare each listed index with a scan, while no client writes. Raises WrongReply."""
+    await validate(load, collection)
     indexes = await load.read({"listIndexes": collection})
     documents = await load.read({"find": collection})
     for index in [index for index in indexes if index["name"] != "_id_"]:

@@ -11,13 +11,14 @@ from zkv.local.ports import is_free
 GATEWAY: Final = "gateway"
 _HTTP_OFFSET: Final = 80  # from the first port of the cluster
 _COURSE_PORT: Final = 5001  # of the first node
-_HOSTS: Final = {"mongo": "localhost"}  # as MongoDB's clients know their servers
+_HOSTS: Final = {"mongo": "localhost", "mongos": "localhost"}  # as MongoDB's clients know their servers
 _START_S: Final = 10.0
 _POLL_S: Final = 0.05
 EXAMPLES: Final = {  # a command to try with each protocol
     "http": "curl http://127.0.0.1:{port}/v1/tables/default/keys/greeting",
     "redis": "redis-cli -p {port} set greeting hello",
     "mongo": """{python} -c 'import pymongo; pymongo.MongoClient(port={port}).test.users.insert_one({{"a": 1}})'""",
+    "mongos": "mongosh --port {port} --eval 'sh.status()'",
     "course": "curl http://localhost:{port}/get/greeting",
 }
 
@@ -61,5 +62,6 @@ def _usual_ports(cluster: LocalCluster) -> Mapping[str, Sequence[int]]:
         "http": [http] if http <= PORT_MAX else [],
         "redis": [6379],
         "mongo": [27017, 27018, 27019],
+        "mongos": [27020],
         "course": [_COURSE_PORT + number for number in range(len(cluster.nodes))],
     }

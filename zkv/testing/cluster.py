@@ -25,7 +25,7 @@ from zkv.local.health import serves, unhealthy_reason
 from zkv.local.process_reaper import ProcessReaper
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, PROCESS_KEYS, make_key_files
 from zkv.server.settings import without_settings
-from zkv.testing.gateway import Gateway, replica_set_uri
+from zkv.testing.gateway import Gateway, mongos_uri, replica_set_uri
 from zkv.testing.ports import ClaimedPorts
 
 COORDINATOR = "coordinator"  # the name of the first one; the others have a number appended
@@ -166,6 +166,11 @@ class Cluster:
         """All gateways as a replica set, so that a driver fails over. Starts "gateway1" if there is none."""
         return replica_set_uri(self.gateways or [self.gateway()])
 
+    @property
+    def mongos_uri(self) -> str:
+        """All gateways as `mongos`, so that a driver uses each. Starts "gateway1" if there is none."""
+        return mongos_uri(self.gateways or [self.gateway()])
+
     def address_of(self, name: str) -> str:
         """HOST:PORT of one process."""
         return self._address[name]
@@ -244,7 +249,7 @@ class Cluster:
             self._add(name)
         for name in names:
             if name not in self.names and name not in self._gateways:
-                self._added.append(ClaimedPorts(3))
+                self._added.append(ClaimedPorts(4))
                 self._gateways[name] = Gateway(name, *self._added[-1].ports)
         for name in names:
             self._spawn(name)

@@ -14,6 +14,7 @@ class Gateway:
     redis_port: int
     mongo_port: int
     http_port: int
+    mongos_port: int = 0  # 0: none
 
     @property
     def redis_url(self) -> str:
@@ -33,7 +34,13 @@ class Gateway:
     def listen_options(self) -> list[str]:
         """The options of `zkv gateway` for these ports."""
         ports = {"--redis": self.redis_port, "--mongo": self.mongo_port, "--http": self.http_port}
+        ports |= {"--mongos": self.mongos_port} if self.mongos_port else {}
         return [word for option, port in ports.items() for word in (option, f"{HOST}:{port}")]
+
+
+def mongos_uri(gateways: Iterable[Gateway]) -> str:
+    """For a MongoDB driver that spreads its commands over the gateways."""
+    return f"mongodb://{','.join(f'{HOST}:{gateway.mongos_port}' for gateway in gateways)}/"
 
 
 def replica_set_uri(gateways: Iterable[Gateway]) -> str:

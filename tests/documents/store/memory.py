@@ -170,7 +170,7 @@ class MemoryStore:
         if isinstance(request, SnapshotRequest):
             rows = [SnapshotEntry(key, self.rows[key][1], self.rows[key][0], None) for key in self.keys]
             self.snapshots[self.requests] = rows
-            pin = ShardPin(SimpleNamespace(owns=lambda key: True), "memory")
+            pin = ShardPin(SimpleNamespace(owns=lambda key: True, start=b"", end=b""), "memory")
             return OpenSnapshot(self.requests, {TABLE: (None, (pin,))}, self.version)
         if isinstance(request, CloseRequest):
             self.snapshots.pop(request.snapshot, None)

@@ -10,7 +10,7 @@ from zkv.gateway.mongo.dispatch import COMMANDS
 _ADMIN = {"$db": "admin"}
 _END = {"lsid": SESSION, "txnNumber": Int64(1), "autocommit": False, **_ADMIN}
 _UPDATE = {"q": {}, "u": {"$set": {"a": 1}}}
-_ON_PEOPLE = ("find", "count", "listIndexes", "collStats", "collstats", "create", "collMod", "drop")
+_ON_PEOPLE = ("find", "count", "listIndexes", "collStats", "collstats", "create", "collMod", "drop", "validate")
 _FOR_ADMIN = ("getCmdLineOpts", "hostInfo", "listShards", "replSetGetStatus", "listDatabases")
 _OF_SESSIONS = ("refreshSessions", "endSessions", "killSessions")
 

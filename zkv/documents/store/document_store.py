@@ -23,7 +23,7 @@ from zkv.documents.store.change_streams.options import parse_options
 from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.explanations import query_of
-from zkv.documents.store.indexes import builds
+from zkv.documents.store.indexes import builds, integrity
 from zkv.documents.store.parallel import RunAll, one_by_one, together
 from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.cursors import Cursor, FindCursor
@@ -250,6 +250,10 @@ class DocumentStore:
     def collection_stats(self, namespace: Namespace) -> Steps[Document]:
         """The number of documents and indexes, and estimates of the sizes."""
         return (yield from counts.collection_stats(self._state, namespace))
+
+    def validate(self, namespace: Namespace) -> Steps[Document]:
+        """Check the documents, their number and the indexes on one snapshot. Returns the fields of MongoDB's reply."""
+        return (yield from integrity.validate(self._state, namespace))
 
     def create_indexes(self, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
         """Create indexes while other clients write. Returns the fields of MongoDB's reply."""

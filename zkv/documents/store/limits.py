@@ -50,6 +50,8 @@ MOMENT_ATTEMPTS = 16  # of a small read, before it takes a snapshot; at least 1
 SNAPSHOT_ROWS_MAX = 100_000
 SNAPSHOT_FACTOR = 20
 SNAPSHOT_BYTES_MAX = 100 * 1024 * 1024  # of the rows of a snapshot in memory; above it, the read shows no single moment
+VALIDATION_SLOTS = 65_536  # of the sums by which `validate` compares indexes with documents
+VALIDATION_ENTRIES = 10_000  # that it keeps in memory to name the differences
 CHANGES_AT_ONCE = 25  # of a change stream; between these, other operations of the process go on
 
 # Writing. A log entry also has conditions, counts and the rows of sessions.

@@ -109,7 +109,7 @@ class Peer:
     """A connection. `address` is the gateway's own, as drivers know it; `remote` that of the driver.
 
     `conversation`: a login in progress. `has_last_message`: the driver ends it with one more message.
-    `closed_s`: the monotonic time at which the connection has closed.
+    `closed_s`: the monotonic time at which the connection has closed. `is_mongos`: the address is of `--mongos`.
     """
 
     id: int
@@ -120,6 +120,7 @@ class Peer:
     conversation: ServerLogin | None = None
     has_last_message: bool = False
     closed_s: float | None = None
+    is_mongos: bool = False
 
     @property
     def host(self) -> str:

@@ -34,10 +34,10 @@ _OBJECT_BYTES: Final = 72
 class Connection(AnyConnection):
     """Serves one connection. `address`: the gateway's own, as drivers know it."""
 
-    def __init__(self, gateway: Gateway, address: str) -> None:
+    def __init__(self, gateway: Gateway, address: str, *, is_mongos: bool = False) -> None:
         super().__init__(gateway.access.connections.of("mongo"))
         self._gateway = gateway
-        self._peer = Peer(0, address, "")
+        self._peer = Peer(0, address, "", is_mongos=is_mongos)
         self._buffer = bytearray()
         self._length = 0  # of the frame that begins the buffer; 0: not known yet
         self._dropping = 0  # bytes that follow and belong to a refused command

@@ -3,6 +3,9 @@
 Each gateway takes writes, because zkv orders them. So the primary only decides where drivers send them, and two views
 of it may differ for a moment. Each gateway has a row with its addresses. The primary has one more, which ends if
 it is not renewed. Another gateway then takes over by a conditional put.
+
+Addresses that answer as `mongos` are no members, and have a row of their own. A gateway with only those is the primary
+while the set is empty, because the primary does the background work.
 """
 
 import asyncio
@@ -28,7 +31,8 @@ NAME: Final = "rs0"
 _PREFIX: Final = b"gateways/"
 _PRIMARY: Final = _PREFIX + b"primary"
 _MEMBERS: Final = _PREFIX + b"member/"
-_TTL_S: Final = 6.0  # of both rows
+_ROUTERS: Final = _PREFIX + b"mongos/"
+_TTL_S: Final = 6.0  # of all rows
 _RENEWAL_S: Final = _TTL_S / 3
 _WATCH_S: Final = 60.0
 _RETRY_S: Final = 0.5
@@ -42,6 +46,7 @@ class View(NamedTuple):
     hosts: tuple[str, ...]
     primary: str = ""
     election: int = 0
+    routers: tuple[str, ...] = ()  # the addresses that answer as `mongos`
 
     @property
     def election_id(self) -> ObjectId:
@@ -51,26 +56,30 @@ class View(NamedTuple):
 
 def view_of(rows: Iterable[VersionedRow], own: Iterable[str]) -> View:
     """The set that the rows describe. The gateway's own addresses are always members."""
-    hosts = set(own)
+    hosts, routers = set(own), list[str]()
     primary, election = "", 0
     for row in rows:
         if row.key == _PRIMARY:
             primary, election = row.value.decode(), row.version
         elif row.key.startswith(_MEMBERS):
             hosts.update(row.value.decode().split())
-    return View(tuple(sorted(hosts)), primary, election)
+        elif row.key.startswith(_ROUTERS):
+            routers += row.value.decode().split()
+    return View(tuple(sorted(hosts)), primary, election, tuple(sorted(set(routers))))
 
 
 class ReplicaSet:
     """This gateway's membership, and its view of the others. `addresses`: as drivers know them, the first preferred."""
 
-    def __init__(self, client: AsyncClient, addresses: Sequence[str]) -> None:
+    def __init__(self, client: AsyncClient, addresses: Sequence[str], routers: Sequence[str] = ()) -> None:
         self.view = View(tuple(sorted(addresses)))
         self.process = ObjectId(machine.token_bytes(12))
         self.changes = 0  # of the view
         self._client = client
         self._addresses = addresses
-        self._member = _MEMBERS + machine.token_bytes(8).hex().encode()
+        name = machine.token_bytes(8).hex().encode()
+        rows = {_MEMBERS + name: addresses, _ROUTERS + name: routers}
+        self._rows = {key: " ".join(some) for key, some in rows.items() if some}
         self._election = 0  # of this gateway's own row as the primary; 0: it has none
         self._changed = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
@@ -115,9 +124,9 @@ class ReplicaSet:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         with suppress(ZkvError):  # the rows expire by themselves
-            if self._election:
-                await self._client.delete(_PRIMARY, table=TABLE, if_version=self._election, timeout_s=1)
-            await self._client.delete(self._member, table=TABLE, timeout_s=1)
+            await self._resign()
+            for key in self._rows:
+                await self._client.delete(key, table=TABLE, timeout_s=1)
 
     async def wait_for_change(self, changes: int, timeout_s: float) -> None:
         """Return when the view has changed since `changes`, or after `timeout_s`."""
@@ -151,7 +160,10 @@ class ReplicaSet:
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
         view = view_of(rows, self._addresses)
-        if not view.election:
+        may_be_primary = bool(self._addresses) or not view.hosts
+        if not may_be_primary:
+            await self._resign()
+        elif not view.election:
             await self._take_over(0)
             view = view_of(await self._read(), self._addresses)
         self.set_view(view)
@@ -172,12 +184,19 @@ class ReplicaSet:
 
     async def _take_over(self, version: int) -> None:
         """Become the primary if its row still has this version; 0: no row."""
-        address = self._addresses[0]
+        address = self._addresses[0] if self._addresses else ""
         with suppress(ConditionFailed):  # another gateway was first
             self._election = await self._client.put(_PRIMARY, address, table=TABLE, if_version=version, ttl_s=_TTL_S)
 
+    async def _resign(self) -> None:
+        election, self._election = self._election, 0
+        if election:
+            with suppress(ConditionFailed):  # the row has expired
+                await self._client.delete(_PRIMARY, table=TABLE, if_version=election, timeout_s=1)
+
     async def _announce(self) -> None:
-        await self._client.put(self._member, " ".join(self._addresses), table=TABLE, ttl_s=_TTL_S)
+        for key, addresses in self._rows.items():
+            await self._client.put(key, addresses, table=TABLE, ttl_s=_TTL_S)
 
     async def _renew(self) -> None:
         """Keep this gateway's rows. A failed renewal is followed by another before the row expires."""
@@ -185,7 +204,8 @@ class ReplicaSet:
         while True:
             await asyncio.sleep(_RENEWAL_S)
             try:
-                if not await self._client.expire(self._member, _TTL_S, table=TABLE, timeout_s=_RENEWAL_S):
+                renewed = [await self._client.expire(k, _TTL_S, table=TABLE, timeout_s=_RENEWAL_S) for k in self._rows]
+                if not all(renewed):
                     await self._announce()
                 if self._election:
                     await self._renew_election()

@@ -30,7 +30,8 @@ class MongoService:
     """Serves drivers of MongoDB.
 
     `advertised`: the address of each listener as drivers reach it; default: its own. Drivers use only these addresses,
-    also if they were given others. `has_test_commands`: `configureFailPoint` is allowed.
+    also if they were given others. `mongos`: the listeners that answer as routers, and are no members of the replica
+    set. `has_test_commands`: `configureFailPoint` is allowed.
     """
 
     def __init__(
@@ -40,8 +41,10 @@ class MongoService:
         *,
         access: Access | None = None,
         advertised: Sequence[Listener] = (),
+        mongos: Sequence[Listener] = (),
         has_test_commands: bool = False,
     ) -> None:
+        listeners = [listener for listener in listeners if listener not in mongos]
         names = advertised or listeners
         if len(names) != len(listeners):
             raise StartError(
@@ -54,7 +57,7 @@ class MongoService:
                 advice="give --advertise HOST:PORT, as clients reach this gateway",
             )
         self._addresses = dict(zip(listeners, map(str, names), strict=True))
-        replica_set = ReplicaSet(client, list(self._addresses.values()))
+        replica_set = ReplicaSet(client, list(self._addresses.values()), list(map(str, mongos)))
         fail_points = FailPoints() if has_test_commands else None
         self._gateway = Gateway(client, replica_set, access=access or Access(), fail_points=fail_points)
         self._connections = self._gateway.access.connections.of("mongo")
@@ -67,6 +70,8 @@ class MongoService:
 
     def connection(self, listener: Listener) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
+        if listener not in self._addresses:
+            return Connection(self._gateway, str(listener), is_mongos=True)
         return Connection(self._gateway, self._addresses[listener])
 
     async def stop(self) -> None:

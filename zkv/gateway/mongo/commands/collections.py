@@ -161,6 +161,18 @@ async def drop_indexes(call: Call) -> Reply:
     return {"nIndexesWas": before, **note, "ok": 1.0}
 
 
+@command(
+    "validate",
+    right=Needs.ADMIN,
+    fields=dict.fromkeys(("full", "background", "scandata", "metadata", "checkBSONConformance", "repair"), FLAG),
+)
+async def validate(call: Call) -> Reply:
+    """Check the documents of a collection, their number and the indexes, while other clients write."""
+    call.refuse("repair")
+    call.authority.require(Right.ADMIN, call.namespace)
+    return {**await call.run(call.store.validate(call.namespace)), "ok": 1.0}
+
+
 @command("collStats", "collstats", right=Needs.READ, fields={"scale": NUMBER, "verbose": FLAG})
 async def collection_stats(call: Call) -> Reply:
     """Number and size of the documents of a collection."""

@@ -28,7 +28,7 @@ _FIELDS: Final[Fields] = {
 
 @command("hello", "isMaster", "ismaster", right=Needs.NOTHING, fields=_FIELDS, takes_other_fields=True)
 async def hello(call: Call) -> Reply:
-    """Describe the gateway as a member of a replica set.
+    """Describe the gateway as a member of a replica set, or as a `mongos`.
 
     With `maxAwaitTimeMS`, the reply waits until the set differs from the `topologyVersion` that the driver knows.
     """
@@ -71,8 +71,11 @@ def _state(call: Call, primary_field: str) -> dict[str, Any]:
     view = replica_set.view
     is_primary = address == view.primary
     now = datetime.now(UTC)
+    version = {"processId": replica_set.process, "counter": Int64(replica_set.changes)}
+    if call.peer.is_mongos:
+        return {primary_field: True, "msg": "isdbgrid", "topologyVersion": version}
     state: dict[str, Any] = {
-        "topologyVersion": {"processId": replica_set.process, "counter": Int64(replica_set.changes)},
+        "topologyVersion": version,
         "hosts": list(view.hosts),
         "setName": NAME,
         "setVersion": 1,

@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from zkv.core.shardmap.messages import NodeAdminState, NodeState
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.collection import Namespace
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command
@@ -37,6 +38,9 @@ async def list_shards(call: Call) -> Reply:
 )
 async def replica_set_status(call: Call) -> Reply:
     """The gateways as members of the replica set that `hello` describes."""
+    if call.peer.is_mongos:
+        what = "replSetGetStatus is not supported through mongos"
+        raise DocumentError(what, Code.CommandNotFound, details={"info": "mongos"})
     view = call.gateway.replica_set.view
     members = [_member(number, host, call, is_primary=host == view.primary) for number, host in enumerate(view.hosts)]
     return {
@@ -55,6 +59,14 @@ def _member(number: int, host: str, call: Call, *, is_primary: bool) -> dict[str
     state, name = (_PRIMARY, "PRIMARY") if is_primary else (_SECONDARY, "SECONDARY")
     member = {"_id": number, "name": host, "health": 1.0, "state": state, "stateStr": name}
     return member | ({"self": True} if host == call.peer.address else {})
+
+
+@command("isdbgrid", right=Needs.NOTHING)
+async def is_mongos(call: Call) -> Reply:
+    """Succeed only at an address of `--mongos`."""
+    if not call.peer.is_mongos:
+        raise DocumentError("no such command: 'isdbgrid'", Code.CommandNotFound)
+    return {"isdbgrid": 1, "hostname": call.peer.address, "ok": 1.0}
 
 
 @command("shardCollection", right=Needs.ADMIN, value=TEXT, fields=_SHARD_FIELDS, is_for_admin=True)

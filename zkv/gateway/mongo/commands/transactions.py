@@ -11,6 +11,8 @@ from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import DOCUMENT, Fields
 
 _FIELDS: Final[Fields] = {"recoveryToken": DOCUMENT}
+# Drivers send it with a commit to another `mongos`. Each gateway finds the outcome by the session alone.
+_RECOVERY_TOKEN: Final = {"recoveryShardId": "zkv"}
 
 
 async def run_in_transaction(call: Call) -> Reply:
@@ -37,7 +39,7 @@ async def run_in_transaction(call: Call) -> Reply:
             transactions.fail(retry, opened)
         else:
             transactions.leave(retry, opened)
-    return reply
+    return reply | {"recoveryToken": _RECOVERY_TOKEN} if call.peer.is_mongos else reply
 
 
 @command("commitTransaction", right=Needs.LOGIN, fields=_FIELDS, is_for_admin=True, ends_transaction=True)

@@ -19,6 +19,7 @@ DOCUMENT_LEVELS_MAX = 100  # of objects and arrays in a stored document, a filte
 RESULT_LEVELS_MAX = 200  # of objects and arrays in a computed document, and parts of a path; above it, error 15
 DATE_FORMAT_CHARACTERS_MAX = 2_000  # of the format of a date; above it, error 2
 SORT_FIELDS_MAX = 32  # of one sort order; above it, error 13103
+TEXT_SEARCH_BYTES_MAX = 64 * 1024  # of the `$search` of `$text`; above it, error 2
 PIPELINE_STAGES_MAX = 1_000  # of one pipeline; above it, error 7749501
 
 # Regular expressions

@@ -14,6 +14,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, define_variables, variables_of
 from zkv.documents.meter import each
 from zkv.documents.scalars.depth import check_depth
+from zkv.documents.text.scores import scored_stages
 
 STAGES: Final[dict[str, Callable[[Any, Scope], Stage]]] = {
     **shaping.STAGES,
@@ -138,7 +139,7 @@ def _parse(stages: Any) -> ParsedStages:
     if not isinstance(stages, list):
         raise DocumentError("A pipeline must be an array of objects", Code.TypeMismatch)
     check_length(stages)
-    return list(map(parse_stage, stages))
+    return scored_stages(list(map(parse_stage, stages)))
 
 
 def _compile_stages(stages: Any, scope: Scope) -> Stages:

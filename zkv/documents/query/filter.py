@@ -14,12 +14,13 @@ from zkv.documents.query.conditions import Negated, Part, conditions
 from zkv.documents.query.json_schema import compile_schema
 from zkv.documents.query.path_search import Locate, locate, search
 from zkv.documents.query.variables import NO_VARIABLES
+from zkv.documents.text.search import TextSearch, not_allowed
 from zkv.documents.values.paths import REFERENCE_FIELDS
 
 _FEW: Final = 8  # conditions; more need ticks
 
 _PLAIN: Final = frozenset((str, int, float, bool, bytes, Int64, ObjectId, datetime))
-_UNSUPPORTED = {"$where", "$text", "$sampleRate"}
+_UNSUPPORTED = {"$where", "$sampleRate"}
 
 
 # If conditions on several arrays match, the last in this order gives the position; among equals, the last path.
@@ -112,6 +113,10 @@ def _top_level(name: str, value: Any, scope: _Scope) -> list[Filter]:
         if scope.is_of_element:
             raise DocumentError("$expr can only be applied to the top-level document")
         return [_expression(value, scope.variables)]
+    if name == "$text":
+        if not isinstance(value, TextSearch):
+            raise not_allowed()
+        return [Filter(value.matches, _no_position)]
     if name == "$comment":
         return []
     if name in ("$alwaysTrue", "$alwaysFalse"):

@@ -31,6 +31,7 @@ class Index(NamedTuple):
     documents have their entries. `is_multikey`: a document may have several entries. `build`: equal in the unready
     indexes of one command, which become ready or are dropped together. `has_progress_rows`: the build has had its row
     in each bucket from its start, unlike one of release 0.2.0. `kind`: a name of `KINDS`; empty: an ordinary index.
+    `library`: the version of Snowball or ICU that the entries depend on, if any.
     """
 
     number: int
@@ -42,6 +43,7 @@ class Index(NamedTuple):
     build: int = 0
     has_progress_rows: bool = False
     kind: str = ""
+    library: str = ""
 
     @property
     def is_unique(self) -> bool:
@@ -181,7 +183,8 @@ def _stored_options(index: Index) -> Document:
     if not index.kind:
         return dict(index.options)
     refused = {"collation": {"locale": f"of the index {index.name} (use a gateway of zkv 0.3.0)"}}
-    return {**refused, "partialFilterExpression": {}, "kind": index.kind, "own": dict(index.options)}
+    own = {"kind": index.kind, "library": index.library, "own": dict(index.options)}
+    return {**refused, "partialFilterExpression": {}, **own}
 
 
 def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) -> Collection:
@@ -198,6 +201,7 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             0 if row["ready"] else row.get("build", row["number"]),
             not row["ready"] and row.get("progress", False),
             row["options"].get("kind", ""),
+            row["options"].get("library", ""),
         )
         for row in content["indexes"]
     )

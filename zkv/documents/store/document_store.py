@@ -14,7 +14,7 @@ from zkv.documents.collation import parse_collation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import define_variables, variables_of
-from zkv.documents.query import compile_projection, is_plain
+from zkv.documents.query import is_plain
 from zkv.documents.store import administration, aggregates, counts, database_drops, explanations, housekeeping
 from zkv.documents.store.authority import ALL, ALL_RIGHTS, Authority
 from zkv.documents.store.bson_codec import Document
@@ -159,7 +159,7 @@ class DocumentStore:
             return by_id
         variables, collation = self._variables(let), self._state.collation
         matches = Matches(self._state, namespace, Query(filter, sort, skip, limit, hint, variables, collation))
-        return FindCursor(matches, compile_projection(projection, matches.filter, variables) if projection else None)
+        return FindCursor(matches, matches.compile_projection(projection) if projection else None)
         yield  # a generator, as all steps are
 
     def find_by_id(self, namespace: Namespace, filter: Mapping[str, Any]) -> IdCursor | None:

@@ -67,6 +67,8 @@ DROP_REQUESTS = 20  # with which a drop deletes rows; garbage collection deletes
 LEASE_MS = 30_000  # after so long without its client, others finish an index build or roll back `$out`
 RECHECKED_BYTES = 16 * 1024  # of rows that a transaction checks one by one; above this, it checks their buckets
 
+WILDCARD_PATH_BYTES = 256  # of a path in the entries of a wildcard index; it must not change while a table exists
+
 # Large values. Stored headers depend on ROW_BYTES: it must not change while a table exists.
 ROW_BYTES = limits.VALUE_BYTES_MAX - 64 * 1024  # larger values are written in pieces of this size, at most 256
 PIECES_AT_ONCE = limits.BATCH_BYTES_MAX // limits.VALUE_BYTES_MAX

@@ -14,6 +14,7 @@ from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.collection import Index
 from zkv.documents.store.indexes.kinds import KINDS
+from zkv.documents.store.indexes.libraries import require_readable
 from zkv.documents.values import encode_key, index_entries, is_exact, lookup
 
 VALUES_BYTES_MAX: Final = 2_000  # of an entry, so that the encoded `_id` fits into the key, too
@@ -36,6 +37,8 @@ NO_ENTRIES: Final = Entries(frozenset(), False)
 def entries_of(index: Index, document: Document) -> Entries:
     """The entries of a document. Raises DocumentError if the index cannot have it."""
     tick()
+    if index.library:
+        require_readable(index)
     if index.partial_filter is not None and not _filter_of(encode(index.partial_filter)).matches(document):
         return NO_ENTRIES
     found = _values_of_kind(index, document) if index.kind else _ordinary_values(index, document)

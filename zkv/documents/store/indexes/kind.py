@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Index
+from zkv.documents.values.paths import as_document
 
 Field = tuple[str, bool]  # a column of the entries: its path, and whether it is descending
 
@@ -50,3 +51,13 @@ def ordered_field(path: str, direction: object) -> Field:
         what = f"Values in the index key pattern must be 1 or -1, not {direction!r}"
         raise DocumentError(what, Code.CannotCreateIndex)
     return path, direction < 0
+
+
+def single_value(document: Document, path: str, code: int) -> Any:
+    """The value of a field that cannot be in an array; None: it is missing. Raises DocumentError with this code."""
+    value: Any = document
+    for name in path.split("."):
+        value = (as_document(value) or {}).get(name)
+        if isinstance(value, list):
+            raise DocumentError(f"the field '{path}' of this index cannot have an array", code)
+    return value

@@ -15,6 +15,7 @@ from zkv.documents.store import limits
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.indexes.kind import Definition, ordered_field
 from zkv.documents.store.indexes.kinds import kind_of_key
+from zkv.documents.store.indexes.libraries import own_library
 
 _IGNORED: Final = frozenset(("background", "v", "ns", "comment"))
 _KEPT: Final = frozenset(("unique", "sparse", "partialFilterExpression", "expireAfterSeconds", "hidden"))
@@ -73,12 +74,13 @@ def _index(number: int, spec: Mapping[str, Any]) -> Index:
             options[name] = collation.document(value["locale"])
         elif name not in _IGNORED and name not in ("key", "name", "collation"):
             what = f"The field '{name}' is not valid for an index specification"
-            raise DocumentError(what, _UNKNOWN_OPTION)
+            raise DocumentError(what, Code.BadValue if name == "wildcardProjection" else _UNKNOWN_OPTION)
     check_options(options, fields)
     name = spec.get("name") or default_name(key)
     if name == ID_INDEX and fields != (("_id", False),):
         raise DocumentError(f"The index name '{ID_INDEX}' is reserved for the _id index", Code.BadValue)
-    return Index(number, name, fields, options, is_ready=False, kind=kind.name if kind is not None else "")
+    index = Index(number, name, fields, options, is_ready=False, kind=kind.name if kind is not None else "")
+    return index._replace(library=own_library(index))
 
 
 def _ordinary(key: Mapping[str, Any]) -> Definition:
@@ -135,7 +137,10 @@ def _unsupported(spec: Mapping[str, Any]) -> Iterator[str]:
 def _identity(index: Index) -> tuple[object, ...]:
     """What two indexes of a collection cannot have in common."""
     filter, collation = index.partial_filter, index.collation
-    return tuple(index.key_pattern.items()), filter, index.is_unique, index.is_sparse, collation
+    if index.kind == "text":
+        return (index.kind,)  # a collection has at most one
+    key = *index.key_pattern.items(), index.options.get("wildcardProjection")
+    return key, filter, index.is_unique, index.is_sparse, collation
 
 
 def _exists(index: Index, others: Sequence[Index]) -> bool:

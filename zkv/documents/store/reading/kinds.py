@@ -8,6 +8,8 @@ from zkv.documents.store.collection import Collection, Index
 from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.index_ranges import IndexUse
 from zkv.documents.store.reading.plan import Plan
+from zkv.documents.store.reading.text_plans import text_plan
+from zkv.documents.store.reading.wildcard_ranges import wildcard_offer
 
 Spec = Mapping[str, Any]
 # The ranges in which each document that matches the filter has an entry; None: the index cannot serve it.
@@ -15,5 +17,5 @@ Offer = Callable[[Index, Spec, Collation | None], IndexUse | None]
 # The plan for a filter and a sort that no other plan can serve; None for other queries. Raises DocumentError.
 OwnPlan = Callable[[Collection, Spec, Spec, Hint, Collation | None], Plan | None]
 
-OFFERS: Final[Mapping[str, Offer]] = {}
-OWN_PLANS: Final[tuple[OwnPlan, ...]] = ()
+OFFERS: Final[Mapping[str, Offer]] = {"wildcard": wildcard_offer}
+OWN_PLANS: Final[tuple[OwnPlan, ...]] = (text_plan,)

@@ -12,6 +12,7 @@ from zkv.documents.collation import Collation, compile_collated_filter, fold
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
+from zkv.documents.query.projection import Project, compile_projection
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
@@ -23,9 +24,12 @@ from zkv.documents.store.reading.plan import Plan
 from zkv.documents.store.reading.plans import make_plan
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.sources import Source
+from zkv.documents.store.reading.text_plans import no_text_index, with_scores
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
+from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
+from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
 
 T = TypeVar("T")
@@ -53,7 +57,8 @@ class Query(NamedTuple):
         """Compile the order; None: any. Raises DocumentError."""
         if not self.sort:
             return None
-        key, collation = compile_sort(self.sort), self.collation
+        key = scored_sort(self.sort, self.filter, compile_sort) if uses_score(self.sort) else compile_sort(self.sort)
+        collation = self.collation
         return key if collation is None else lambda document: key(fold(document, collation))
 
 
@@ -61,7 +66,11 @@ class Matches:
     """The documents that match a query."""
 
     def __init__(self, state: StoreState, namespace: Namespace, query: Query) -> None:
-        self._filter = None if is_plain(query.filter) else query.compile_filter()
+        self._filter: Filter | None = None
+        self._search: TextSearch | None = None
+        if not is_plain(query.filter):
+            query = query._replace(filter=with_search(query.filter))
+            self._filter, self._search = query.compile_filter(), search_of(query.filter)
         self.is_finished = False
         self.examined = 0  # documents that were read
         self.plan: Plan | None = None
@@ -84,6 +93,11 @@ class Matches:
         if self._filter is None:
             self._filter = self._query.compile_filter()
         return self._filter
+
+    def compile_projection(self, spec: Mapping[str, Any]) -> Project:
+        """Compile a projection of these documents. Raises DocumentError."""
+        compile_plain = partial(compile_projection, filter=self.filter, variables=self._query.variables)
+        return scored_projection(spec, self._query.filter, compile_plain) if uses_score(spec) else compile_plain(spec)
 
     def plan_for(self, collection: Collection) -> Plan:
         """How to read the documents. It needs a valid filter, as the constructor has checked. Raises DocumentError."""
@@ -162,6 +176,8 @@ class Matches:
             self._is_repeatable = False
         if results:
             return results[0]
+        if self._search is not None:
+            raise no_text_index()
         self.is_finished, self.plan, self._opened = True, None, None
         return (yield from consume())
 
@@ -230,7 +246,7 @@ class Matches:
             test = self.filter
             found = [one for one in each(found) if test.matches(one.seen_by(test))]
         self.is_finished = self._source.is_finished
-        return found
+        return with_scores(found, self._search) if self._search is not None and self._search.adds_score else found
 
     def _sort(self, sort_key: Callable[[Mapping[str, Any]], Any]) -> Steps[SortedDocuments]:
         """Read all matching documents and sort them."""

@@ -13,6 +13,7 @@ from zkv.documents.store.reading.index_ranges import IndexUse, order_of, use_ind
 from zkv.documents.store.reading.kinds import OFFERS, OWN_PLANS
 from zkv.documents.store.reading.plan import Plan
 from zkv.documents.store.reading.sources import KeyRange, Scan
+from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, is_exact, sort_key
 
 
@@ -87,6 +88,8 @@ def _within_bounds(collection: Collection, spec: Mapping[str, Any], sort: Mappin
 def single_id(spec: Mapping[str, Any]) -> bytes | None:
     """The encoded `_id` if the filter has a single one."""
     value = spec.get("_id")
+    if len(spec) > 1 and search_of(spec) is not None:
+        return None  # it needs the plan of its text index
     if isinstance(value, Mapping) and len(value) == 1 and "$eq" in value:
         value = value["$eq"]
     elif isinstance(value, Mapping) and any(name.startswith("$") for name in value):

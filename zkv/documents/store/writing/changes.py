@@ -12,6 +12,7 @@ from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.change_streams.records import DocumentChange, describe, describe_inserts
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value, sorted_entries
+from zkv.documents.store.indexes.libraries import OtherLibrary
 from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.large_values import piece_keys
 from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
@@ -145,8 +146,8 @@ def _stored_entries(index: Index, document: Document) -> frozenset[bytes]:
     try:
         return entries_of(index, document).values
     except DocumentError as error:
-        if index.is_ready or error.code == Code.ExceededMemoryLimit:  # the build may have had enough
-            raise
+        if index.is_ready or error.code == Code.ExceededMemoryLimit or isinstance(error, OtherLibrary):
+            raise  # the build may have had enough memory, or the library
         return frozenset()
 
 

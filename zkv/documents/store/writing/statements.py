@@ -8,7 +8,6 @@ from zkv.documents.collation import parse_collation
 from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.expressions import Variables
 from zkv.documents.meter import tick
-from zkv.documents.query import compile_projection
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
@@ -23,6 +22,7 @@ from zkv.documents.store.writing.all_matches import modify_all
 from zkv.documents.store.writing.by_id import Job, JobGroup
 from zkv.documents.store.writing.effects import Effect, InexactUpdate, Modification, Updating
 from zkv.documents.store.writing.first_match import modify
+from zkv.documents.text.search import with_search
 from zkv.documents.updates import Update, compile_update
 
 Errors = dict[int, DocumentError]
@@ -184,7 +184,7 @@ def find_and_modify(
     if not is_removal:
         changed = _update_of(command, "query", "update", variables)
     fields = command.get("fields") or {}
-    project = compile_projection(fields, Matches(state, namespace, query).filter, variables) if fields else None
+    project = Matches(state, namespace, query).compile_projection(fields) if fields else None
     answer = partial(_found_answer, project, is_new=bool(command.get("new")))
     modification = Modification(query, changed, answer, bool(command.get("upsert")))
     retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
@@ -222,4 +222,4 @@ def _query(filter: Mapping[str, Any], statement: Mapping[str, Any], variables: V
         if refused or statement.get("arrayFilters") or isinstance(update, list):
             what = min(refused, default="arrayFilters" if statement.get("arrayFilters") else "an update pipeline")
             raise DocumentError(f"{what} is not supported with a collation", Code.NotImplemented)
-    return Query(filter, sort, hint=hint, variables=variables, collation=collation)
+    return Query(with_search(filter), sort, hint=hint, variables=variables, collation=collation)

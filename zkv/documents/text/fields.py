@@ -1,0 +1,80 @@
+"""The strings of a document that a text index has, and the score of each of their terms."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
+from zkv.documents.text.languages import language_named
+from zkv.documents.text.words import terms
+from zkv.documents.values.order import is_string
+from zkv.documents.values.paths import as_document
+
+ALL_FIELDS: Final = "$**"
+_WHOLE_TEXT_FACTOR: Final = 1.1  # for a term that is the whole string
+
+
+class Text(NamedTuple):
+    """An indexed string."""
+
+    content: str
+    language: str
+    weight: int
+
+
+class TextFields:
+    """What a text index with these options reads of a document."""
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self.language = language_named(options["default_language"]) or ""
+        self._weights: Mapping[str, int] = options["weights"]
+        self._override: str = options["language_override"]
+        self._has_all = ALL_FIELDS in self._weights
+
+    def texts(self, document: Mapping[str, Any]) -> Iterator[Text]:
+        """Yield the indexed strings. Raises DocumentError if the document names an unknown language."""
+        return self._in_document(document, "", self.language)
+
+    def scores(self, document: Mapping[str, Any]) -> dict[str, float]:
+        """Return the score of each term. Each repetition within a string counts half as much as the one before."""
+        found: dict[str, float] = {}
+        for content, language, weight in self.texts(document):
+            counts = Counter(terms(content, language))
+            total = counts.total()
+            for term, count in each(counts.items()):
+                is_whole = len(content) == len(term) and content.encode().lower() == term.encode()
+                score = weight * (2 - 0.5 ** (count - 1)) * (0.5 * count / total + 0.5)
+                found[term] = found.get(term, 0.0) + (score * _WHOLE_TEXT_FACTOR if is_whole else score)
+        return found
+
+    def _in_document(self, document: Mapping[str, Any], prefix: str, language: str) -> Iterator[Text]:
+        if self._override in document:
+            language = _language(document[self._override])
+        for name, value in each(document.items()):
+            if not self._has_all or name != self._override:
+                yield from self._in_value(value, prefix + name, language)
+
+    def _in_value(self, value: object, path: str, language: str) -> Iterator[Text]:
+        if is_string(value):
+            if self._has_all or path in self._weights:
+                yield Text(value, language, self._weights.get(path, 1))
+        elif isinstance(value, list):
+            for item in each(value) if path in self._weights or self._is_within(path) else ():
+                if self._has_all or not isinstance(item, list):
+                    yield from self._in_value(item, path, language)
+        elif (document := as_document(value)) is not None and self._is_within(path):
+            yield from self._in_document(document, f"{path}.", language)
+
+    def _is_within(self, path: str) -> bool:
+        """Whether the value at the path can have indexed fields."""
+        return self._has_all or any(one.startswith(f"{path}.") for one in each(self._weights))
+
+
+def _language(name: object) -> str:
+    if not is_string(name):
+        raise DocumentError("found language override field in document with non-string value", 17261)
+    language = language_named(name)
+    if language is None:
+        raise DocumentError(f"language override unsupported: {name[:100]}", 17262)
+    return language

@@ -1,0 +1,65 @@
+"""The languages of text indexes, with their stop words and their Snowball stemmers."""
+
+from collections.abc import Callable
+from functools import cache
+from importlib import import_module, resources
+from types import ModuleType
+from typing import Final
+
+from zkv.documents.errors import Code, DocumentError
+
+NONE: Final = "none"  # no stop words and no stems
+_BY_CODE: Final = {
+    "da": "danish",
+    "nl": "dutch",
+    "en": "english",
+    "fi": "finnish",
+    "fr": "french",
+    "de": "german",
+    "hu": "hungarian",
+    "it": "italian",
+    "nb": "norwegian",
+    "pt": "portuguese",
+    "ro": "romanian",
+    "ru": "russian",
+    "es": "spanish",
+    "sv": "swedish",
+    "tr": "turkish",
+}
+_LANGUAGES: Final = {**_BY_CODE, **{name: name for name in (NONE, *_BY_CODE.values())}}
+_ALGORITHMS: Final = {"dutch": "dutch_porter"}  # MongoDB has the Dutch stemmer of Snowball 2
+
+
+def language_named(name: str) -> str | None:
+    """Return the language with this name or code."""
+    return _LANGUAGES.get(name.lower())
+
+
+@cache
+def stop_words(language: str) -> frozenset[str]:
+    """Return the words that have no entries. Stored entries depend on them, so the lists must not change."""
+    lines = resources.files(__package__).joinpath("stop_words.txt").read_text("utf-8").splitlines()
+    return frozenset(word for line in lines if line.startswith(f"{language}:") for word in line.split()[1:])
+
+
+@cache
+def stemmer(language: str) -> Callable[[str], str]:
+    """Return the function that gives the stem of a word. Raises DocumentError."""
+    if language == NONE:
+        return str
+    stem: Callable[[str], str] = _library().Stemmer(_ALGORITHMS.get(language, language), 0).stemWord
+    return stem
+
+
+@cache
+def stemmers_version() -> str:
+    """Return the version of the stemmers. Another one can give other stems. Raises DocumentError."""
+    return str(_library().version())
+
+
+def _library() -> ModuleType:
+    try:
+        return import_module("Stemmer")
+    except ImportError:
+        what = "text indexes need the package PyStemmer on the gateway: pip install PyStemmer"
+        raise DocumentError(what, Code.NotImplemented) from None

@@ -1,0 +1,117 @@
+"""Splits text into words, and makes terms of them.
+
+Stored entries depend on all rules here. So they use Unicode 3.2, which each version of Python has unchanged.
+"""
+
+import re
+from collections.abc import Callable, Iterator
+from functools import cache, lru_cache
+from typing import Final, NamedTuple
+from unicodedata import ucd_3_2_0 as unicode
+
+from zkv.documents.meter import tick
+from zkv.documents.text.languages import stemmer, stop_words
+
+# Unicode's properties White_Space, Dash, Hyphen, Pattern_Syntax, Quotation_Mark and Terminal_Punctuation, without '
+_DELIMITERS: Final = (
+    r"\t-\r -&(-/:-@\[-^`{-~\x85\xa0-\xa7\xa9\xab-\xae\xb0\xb1\xb6\xbb\xbf\xd7\xf7\u037e\u0387\u0589\u058a\u05be\u05c3"
+    r"\u060c\u061b\u061f\u06d4\u0700-\u070a\u070c\u07f8\u07f9\u0830-\u083e\u085e\u0964\u0965\u0e5a\u0e5b\u0f08"
+    r"\u0f0d-\u0f12\u104a\u104b\u1361-\u1368\u1400\u166d\u166e\u1680\u16eb-\u16ed\u1735\u1736\u17d4-\u17d6\u17da"
+    r"\u1802-\u1806\u1808\u1809\u1944\u1945\u2000-\u200a\u2010-\u2029\u202f-\u203e\u2041-\u2053\u2055-\u205f\u207b"
+    r"\u208b\u2190-\u245f\u2500-\u2775\u2794-\u2bff\u2e00-\u2e7f\u3000-\u3003\u3008-\u3020\u3030\u30a0\u30fb\ufd3e"
+    r"\ufd3f\ufe31\ufe32\ufe41-\ufe46\ufe50-\ufe52\ufe54-\ufe58\ufe63\uff01\uff02\uff07\uff0c-\uff0e\uff1a\uff1b\uff1f"
+    r"\uff61-\uff65"
+)
+_DIACRITICS: Final = (
+    r"[\^`\xa8\xaf\xb4\xb7\xb8\u02b0-\u034e\u0350-\u0357\u035d-\u0362\u0374\u0375\u037a\u0384\u0385\u0483-\u0487"
+    r"\u0591-\u05a1\u05a3-\u05bd\u05bf\u05c1\u05c2\u05c4\u064b-\u0652\u0657\u0658\u093c\u094d\u0e47-\u0e4c"
+    r"\u1dc4-\u1dcf\u3099-\u309c\u30fc\ufe20-\ufe2f]"
+)
+_TICK_WORDS: Final = 256
+_TICK_CHARACTERS: Final = 16 * 1024
+_CACHED_LENGTH: Final = 40  # of a word
+_CACHED_CHARACTERS: Final = 10_000
+_STEMMED_LENGTH: Final = 1_000  # a longer word is its own stem: a stemmer cannot pause
+
+
+class Sensitivity(NamedTuple):
+    """Which differences count. In an index, none does."""
+
+    case: bool = False
+    diacritics: bool = False
+
+
+INSENSITIVE: Final = Sensitivity()
+
+
+class _Table(dict[int, str]):
+    """For `str.translate`: computes a character when it is needed."""
+
+    def __init__(self, change: Callable[[str], str]) -> None:
+        self._change = change
+
+    def __missing__(self, code: int) -> str:
+        changed = self._change(chr(code))
+        if len(self) < _CACHED_CHARACTERS:
+            self[code] = changed
+        return changed
+
+
+def _lower_character(character: str) -> str:
+    lower = next((one for one in (character.casefold(), character.lower()) if len(one) == 1), character)
+    return character if "Cn" in (unicode.category(character), unicode.category(lower)) else lower
+
+
+def _bare_character(character: str) -> str:
+    parts = unicode.normalize("NFD", character)
+    bare = unicode.normalize("NFC", re.sub(_DIACRITICS, "", parts))
+    return bare if len(bare) <= 1 and unicode.normalize("NFD", bare) != parts else character
+
+
+_LOWER: Final = _Table(_lower_character)
+_BARE: Final = _Table(_bare_character)
+_TURKISH: Final = str.maketrans("I\u0130", "\u0131i")
+
+
+def terms(
+    text: str, language: str, sensitivity: Sensitivity = INSENSITIVE, *, all_words: bool = False
+) -> Iterator[str]:
+    """Yield the term of each word: its stem. Stop words have one only with `all_words`."""
+    for place, found in enumerate(_words(is_english=language == "english").finditer(text)):
+        if not place % _TICK_WORDS:
+            tick()
+        word = found[0]
+        term, is_stop_word = (_cached_term if len(word) <= _CACHED_LENGTH else _term)(word, language, sensitivity)
+        if all_words or not is_stop_word:
+            yield term
+
+
+def comparable(text: str, language: str, sensitivity: Sensitivity) -> str:
+    """Return the text without the differences that do not count."""
+    parts = []
+    for start in range(0, len(text), _TICK_CHARACTERS):
+        tick()
+        part = text[start : start + _TICK_CHARACTERS]
+        part = part if sensitivity.case else _lower(part, language)
+        parts.append(part if sensitivity.diacritics else part.translate(_BARE))
+    return "".join(parts)
+
+
+@cache
+def _words(*, is_english: bool) -> re.Pattern[str]:
+    return re.compile(f"[^{_DELIMITERS}]+" if is_english else f"[^'{_DELIMITERS}]+")
+
+
+def _term(word: str, language: str, sensitivity: Sensitivity) -> tuple[str, bool]:
+    if len(word) > _STEMMED_LENGTH:
+        return comparable(word, language, sensitivity), False
+    lower = _lower(word, language)
+    stem = stemmer(language)(word if sensitivity.case else lower)
+    return stem if sensitivity.diacritics else stem.translate(_BARE), lower in stop_words(language)
+
+
+_cached_term: Final = lru_cache(maxsize=20_000)(_term)
+
+
+def _lower(text: str, language: str) -> str:
+    return (text.translate(_TURKISH) if language == "turkish" else text).translate(_LOWER)

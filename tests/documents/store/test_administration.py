@@ -134,7 +134,7 @@ def test_document_with_too_many_index_entries_is_refused(monkeypatch: pytest.Mon
     ("spec", "code"),
     [
         ({"key": {}}, Code.CannotCreateIndex),
-        ({"key": {"a": "text"}}, Code.CannotCreateIndex),
+        ({"key": {"a": "unknown"}}, Code.CannotCreateIndex),
         ({"key": {"a": 0}}, Code.CannotCreateIndex),
         ({"key": {"a": 1}, "wrong": 1}, 197),
         ({"key": {"a": 1}, "collation": {"locale": "sv"}}, Code.NotImplemented),

@@ -329,7 +329,9 @@ class Catalogue:
             uuid,
             options,
             prefixes,
-            indexes=tuple(index._replace(is_multikey=False) for index in indexes),
+            indexes=tuple(
+                index._replace(is_multikey=False, array_places=index.array_places and ()) for index in indexes
+            ),
             next_index=max((index.number for index in indexes), default=0) + 1,
             versions=(0,) * len(prefixes),
             validation=validation_of(options),

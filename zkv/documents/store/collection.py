@@ -32,6 +32,8 @@ class Index(NamedTuple):
     indexes of one command, which become ready or are dropped together. `has_progress_rows`: the build has had its row
     in each bucket from its start, unlike one of release 0.2.0. `kind`: a name of `KINDS`; empty: an ordinary index.
     `library`: the version of Snowball or ICU that the entries depend on, if any.
+    `array_places`: the places in `fields` at which the entries of one document can differ; None: any. A gateway of
+    release 0.2.0 would not maintain them, so an index has them only if `allows_new_forms` held at its creation.
     """
 
     number: int
@@ -44,6 +46,17 @@ class Index(NamedTuple):
     has_progress_rows: bool = False
     kind: str = ""
     library: str = ""
+    array_places: tuple[int, ...] | None = None
+
+    def has_array(self, place: int) -> bool:
+        """Whether a document may have several values in the field at this place."""
+        return self.is_multikey and (self.array_places is None or place in self.array_places)
+
+    def as_multikey(self, array_places: Sequence[int]) -> "Index":
+        """The index as it must be before it gets a document with several values at these places."""
+        known = self.array_places
+        places = None if known is None else tuple(sorted({*known, *array_places}))
+        return self._replace(is_multikey=True, array_places=places)
 
     @property
     def is_unique(self) -> bool:
@@ -167,6 +180,7 @@ def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes)
                     "options": _stored_options(index),
                     "ready": index.is_ready,
                     "multikey": index.is_multikey,
+                    **({} if index.array_places is None else {"arrays": index.array_places}),
                     **({} if index.is_ready else {"build": index.build, "progress": index.has_progress_rows}),
                 }
                 for index in indexes
@@ -202,6 +216,7 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             not row["ready"] and row.get("progress", False),
             row["options"].get("kind", ""),
             row["options"].get("library", ""),
+            tuple(row["arrays"]) if "arrays" in row else None,
         )
         for row in content["indexes"]
     )

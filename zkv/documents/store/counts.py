@@ -12,6 +12,7 @@ from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.moments import at_one_moment
 from zkv.documents.store.reading.open_collection import OpenCollection, read_checked
 from zkv.documents.store.reading.plan import Plan
+from zkv.documents.store.reading.plans import is_id_hint
 from zkv.documents.store.reading.sources import IndexSource
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
@@ -19,22 +20,24 @@ from zkv.documents.store.state import StoreState
 
 def count(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
     """The number of documents that match. Without a filter, it is known without reading any of them."""
-    if not query.filter:
-        found = yield from _total(state, namespace, query)
-        left = max(0, found - query.skip)
-        return min(left, query.limit) if query.limit else left
-    matches = Matches(state, namespace, query._replace(sort={}))
-    if not query.skip and not query.limit:
+    found: int | None
+    if not query.filter and (not query.hint or is_id_hint(query.hint)):
+        found = yield from _total(state, namespace)
+    else:
+        matches = Matches(state, namespace, query._replace(sort={}))
+        most = query.skip + query.limit if query.limit else None
         nothing: int | None = 0
-        entries = yield from read_checked(state.catalogue, namespace, partial(_count_entries, state, matches), nothing)
-        if entries is not None:
-            return entries
-    return (yield from matches.at_one_moment(partial(_count_matches, matches)))
+        read = partial(_count_entries, state, matches, most)
+        found = yield from read_checked(state.catalogue, namespace, read, nothing)
+        if found is None:
+            return (yield from matches.at_one_moment(partial(_count_matches, matches)))
+    left = max(0, found - query.skip)
+    return min(left, query.limit) if query.limit else left
 
 
 def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]:
     """The statistics of a collection. The sizes are estimates from a sample of the documents."""
-    documents = yield from _total(state, namespace, Query())
+    documents = yield from _total(state, namespace)
     collection = yield from state.catalogue.current(namespace)
     average = (yield from _average_size(collection)) if collection is not None and documents else 0
     indexes = collection.ready_indexes if collection is not None else ()
@@ -57,27 +60,26 @@ def _count_matches(matches: Matches) -> Steps[int]:
     return found
 
 
-def _count_entries(state: StoreState, matches: Matches, opened: OpenCollection) -> Steps[int | None]:
-    """Count by the entries of an index alone; None if none expresses the filter completely."""
+def _count_entries(state: StoreState, matches: Matches, most: int | None, opened: OpenCollection) -> Steps[int | None]:
+    """Count by the entries of indexes alone, at least up to `most`; None if they do not express the whole filter."""
     plan = matches.plan_for(opened.collection)
-    if not plan.scans or not plan.is_exact:
+    if not plan.is_covered:
         return None
     opened.indexes = plan.indexes
-    found = yield from at_one_moment(state, opened, partial(_entries_in, state, plan, opened), ())
+    found = yield from at_one_moment(state, opened, partial(entries_in, state, plan, opened, most), ())
     yield from opened.check()
     return found
 
 
-def _entries_in(state: StoreState, plan: Plan, opened: OpenCollection) -> Steps[int]:
+def entries_in(state: StoreState, plan: Plan, opened: OpenCollection, most: int | None) -> Steps[int]:
+    """The number of documents in the scans of the plan. If there are more than `most`, it can be too low."""
     buckets = range(len(opened.collection.prefixes))
-    counts = [IndexSource(opened, bucket, plan.scans, state.run_all).count() for bucket in buckets]
+    counts = [IndexSource(opened, bucket, plan.scans, state.run_all).count(most) for bucket in buckets]
     return sum((yield from state.run_all(counts)))
 
 
-def _total(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
+def _total(state: StoreState, namespace: Namespace) -> Steps[int]:
     def read(opened: OpenCollection) -> Steps[int]:
-        if query.hint:
-            Matches(state, namespace, query).plan_for(opened.collection)  # raises if there is no such index
         return at_one_moment(state, opened, partial(_sum_of_counts, state, opened), (COUNT,))
 
     return read_checked(state.catalogue, namespace, read, 0)

@@ -156,14 +156,14 @@ class Backfill:
         count = size = 0
         for stored in page:
             try:
-                values, is_multikey = entries_of(self._index, stored.document)
+                entries = entries_of(self._index, stored.document)
             except DocumentError as error:
                 raise CannotBuild(error) from error
-            if is_multikey and not self._index.is_multikey:
-                yield from self._mark_multikey()
+            if (needed := entries.needed_index(self._index)) is not None:
+                yield from self._mark_multikey(needed)
             some = [
                 put_entry(self.collection, self._bucket, self._index, one, stored.encoded_id)
-                for one in sorted_entries(values)
+                for one in sorted_entries(entries.values)
             ]
             count += len(some) + 1
             size += sum(map(operation_bytes, some)) + len(stored.encoded_id) + _CHECK_BYTES
@@ -172,8 +172,7 @@ class Backfill:
             found.append(some)
         return found
 
-    def _mark_multikey(self) -> Steps[None]:
-        marked = self._index._replace(is_multikey=True)
+    def _mark_multikey(self, marked: Index) -> Steps[None]:
         indexes = [marked if index.number == marked.number else index for index in self.collection.indexes]
         yield from self._state.catalogue.change_indexes(self.collection, indexes)
         raise ChangedCollection

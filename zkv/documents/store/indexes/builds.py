@@ -19,6 +19,7 @@ from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.catalogue import read_rows
 from zkv.documents.store.collection import ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.garbage import delete_some
+from zkv.documents.store.gate import allows_new_forms
 from zkv.documents.store.indexes.backfill import Backfill, CannotBuild, progress_key
 from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
@@ -26,7 +27,7 @@ from zkv.documents.store.leases import Lease
 from zkv.documents.store.reading.open_collection import ChangedCollection
 from zkv.documents.store.requests import Steps, unfinished
 from zkv.documents.store.state import StoreState, attempts
-from zkv.errors import NoSuchTable
+from zkv.errors import NoSuchTable, Timeout, Unavailable
 
 _FAILURE_BYTES_MAX: Final = 16 * 1024
 
@@ -51,7 +52,9 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
         if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
             what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
             raise DocumentError(what, Code.CannotCreateIndex)
-        indexes = (*collection.indexes, *[index._replace(has_progress_rows=True) for index in added])
+        places = () if (yield from _keeps_array_places(state)) else None
+        added = [index._replace(has_progress_rows=True, array_places=None if index.kind else places) for index in added]
+        indexes = (*collection.indexes, *added)
         rows = [Put(progress_key(prefix, added[0].build), b"") for prefix in collection.prefixes]
         next_index = collection.next_index + len(added)
         if (yield from state.catalogue.change_indexes(collection, indexes, next_index, also=rows)):
@@ -59,6 +62,13 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
             yield from unfinished(build.complete(), "a gateway finishes the build; repeat the command to wait for it")
             break
     return reply | ({"createdCollectionAutomatically": True} if is_new else {})
+
+
+def _keeps_array_places(state: StoreState) -> Steps[bool]:
+    """Whether all writers maintain `Index.array_places`. An index also works without them."""
+    with suppress(Timeout, Unavailable):
+        return not state.is_in_transaction and (yield from allows_new_forms())
+    return False
 
 
 def finish_builds(state: StoreState, collection: Collection) -> Steps[None]:

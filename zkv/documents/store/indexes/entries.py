@@ -19,16 +19,25 @@ from zkv.documents.values import encode_key, index_entries, is_exact, lookup
 
 VALUES_BYTES_MAX: Final = 2_000  # of an entry, so that the encoded `_id` fits into the key, too
 HASH_BYTES: Final = 16
+KEPT_BYTES: Final = VALUES_BYTES_MAX - HASH_BYTES  # of longer values
 
 
 class Entries(NamedTuple):
     """The encoded values of one document in an index.
 
     `is_multikey`: they are not in the order of the documents, because of an array or of values that are too long.
+    `array_places`: the places of the fields in which they differ.
     """
 
     values: frozenset[bytes]
     is_multikey: bool
+    array_places: Sequence[int] = ()
+
+    def needed_index(self, index: Index) -> Index | None:
+        """What the index must become before it gets these entries; None: it can stay."""
+        if not self.is_multikey or (index.is_multikey and all(map(index.has_array, self.array_places))):
+            return None
+        return index.as_multikey(self.array_places)
 
 
 NO_ENTRIES: Final = Entries(frozenset(), False)
@@ -53,7 +62,9 @@ def entries_of(index: Index, document: Document) -> Entries:
     is_long = any(len(one) > VALUES_BYTES_MAX for one in joined) or not all(
         map(is_exact, chain.from_iterable(each(encoded)))
     )
-    return Entries(frozenset(map(shortened, joined)), len(found) > 1 or is_long)
+    columns = zip(*encoded, strict=True) if len(found) > 1 else ()
+    array_places = [place for place, column in enumerate(columns) if len(set(column)) > 1]
+    return Entries(frozenset(map(shortened, joined)), len(found) > 1 or is_long, array_places)
 
 
 def _ordinary_values(index: Index, document: Document) -> Sequence[tuple[Any, ...]]:
@@ -95,7 +106,7 @@ def shortened(values: bytes) -> bytes:
     """The encoded values, or their beginning and a hash if they are too long."""
     if len(values) <= VALUES_BYTES_MAX:
         return values
-    return values[: VALUES_BYTES_MAX - HASH_BYTES] + blake2b(values, digest_size=HASH_BYTES).digest()
+    return values[:KEPT_BYTES] + blake2b(values, digest_size=HASH_BYTES).digest()
 
 
 def key_value(index: Index, document: Mapping[str, Any]) -> Document:

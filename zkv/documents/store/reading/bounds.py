@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import DocumentError
+from zkv.documents.store.collection import Index
 from zkv.documents.store.reading.sources import KeyRange
 from zkv.documents.values import encode_key
 
@@ -22,7 +23,7 @@ class Bounds(NamedTuple):
     high: Mapping[str, Any]
 
 
-Hint = str | Mapping[str, Any] | Bounds | None  # the name or the fields of an index
+Hint = str | Mapping[str, Any] | Bounds | Index | None  # the name or the fields of an index; an Index can be hidden
 
 
 def hint_of(command: Mapping[str, Any]) -> Hint:

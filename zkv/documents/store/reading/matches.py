@@ -21,7 +21,7 @@ from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.moments import at_one_moment
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection, read_checked, read_on
 from zkv.documents.store.reading.plan import Plan
-from zkv.documents.store.reading.plans import make_plan
+from zkv.documents.store.reading.plans import is_id_hint, make_plan, single_id
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.sources import Source
 from zkv.documents.store.reading.text_plans import no_text_index, with_scores
@@ -46,6 +46,12 @@ class Query(NamedTuple):
     hint: Hint = None
     variables: Mapping[str, Any] = NO_VARIABLES
     collation: Collation | None = None
+
+    @property
+    def only_id(self) -> bytes | None:
+        """The encoded `_id` if the query reads only that document, and needs no plan."""
+        is_direct = self.collation is None and (not self.hint or is_id_hint(self.hint))
+        return single_id(self.filter) if is_direct else None
 
     def compile_filter(self) -> Filter:
         """Compile the filter. Raises DocumentError."""
@@ -187,6 +193,7 @@ class Matches:
             raise ChangedCollection  # during the attempt before
         recent = self._state.entries if self._wants_one else None
         self._opened = opened
+        opened.indexes, opened.keys_examined, opened.passed = self.plan.indexes, 0, 0
         self._source = self.plan.source(opened, self._sort_key, self._state.run_all, recent)
         self.is_finished, self.examined, self._found, self._sorted = False, 0, 0, None
         self._skip, self._left = self._query.skip, self._query.limit or None
@@ -240,8 +247,10 @@ class Matches:
         if not self.plan.is_exact:
             wanted = max(wanted, self._page_rows)
             self._page_rows = min(2 * self._page_rows, limits.PAGE_ROWS)
+        assert self._opened is not None
         found = yield from self._source.next_page(wanted)
-        self.examined += len(found)
+        self.examined += len(found) + self._opened.passed
+        self._opened.passed = 0
         if self.plan.needs_filter:
             test = self.filter
             found = [one for one in each(found) if test.matches(one.seen_by(test))]

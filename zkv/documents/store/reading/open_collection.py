@@ -28,15 +28,16 @@ class OpenCollection:
     """A collection that is being read. `indexes`: those that the read needs. Without a `catalogue`, nothing may change.
 
     `is_confirmed`: the collection was current at some moment of the read. `is_in_key_order`: the read is cheaper if it
-    takes one bucket after the other. `keys_examined`: the index entries that were read.
+    takes one bucket after the other. `keys_examined`: the index entries that were read. `passed`: the documents that a
+    source has read and not returned.
     """
 
-    __slots__ = ("_catalogue", "collection", "indexes", "is_confirmed", "is_in_key_order", "keys_examined")
+    __slots__ = ("_catalogue", "collection", "indexes", "is_confirmed", "is_in_key_order", "keys_examined", "passed")
 
     def __init__(self, collection: Collection, catalogue: Catalogue | None = None) -> None:
         self.collection = collection
         self.indexes: Sequence[Index] = ()
-        self.keys_examined = 0
+        self.keys_examined = self.passed = 0
         self.is_confirmed = False
         self.is_in_key_order = False
         self._catalogue = catalogue

@@ -6,8 +6,10 @@ from typing import NamedTuple, Protocol
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Index
 from zkv.documents.store.parallel import RunAll
+from zkv.documents.store.reading.chained_source import ChainedSource
 from zkv.documents.store.reading.combined_source import CombinedSource, SortKey
 from zkv.documents.store.reading.large_documents import CompleteSource
+from zkv.documents.store.reading.merged_entries import MergedEntries
 from zkv.documents.store.reading.open_collection import OpenCollection
 from zkv.documents.store.reading.ordered_source import OrderedSource
 from zkv.documents.store.reading.sources import (
@@ -42,12 +44,13 @@ class Reader(Protocol):
 class Plan(NamedTuple):
     """How to read the documents that can match.
 
-    By the first that is given: `reader`; the entries in `scans`; `ids`; the range `of_ids`. `is_sorted`: they come in
-    the order of the query. `is_exact`: each of them matched when its entry was read. `needs_filter`: some may not
-    match. `is_bounded`: the query has `min` or `max`.
+    By the first that is given: `reader`; the union of `parts`; the entries in `scans`; `ids`; the range `of_ids`.
+    `is_sorted`: they come in the order of the query; several scans are merged for that. `is_exact`: each matched
+    when its entry was read. `needs_filter`: some may not match. `is_bounded`: the query has `min` or `max`.
     """
 
     reader: Reader | None = None
+    parts: tuple["Plan", ...] = ()
     scans: tuple[Scan, ...] = ()
     ids: tuple[bytes, ...] | None = None
     of_ids: KeyRange = KeyRange()
@@ -62,32 +65,44 @@ class Plan(NamedTuple):
         """The indexes that the plan reads, beside that of `_id`."""
         if self.reader is not None:
             return self.reader.indexes
-        return tuple({scan.by.number: scan.by for scan in self.scans}.values())
+        scans = [scan for plan in (self, *self.parts) for scan in plan.scans]
+        return tuple({scan.by.number: scan.by for scan in scans}.values())
+
+    @property
+    def is_covered(self) -> bool:
+        """Whether the entries alone tell which documents match."""
+        return bool(self.scans) and self.is_exact
 
     def source(
         self, opened: OpenCollection, sort_key: SortKey | None, run_all: RunAll, recent: RecentEntries | None
     ) -> Source:
         """Begin to read. `recent`: any one document that matches is wanted."""
-        opened.indexes, opened.keys_examined = self.indexes, 0
         if self.reader is not None:
             return self.reader.source(opened, run_all)
-        if self.ids is not None and not self.scans:
+        if self.parts:
+            return ChainedSource([part.source(opened, None, run_all, None) for part in self.parts], overlap=True)
+        if self.ids is not None:
             return CompleteSource(opened, IdSource(opened, self.ids))
         buckets = range(len(opened.collection.prefixes))
-        sources = [self._in_bucket(opened, bucket, run_all, recent) for bucket in buckets]
+        order = sort_key if self.is_sorted else None
+        sources = [self._in_bucket(opened, bucket, order, run_all, recent) for bucket in buckets]
         if len(sources) == 1:
             return sources[0]
-        order = sort_key if self.is_sorted else None
         return CombinedSource(sources, order, run_all, is_one_by_one=opened.is_in_key_order and order is None)
 
-    def _in_bucket(self, opened: OpenCollection, bucket: int, run_all: RunAll, recent: RecentEntries | None) -> Source:
+    def _in_bucket(
+        self, opened: OpenCollection, bucket: int, order: SortKey | None, run_all: RunAll, recent: RecentEntries | None
+    ) -> Source:
         if not self.scans:
             return CompleteSource(opened, BucketSource(opened, bucket, self.of_ids, reverse=self.reverse))
         is_ordered = self.is_sorted or self.is_bounded
-        entries = IndexSource(opened, bucket, self.scans, run_all, reverse=self.reverse, keeps_entries=is_ordered)
         first, *others = self.scans
+        if is_ordered and (others or first.skipped):
+            entries: IndexSource = MergedEntries(opened, bucket, self.scans, run_all, reverse=self.reverse)
+        else:
+            entries = IndexSource(opened, bucket, self.scans, run_all, reverse=self.reverse, keeps_entries=is_ordered)
         if is_ordered:
-            return OrderedSource(CompleteSource(opened, entries), entries, first)
+            return OrderedSource(CompleteSource(opened, entries), entries, self.scans, order)
         if recent is not None and not others and len(first.ranges) == 1 and not first.by.is_multikey:
             return CompleteSource(opened, LookupSource(entries, recent))
         return CompleteSource(opened, entries)

@@ -3,7 +3,7 @@
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.reading.plan import Plan
-from zkv.documents.store.reading.sources import Scan
+from zkv.documents.store.reading.sources import KeyRange, Scan
 
 
 def stages(plan: Plan, query: Query) -> Document:
@@ -36,10 +36,15 @@ def index_stage(scan: Scan, *, reverse: bool = False) -> Document:
 def _reading(plan: Plan) -> Document:
     if plan.reader is not None:
         return plan.reader.stage()
+    if plan.parts:
+        return {"stage": "OR", "inputStages": list(map(_reading, plan.parts))}
     if plan.scans:
         inputs = [index_stage(scan, reverse=plan.reverse) for scan in plan.scans]
         joined = {"stage": "SORT_MERGE" if plan.is_sorted else "OR", "inputStages": inputs}
         return {"stage": "FETCH", "inputStage": joined if len(inputs) > 1 else inputs[0]}
     if plan.ids is not None:
         return {"stage": "IDHACK" if len(plan.ids) == 1 else "FETCH", "indexName": "_id_"}
-    return {"stage": "COLLSCAN", "direction": "backward" if plan.reverse else "forward"}
+    direction = "backward" if plan.reverse else "forward"
+    if plan.of_ids != KeyRange():
+        return {"stage": "CLUSTERED_IXSCAN", "indexName": "_id_", "direction": direction}
+    return {"stage": "COLLSCAN", "direction": direction}

@@ -1,20 +1,45 @@
 """Chooses how a query reads its documents."""
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Container, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import Collation, fold, fold_filter, without_strings
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import intervals
+from zkv.documents.store import limits
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.reading.bounds import Bounds, Hint, key_range
-from zkv.documents.store.reading.index_ranges import IndexUse, order_of, use_index
-from zkv.documents.store.reading.kinds import OFFERS, OWN_PLANS
+from zkv.documents.store.reading.index_ranges import IndexUse, Merge, conjuncts, joined, order_of, use_index
+from zkv.documents.store.reading.kinds import OFFERS, OWN_PLANS, Spec
+from zkv.documents.store.reading.natural_order import NATURAL, NaturalOrder, natural_direction
 from zkv.documents.store.reading.plan import Plan
 from zkv.documents.store.reading.sources import KeyRange, Scan
 from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, is_exact, sort_key
+
+_NO_PLAN: Final = 291
+_ALTERNATIVES_MAX: Final = 4  # of the `$or`s of one filter, only the first are tried
+
+
+class _Value(NamedTuple):
+    """How good a plan is, by the first field that differs. `is_unique`: each range has one document at most."""
+
+    is_unique: bool
+    points: int
+    is_limited: bool
+    is_sorted: bool
+
+
+class _Choice(NamedTuple):
+    """A plan with one index or none. `merge`: see IndexUse."""
+
+    value: _Value
+    plan: Plan
+    merge: Merge | None = None
+
+
+_OF_IDS: Final = _Value(True, 1, False, False)
 
 
 def make_plan(
@@ -28,41 +53,124 @@ def make_plan(
     for own_plan in OWN_PLANS:
         if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
             return own
+    direction = natural_direction(sort, hint)
     if isinstance(hint, Bounds):
         return _within_bounds(collection, spec, sort, hint)
+    if direction:
+        is_natural = NATURAL in sort or (not sort and direction < 0)  # {$natural: 1} alone only asks for a scan
+        reader = NaturalOrder(direction < 0) if is_natural else None
+        return Plan(reader, is_sorted=is_natural, is_exact=not spec, needs_filter=bool(spec))
+    if hint:
+        return _hinted_plan(_hinted(collection, hint), spec, sort, collation)
+    indexes = [index for index in collection.ready_indexes if not index.options.get("hidden")]
+    best = _best(indexes, spec, sort, collation)
+    if best.plan.ids is None:
+        for branches in _alternatives(spec):
+            choices = [_best(indexes, branch, sort, collation, own) for branch, own in branches]
+            worst = min(choice.value for choice in choices)
+            if worst > best.value and any(worst[:-1]) and (plan := _union(choices)) is not None:
+                best = _Choice(worst, plan)
+    return best.plan
+
+
+def is_id_hint(hint: Hint) -> bool:
+    """Whether the hint names the index of `_id`."""
+    return hint in (ID_INDEX, {"_id": 1})
+
+
+def _best(
+    indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None, preferred: Container[str] = ()
+) -> _Choice:
+    """The best plan with one index or none. Among equals, that of an index that begins with a `preferred` path."""
+    by_id = _id_plan(spec, sort, collation)
+    if by_id.ids is not None:
+        return _Choice(_OF_IDS, by_id)
+    uses = [use for index in indexes if (use := _use(index, spec, sort, collation)) is not None]
+    best = max(uses, key=lambda use: (_value(use), use.by.fields[0][0] in preferred), default=None)
+    is_limited = by_id.of_ids != KeyRange()
+    if best is not None and (best.points or not is_limited):
+        value = _value(best)
+        if best.points or best.is_limited or (value.is_sorted and not by_id.is_sorted):
+            return _Choice(value, _by_index(best), best.merge)
+    return _Choice(_Value(False, 0, is_limited, by_id.is_sorted), by_id)
+
+
+def _alternatives(spec: Spec) -> Iterator[list[tuple[Spec, Spec]]]:
+    """For each `$or` that must hold, its branches: each with the other conditions, and by itself."""
+    if "$or" not in spec and "$and" not in spec:
+        return
+    conditions = list(conjuncts(spec))
+    for place in [place for place, (name, _) in enumerate(conditions) if name == "$or"][:_ALTERNATIVES_MAX]:
+        branches = list(_branches(conditions[place][1]))
+        others = [{name: value} for name, value in conditions[:place] + conditions[place + 1 :]]
+        if len(branches) <= limits.BRANCHES_MAX:
+            yield [({"$and": [branch, *others]} if others else branch, branch) for branch in branches]
+
+
+def _branches(given: Sequence[Spec]) -> Iterator[Spec]:
+    for branch in each(given):
+        yield from _branches(branch["$or"]) if list(branch) == ["$or"] else [branch]
+
+
+def _union(choices: Sequence[_Choice]) -> Plan | None:
+    """The documents of any of the plans; None: that needs too many ranges."""
+    choices = [choice for choice in choices if choice.plan.ids != ()]
+    plans = [choice.plan for choice in choices]
+    if sum(len(scan.ranges) for plan in plans for scan in plan.scans) > limits.RANGES_MAX:
+        return None
+    is_exact = all(plan.is_exact for plan in plans)
+    merges = [choice.merge for choice in choices if choice.merge is not None]
+    if len(merges) == len(plans) and len({merge.order for merge in merges}) == 1:
+        scans = tuple(scan for merge in merges for scan in merge.scans)
+        if len(scans) <= limits.MERGED_SCANS_MAX:
+            return Plan(scans=scans, reverse=merges[0].order < 0, is_sorted=True, is_exact=is_exact)
+    by_number: dict[int, list[Scan]] = {}
+    for scan in (scan for plan in plans for scan in plan.scans):
+        by_number.setdefault(scan.by.number, []).append(scan)
+    scans = tuple(Scan(same[0].by, joined(one for scan in same for one in scan.ranges)) for same in by_number.values())
+    ids = tuple(dict.fromkeys(one for plan in plans for one in plan.ids or ()))
+    of_ids = dict.fromkeys(plan.of_ids for plan in plans if plan.ids is None and not plan.scans)
+    if len(of_ids) > limits.RANGES_AT_ONCE:
+        return None
+    parts = [Plan(ids=ids)] if ids or not plans else []
+    parts += [Plan(scans=scans, is_exact=is_exact)] if scans else []
+    parts += [Plan(of_ids=one) for one in sorted(of_ids)]  # last: a snapshot forgets what a scan has passed
+    return parts[0] if len(parts) == 1 else Plan(parts=tuple(parts))
+
+
+def _hinted_plan(index: Index | None, spec: Spec, sort: Spec, collation: Collation | None) -> Plan:
+    """Read by this index; None: by `_id`. As in MongoDB, a sparse or partial one gives only the documents it has."""
+    if index is None:
+        return _id_plan(spec, sort, collation)
+    found = _use(index, spec, sort, collation, is_hinted=True)
+    if found is None:
+        raise DocumentError(f"the index {index.name} of the hint cannot serve this query", _NO_PLAN)
+    return _by_index(found)
+
+
+def _id_plan(spec: Spec, sort: Spec, collation: Collation | None) -> Plan:
+    """Read by `_id`, or all documents."""
     by_bytes = spec if collation is None else without_strings(spec)
     encoded = single_id(by_bytes)
     if encoded is not None:
         return Plan(ids=(encoded,), is_sorted=True, is_exact=len(spec) == 1, needs_filter=len(spec) > 1)
     by_id = _by_id(by_bytes, sort if collation is None else {})
-    if len(by_bytes) < len(spec):
-        by_id = by_id._replace(is_exact=False, needs_filter=True)
-    if hint:
-        hinted = _hinted(collection, hint)
-        found = _use(hinted, spec, sort, collation) if hinted is not None else None
-        return by_id if found is None else _by_index(found)
-    usable = [index for index in collection.ready_indexes if not index.options.get("hidden")]
-    uses = [_use(index, spec, sort, collation) for index in usable]
-    best = max((one for one in uses if one is not None), key=_value, default=None)
-    if best is None or by_id.ids is not None or (by_id.of_ids != KeyRange() and not best.points):
-        return by_id
-    is_useful = best.points or best.is_limited or (sort and best.order and not by_id.is_sorted)
-    return _by_index(best) if is_useful else by_id
+    return by_id._replace(is_exact=False, needs_filter=True) if len(by_bytes) < len(spec) else by_id
 
 
 def _use(
-    index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any], collation: Collation | None
+    index: Index, spec: Spec, sort: Spec, collation: Collation | None, *, is_hinted: bool = False
 ) -> IndexUse | None:
     """How the index serves the query. In another collation, its strings are of no use."""
     if index.kind:
         return OFFERS[index.kind](index, spec, collation) if index.kind in OFFERS else None
     if index.collation != collation:
-        found = use_index(index, without_strings(spec), {})
+        found = use_index(index, without_strings(spec), {}, is_hinted=is_hinted)
         return found._replace(is_exact=False) if found is not None else None
     if collation is None:
-        return use_index(index, spec, sort)
+        return use_index(index, spec, sort, is_hinted=is_hinted)
     folded, patterns = fold_filter(spec, collation)
-    found = use_index(index, folded, sort)
+    found = use_index(index, folded, sort, is_hinted=is_hinted)
     return found._replace(is_exact=found.is_exact and not patterns) if found is not None else None
 
 
@@ -103,6 +211,8 @@ def single_id(spec: Mapping[str, Any]) -> bytes | None:
 def _by_index(found: IndexUse) -> Plan:
     if not found.ranges:
         return Plan(ids=(), is_sorted=True)  # no value satisfies the filter
+    if not found.order and found.merge is not None:
+        return Plan(scans=found.merge.scans, reverse=found.merge.order < 0, is_sorted=True, is_exact=found.is_exact)
     return Plan(
         scans=(Scan(found.by, found.ranges),),
         reverse=found.order < 0,
@@ -125,16 +235,23 @@ def _by_id(spec: Mapping[str, Any], sort: Mapping[str, Any]) -> Plan:
     return Plan(of_ids=KeyRange(ranges[0][0], ranges[-1][1]), reverse=reverse, is_sorted=is_sorted)
 
 
-def _hinted(collection: Collection, hint: str | Mapping[str, Any]) -> Index | None:
-    """The index of a hint; None: read by `_id`."""
-    if hint == ID_INDEX or (isinstance(hint, Mapping) and next(iter(hint), "") in ("_id", "$natural")):
+def _hinted(collection: Collection, hint: str | Spec | Index) -> Index | None:
+    """The index of a hint; None: read by `_id`. Raises DocumentError."""
+    if isinstance(hint, Index):
+        found = [index for index in collection.ready_indexes if index.number == hint.number]
+    elif is_id_hint(hint) or (isinstance(hint, Mapping) and NATURAL in hint):
         return None
-    for index in collection.ready_indexes:
-        if hint in (index.name, index.key_pattern):
-            return index
-    raise DocumentError("hint provided does not correspond to an existing index")
+    else:
+        wanted = hint if isinstance(hint, str) else list(hint.items())
+        visible = [index for index in collection.ready_indexes if not index.options.get("hidden")]
+        found = [index for index in visible if wanted in (index.name, list(index.key_pattern.items()))]
+    if len(found) > 1:
+        raise DocumentError("Hint matched multiple indexes, must hint by index name", Code.IndexNotFound)
+    if not found:
+        raise DocumentError("hint provided does not correspond to an existing index")
+    return found[0]
 
 
-def _value(found: IndexUse) -> tuple[int, bool, bool]:
-    """How good an index is for the query: single values are best, then ranges, then the order."""
-    return found.points, found.is_limited, found.order != 0
+def _value(found: IndexUse) -> _Value:
+    is_unique = found.by.is_unique and found.points == len(found.by.fields)
+    return _Value(is_unique, found.points, found.is_limited, found.order != 0 or found.merge is not None)

@@ -166,10 +166,10 @@ class IndexSource:
         self._size.learn(found)
         return found
 
-    def count(self) -> Steps[int]:
-        """The number of documents, by their entries alone. The caller checks the index row afterwards."""
-        while self._ranges:
-            yield from self.next_ids(limits.PAGE_ROWS)
+    def count(self, most: int | None = None) -> Steps[int]:
+        """The number of documents by their entries alone, at least up to `most`. The caller checks the index row."""
+        while self._ranges and (most is None or len(self._seen) < most):
+            yield from self.next_ids(min(most or limits.PAGE_ROWS, limits.PAGE_ROWS))
         return len(self._seen)
 
     def next_ids(self, limit: int) -> Steps[list[bytes]]:

@@ -71,8 +71,8 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Cha
             continue
         before = _stored_entries(index, old.document) if old is not None else frozenset()
         after = entries_of(index, new.document) if new is not None else NO_ENTRIES
-        if after.is_multikey and not index.is_multikey:
-            raise NewMultikey(index)
+        if after.is_multikey and (needed := after.needed_index(index)) is not None:
+            raise NewMultikey(needed)
         removed, added = sorted_entries(before - after.values), sorted_entries(after.values - before)
         entries += [Delete(entry_key(collection, bucket, index, one, encoded)) for one in removed]
         entries += [put_entry(collection, bucket, index, one, encoded) for one in added]

@@ -213,7 +213,7 @@ def commit(
 def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey) -> Steps[None]:
     """Mark the index before the first document with several entries is stored."""
     indexes = [
-        index._replace(is_multikey=True) if index.number == found.index.number else index
+        index.as_multikey(found.index.array_places or ()) if index.number == found.index.number else index
         for index in collection.indexes
     ]
     yield from state.catalogue.change_indexes(collection, indexes)

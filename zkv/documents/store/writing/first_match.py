@@ -5,7 +5,6 @@ from typing import Final
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.reading.matches import Matches
-from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite
 from zkv.documents.store.state import StoreState
@@ -34,7 +33,7 @@ def modify(
     statement: int = 0,
 ) -> Steps[Answer]:
     """Do a modification once, whatever other clients write meanwhile. The result is its answer."""
-    encoded = single_id(modification.query.filter) if modification.query.collation is None else None
+    encoded = modification.query.only_id
     if encoded is not None:
         return modify_by_id(state, namespace, Job(encoded, modification, retry, statement, validates=state.validates))
     return _search_and_modify(state, namespace, modification, retry, statement)

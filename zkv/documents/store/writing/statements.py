@@ -14,7 +14,6 @@ from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.exact_bson import Inexact, decode_exactly, without_bytes
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, OutdatedNumber, RetryableWrite, RetryId
 from zkv.documents.store.state import StoreState
@@ -159,8 +158,8 @@ def _group(
             modification, is_multi = parse(statements[place])
         except DocumentError:
             break
-        encoded = single_id(modification.query.filter)
-        if is_multi or modification.query.collation is not None or encoded is None:
+        encoded = modification.query.only_id
+        if is_multi or encoded is None:
             break
         jobs.append(Job(encoded, modification, retry, place, validates=state.validates))
     return jobs

@@ -1,0 +1,103 @@
+"""`$natural`: as near to the order of insertion as the rows show it.
+
+Documents are stored by `_id`. Numbers, dates and ObjectIds usually rise with each insert, so they give the order. A
+string, object or binary `_id` says nothing about it: these documents are in the order of their last writes.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from zkv.documents.errors import DocumentError
+from zkv.documents.meter import Hold, each, ordered
+from zkv.documents.query import compile_sort
+from zkv.documents.scalars.sizes import OBJECT_BYTES
+from zkv.documents.store import limits
+from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.collection import Index
+from zkv.documents.store.parallel import RunAll
+from zkv.documents.store.reading.bounds import Bounds, Hint
+from zkv.documents.store.reading.chained_source import ChainedSource
+from zkv.documents.store.reading.large_documents import CompleteSource
+from zkv.documents.store.reading.open_collection import OpenCollection
+from zkv.documents.store.reading.plan import Plan
+from zkv.documents.store.reading.sources import BucketSource, IdSource, KeyRange, Source
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.stored_documents import Stored
+from zkv.documents.values import order
+
+NATURAL: Final = "$natural"
+_BY_WRITES: Final = KeyRange(bytes([order.STRING]), bytes([order.OBJECT_ID]))
+
+
+def natural_direction(sort: Mapping[str, Any], hint: Hint) -> int:
+    """1 or -1 if the sort or the hint is `$natural`, else 0. Raises DocumentError."""
+    hint = hint.hint if isinstance(hint, Bounds) else hint
+    hinted = 0
+    if isinstance(hint, Mapping) and NATURAL in hint:
+        if len(hint) > 1 or isinstance(hint[NATURAL], bool) or hint[NATURAL] not in (1, -1):
+            raise DocumentError("$natural hint cannot be set to a value other than -1 or 1.")
+        hinted = int(hint[NATURAL])
+    if NATURAL not in sort:
+        return hinted
+    if hint and not hinted:
+        raise DocumentError("index hint not allowed with $natural sort order")
+    if hinted and hinted != sort[NATURAL]:
+        raise DocumentError("$natural hint must be in the same direction as $natural sort order")
+    return int(sort[NATURAL])
+
+
+class NaturalOrder(NamedTuple):
+    """A Reader of all documents."""
+
+    reverse: bool
+
+    @property
+    def indexes(self) -> Sequence[Index]:
+        """See Reader."""
+        return ()
+
+    def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
+        """See Reader."""
+        by_id = compile_sort({"_id": -1 if self.reverse else 1})
+        below, above = (
+            Plan(of_ids=ids, reverse=self.reverse, is_sorted=True).source(opened, by_id, run_all, None)
+            for ids in (KeyRange(b"", _BY_WRITES.low), KeyRange(_BY_WRITES.high))
+        )
+        sources = [below, CompleteSource(opened, _ByWrites(opened, reverse=self.reverse)), above]
+        return ChainedSource(sources[::-1] if self.reverse else sources, overlap=False)
+
+    def stage(self) -> Document:
+        """See Reader."""
+        return {"stage": "COLLSCAN", "direction": "backward" if self.reverse else "forward"}
+
+
+class _ByWrites:
+    """The documents of _BY_WRITES in the order of their versions. The first page reads all of them for that."""
+
+    def __init__(self, opened: OpenCollection, *, reverse: bool) -> None:
+        self._opened = opened
+        self._reverse = reverse
+        self._documents: IdSource | None = None
+        self._hold = Hold()
+
+    @property
+    def is_finished(self) -> bool:
+        """See Source."""
+        return self._documents is not None and self._documents.is_finished
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """See Source."""
+        if self._documents is None:
+            self._documents = IdSource(self._opened, (yield from self._ids()))
+        return (yield from self._documents.next_page(limit))
+
+    def _ids(self) -> Steps[list[bytes]]:
+        found: list[tuple[int, bytes]] = []
+        for bucket in range(len(self._opened.collection.prefixes)):
+            source = BucketSource(self._opened, bucket, _BY_WRITES, reverse=True)  # so a snapshot keeps the rows
+            while not source.is_finished:
+                page = yield from source.next_page(limits.PAGE_ROWS)
+                self._hold.add(sum([len(stored.encoded_id) + OBJECT_BYTES for stored in page]))
+                self._opened.passed += len(page)
+                found += [(stored.row.version, stored.encoded_id) for stored in page]
+        return [encoded for _, encoded in each(ordered(found, reverse=self._reverse))]

@@ -13,7 +13,6 @@ from zkv.documents.store.reading.moments import at_one_moment
 from zkv.documents.store.reading.open_collection import OpenCollection, read_checked
 from zkv.documents.store.reading.plan import Plan
 from zkv.documents.store.reading.plans import is_id_hint
-from zkv.documents.store.reading.sources import IndexSource
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 
@@ -73,9 +72,8 @@ def _count_entries(state: StoreState, matches: Matches, most: int | None, opened
 
 def entries_in(state: StoreState, plan: Plan, opened: OpenCollection, most: int | None) -> Steps[int]:
     """The number of documents in the scans of the plan. If there are more than `most`, it can be too low."""
-    buckets = range(len(opened.collection.prefixes))
-    counts = [IndexSource(opened, bucket, plan.scans, state.run_all).count(most) for bucket in buckets]
-    return sum((yield from state.run_all(counts)))
+    sources = plan._replace(is_sorted=False).entries(opened, state.run_all)
+    return max((yield from state.run_all([source.count(most) for source in sources])))  # they count together
 
 
 def _total(state: StoreState, namespace: Namespace) -> Steps[int]:

@@ -1,6 +1,7 @@
 """How a query reads its documents. `plans` chooses that."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple, Protocol
 
 from zkv.documents.store.bson_codec import Document
@@ -83,25 +84,37 @@ class Plan(NamedTuple):
             return ChainedSource([part.source(opened, None, run_all, None) for part in self.parts], overlap=True)
         if self.ids is not None:
             return CompleteSource(opened, IdSource(opened, self.ids))
-        buckets = range(len(opened.collection.prefixes))
         order = sort_key if self.is_sorted else None
-        sources = [self._in_bucket(opened, bucket, order, run_all, recent) for bucket in buckets]
+        if self.scans:
+            sources = [self._by_entries(opened, entries, order, recent) for entries in self.entries(opened, run_all)]
+        else:
+            buckets = range(len(opened.collection.prefixes))
+            sources = [
+                CompleteSource(opened, BucketSource(opened, bucket, self.of_ids, reverse=self.reverse))
+                for bucket in buckets
+            ]
         if len(sources) == 1:
             return sources[0]
         return CombinedSource(sources, order, run_all, is_one_by_one=opened.is_in_key_order and order is None)
 
-    def _in_bucket(
-        self, opened: OpenCollection, bucket: int, order: SortKey | None, run_all: RunAll, recent: RecentEntries | None
-    ) -> Source:
-        if not self.scans:
-            return CompleteSource(opened, BucketSource(opened, bucket, self.of_ids, reverse=self.reverse))
+    def entries(self, opened: OpenCollection, run_all: RunAll) -> list[IndexSource]:
+        """Begin to read the `scans` in each bucket. Each document comes from one of them."""
         is_ordered = self.is_sorted or self.is_bounded
-        first, *others = self.scans
-        if is_ordered and (others or first.skipped):
-            entries: IndexSource = MergedEntries(opened, bucket, self.scans, run_all, reverse=self.reverse)
+        if is_ordered and (len(self.scans) > 1 or self.scans[0].skipped):
+            begin: Callable[..., IndexSource] = MergedEntries
         else:
-            entries = IndexSource(opened, bucket, self.scans, run_all, reverse=self.reverse, keeps_entries=is_ordered)
-        if is_ordered:
+            begin = partial(IndexSource, keeps_entries=is_ordered)
+        buckets = range(len(opened.collection.prefixes))
+        sources = [begin(opened, bucket, self.scans, run_all, reverse=self.reverse) for bucket in buckets]
+        for source in sources[1:]:
+            source.share_documents(sources[0])
+        return sources
+
+    def _by_entries(
+        self, opened: OpenCollection, entries: IndexSource, order: SortKey | None, recent: RecentEntries | None
+    ) -> Source:
+        first, *others = self.scans
+        if self.is_sorted or self.is_bounded:
             return OrderedSource(CompleteSource(opened, entries), entries, self.scans, order)
         if recent is not None and not others and len(first.ranges) == 1 and not first.by.is_multikey:
             return CompleteSource(opened, LookupSource(entries, recent))

@@ -166,6 +166,10 @@ class IndexSource:
         self._size.learn(found)
         return found
 
+    def share_documents(self, other: "IndexSource") -> None:
+        """Before the first page: a document comes from only one of both. It can have entries in several buckets."""
+        self._seen = other._seen
+
     def count(self, most: int | None = None) -> Steps[int]:
         """The number of documents by their entries alone, at least up to `most`. The caller checks the index row."""
         while self._ranges and (most is None or len(self._seen) < most):

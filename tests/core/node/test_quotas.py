@@ -182,7 +182,8 @@ def test_an_entry_keeps_rows_that_have_changed_or_are_locked() -> None:
 def redis_list(key: bytes, generation: bytes, pages: int) -> list[Put]:
     head = b"l" + bytes(8) + redis_rows._pack((generation, [], None))
     assert redis_rows.generation_of(head) == generation
-    page_rows = [Put(redis_rows.page_key(key, generation, 0, number), bytes(500)) for number in range(pages)]
+    prefix = redis_rows.pages_prefix(redis_rows.head_key(key), generation)
+    page_rows = [Put(redis_rows.page_key(prefix, 0, 0, number), bytes(500)) for number in range(pages)]
     return [*page_rows, Put(redis_rows.head_key(key), head)]
 
 
@@ -216,6 +217,16 @@ def test_pages_stay_if_their_head_has_become_a_large_value() -> None:
     assert type(results(trio.write(PutLarge(head.key, LargeValue(7, size, size, head.value))))[0]) is int
     del evictor.step
     assert {one.key for one in rows} <= set(trio.settled_keys())
+
+
+def test_pages_stay_if_their_key_was_renamed_before_its_eviction() -> None:
+    trio = Limited(10**9, WhenFull.EVICT, "redis-0")
+    *pages, head = redis_list(b"key", b"11111111", 3)
+    trio.write(*pages, Put(pages[0].key[:14], redis_rows.head_key(b"other")))
+    before = trio.settled_keys()
+    evictor = trio.machines[trio.first].node.quotas.tables[TableId(1)].shards[SHARD].evictor
+    evictor._owners.append((head.key, pages[0].key[:14]))
+    assert (trio.settled_keys(), evictor._owners) == (before, [])
 
 
 def test_the_known_tables_are_those_of_the_gateways() -> None:

@@ -58,6 +58,7 @@ class MemoryRows:
         self.expires_at = {}
         self.now_ms = 0
         self.version = 0
+        self.allows_trees = True
         self.quota = Quota("redis-0")
         self.commits = self.loads = self.snapshots = 0
 

@@ -260,7 +260,7 @@ NUMBERS = [str(number) for number in range(2_000)]
         (["PING"], ["COMMAND", "INFO", *["client"] * 30_000]),
         (["PFADD", "a", 1], ["PFCOUNT", *["a"] * 1_000]),
         (["RPUSH", "a", *["x" * 3_000] * 900], ["RPUSH", "a", *NUMBERS]),
-        (["SADD", "a", *[one * 750 for one in NUMBERS[1_700:]]], ["SMISMEMBER", "a", *["0"] * 2_000]),
+        (["SADD", "a", *[one * 750 for one in NUMBERS[1_700:]]], ["SMISMEMBER", "a", *["0"] * 1_000]),
     ],
     ids=lambda words: words[0],
 )

@@ -82,10 +82,13 @@ def test_an_element_has_a_limit(loop, words):
 @pytest.mark.parametrize(
     "words", [("SADD", "k", JOB), ("ZADD", "k", 1, JOB), ("HSET", "k", JOB, 1)], ids=lambda w: w[0]
 )
-def test_a_large_member_is_refused_before_its_upload(loop, words):
+def test_a_large_member_needs_a_tree_and_is_refused_before_its_upload(loop, words):
     rows = MemoryRows()
+    rows.allows_trees = False
     assert "larger than 1000000 bytes" in str(client_of(rows, loop)(*words))
     assert not rows.large.uploaded_bytes
+    rows.allows_trees = True
+    assert [client_of(rows, loop)(*words) for _ in range(2)] == [1, 0]
 
 
 @pytest.mark.parametrize("length", [0, 20], ids=["mostly empty", "long"])

@@ -8,6 +8,7 @@ import hiredis
 import pytest
 
 import zkv
+from zkv.core.client import admin
 from zkv.errors import Unavailable
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
@@ -291,3 +292,45 @@ def test_pipelined_sets_with_a_ttl_equal_single_ones(on_shards, loop, monkeypatc
     assert (plain, single[3]) == ([], [100, 200, 300, 400, None, 600])
     assert loop.run_until_complete(outcome(commands)) == single
     assert [len(rows) for rows in plain] == [len(keys)]
+
+
+def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
+    one, other, client, table = on_shards
+    for name, value in {
+        "PAGE_BYTES": 200,
+        "RENAME_COPIED_BYTES": 0,
+        "SWEEP_KEYS_MAX": 0,
+        "DELETED_PAGES_MAX": 1,
+    }.items():
+        monkeypatch.setattr(limits, name, value)
+    monkeypatch.setattr("zkv.gateway.redis.sweeper._RESTORE_S", 0)
+
+    async def check(key):
+        async with repeated(lambda number: one("LMOVE", key, key, "LEFT", "RIGHT")):
+            for conflicts in (8, 0):  # 0: from a snapshot
+                monkeypatch.setattr(limits, "READ_CONFLICTS_MAX", conflicts)
+                numbers = [*map(int, await other("LRANGE", key, 0, -1))]
+                assert numbers == [*range(numbers[0], 2_000), *range(numbers[0])]
+            monkeypatch.setattr(limits, "READ_CONFLICTS_MAX", 8)
+
+    async def run():
+        await one("RPUSH", "b", *range(2_000))
+        pages = await row_keys(client, table)
+        await client.ask(admin.cut_group(table, pages[len(pages) // 2]))
+        await check("b")
+        assert await other("RENAME", "b", "a") == b"OK"
+        assert {*pages[1:-20]} & {*await row_keys(client, table)}
+        assert await Sweeper(client).sweep() == 0
+        await check("a")
+        assert await other("LTRIM", "a", 1_000, 1_099) == b"OK"
+        assert await Sweeper(client).sweep() > 40  # as after a crash of the gateway
+        assert (len(await one("LRANGE", "a", 0, -1)), len(await row_keys(client, table)) < 12) == (100, True)
+
+        await client.delete(r.head_key(b"a"), table=table)  # as if a restore had not reached it
+        sweeper = Sweeper(client)
+        assert await sweeper.sweep() == 0
+        monkeypatch.setattr(limits, "RENAMED_PAGES_S", 0)
+        assert await sweeper.sweep() > 0
+        assert await row_keys(client, table) == []
+
+    loop.run_until_complete(run())

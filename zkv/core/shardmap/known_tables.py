@@ -26,7 +26,8 @@ class Layout:
     def dependents(self, key: bytes, value: bytes) -> bytes:
         """The prefix of the keys of this row's dependents; b"": it has none. No later value has the same prefix.
 
-        `value`: of a large value, only its first bytes.
+        `value`: of a large value, only its first bytes. If a row has the prefix as its key, the dependents have been
+        given to another row, by a rename. Then they are left to the gateways.
         """
         return b""
 

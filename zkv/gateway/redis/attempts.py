@@ -24,11 +24,12 @@ from zkv.errors import NotPossible, TooLarge, ValueReplaced, ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.large_strings import Span
+from zkv.gateway.redis.data.missing import Missing, MissingContent, MissingNames, MissingPage
 from zkv.gateway.redis.data.recent_rows import RecentRows
 from zkv.gateway.redis.data.rows import now_ms
 from zkv.gateway.redis.data.store import Placed, RowAddress, Rows, StoredRow, version_of
 from zkv.gateway.redis.data.used_rows import UsedRows
-from zkv.gateway.redis.data.view import LargeWrite, Missing, MissingContent, MissingNames, MissingPage, View
+from zkv.gateway.redis.data.view import LargeWrite, View
 from zkv.gateway.redis.replies import RedisError
 from zkv.gateway.redis.turns import briefly, in_slices, on_rows, slices_of
 from zkv.limits import BATCH_OPERATIONS_MAX
@@ -36,6 +37,7 @@ from zkv.net import machine
 
 T = TypeVar("T")
 _PAUSE_S: Final = 0.002  # after a conflict
+_SMALL_CONFLICT: Final = 0.25  # a read that has loaded its rows again at one moment still gets a level further
 
 
 class Abandoned(Exception):
@@ -69,7 +71,7 @@ class Attempts(Generic[T]):
         self._is_divisible = is_divisible
         self._may_have_parts = not (is_divisible or is_shared)  # smaller commits need no locks
         self._began_s = machine.monotonic_s()
-        self._conflicts = 0
+        self._conflicts = 0.0
         self._has_writes = False  # the last execution that has ended
         self._snapshot_ms = 0  # when the snapshot began that has the loaded rows; 0: they are not of a snapshot
         self._view: View | None = None
@@ -88,7 +90,9 @@ class Attempts(Generic[T]):
             view = self._view = result = writes = None  # their memory is not counted any more
             while used.wanted:
                 await self._load()
-            view = self._view = View(used, self._snapshot_ms or now_ms(), generation)
+            view = self._view = View(
+                used, self._snapshot_ms or now_ms(), generation, allows_trees=self._rows.allows_trees
+            )
             try:
                 result = await self._run_long(view) if self._is_long else briefly(self._run, view)
                 if type(result) is CoroutineType:
@@ -157,7 +161,7 @@ class Attempts(Generic[T]):
         if self._has_writes or self._conflicts < limits.READ_CONFLICTS_MAX:
             load = await (self._rows.load_cached if used.only_reads else self._rows.load)(used.next_load())
             if not await on_rows(len(load.rows) + len(used.loaded), used.add, load):
-                self._count_conflict()
+                self._count_conflict(_SMALL_CONFLICT if load.is_one_moment and used.only_reads else 1)
             return
         self._count_conflict()  # a script can name other keys in each snapshot
         began_ms = now_ms()
@@ -176,7 +180,7 @@ class Attempts(Generic[T]):
         elif self._snapshot_ms:  # it has all pages that exist
             used.loaded |= dict.fromkeys(missing.addresses)
         else:
-            used.wanted = [*missing.addresses, *view.guessed]
+            used.wanted = [*dict.fromkeys((*missing.addresses, *missing.ahead, *view.guessed))]
 
     async def _load_content(self, spans: Sequence[Span]) -> None:
         used = self._used
@@ -268,11 +272,13 @@ class Attempts(Generic[T]):
             placed.append((write.address.database, put_operation(write.address.key, row, ttl_ms=write.ttl_ms)))
         return placed
 
-    def _count_conflict(self) -> None:
-        self._conflicts += 1
+    def _count_conflict(self, weight: float = 1) -> None:
+        self._conflicts += weight
         is_late = self._conflicts >= limits.CONFLICTS_MAX and machine.monotonic_s() - self._began_s >= limits.REQUEST_S
         if is_late or (self._is_divisible and self._conflicts >= limits.PIPELINE_CONFLICTS_MAX):
-            raise RedisError(f"LOADING zkv: other clients changed the keys during each of {self._conflicts} attempts")
+            raise RedisError(
+                f"LOADING zkv: other clients changed the keys during each of {self._conflicts:.0f} attempts"
+            )
 
 
 def _reused(write: LargeWrite, before: LargeWrite, row: LargeValue) -> LargeValue | None:

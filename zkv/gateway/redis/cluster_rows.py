@@ -115,7 +115,15 @@ class ClusterRows:
         self._client = client
         self.large = LargeRows(client)
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
+        self.allows_trees = False
         self.to_sweep: dict[PagesOfKey, int] = {}
+
+    async def await_gate(self) -> None:
+        """Set `allows_trees` as soon as the cluster has no gateways of release 0.2.0."""
+        while not self.allows_trees:
+            with suppress(ZkvError):
+                self.allows_trees = (await self._client.ask(admin.spreading(), timeout_s=limits.REQUEST_S)).is_on
+            await asyncio.sleep(0 if self.allows_trees else limits.GATE_S)
 
     # Reads -----------------------------------------------------------------------------------------------------------
 
@@ -191,26 +199,32 @@ class ClusterRows:
         }
         if not by_database:
             return rows
+        before = (await self.load(heads)).rows
+        elsewhere = {_pages_elsewhere(one, row) for one, row in before.items()}
         try:
             async with self._client.snapshot(*map(table_name, by_database), timeout_s=limits.REQUEST_S) as snapshot:
                 for database, keys in by_database.items():
-                    rows |= await self._keys_of_snapshot(snapshot.contents, database, keys)
+                    rows |= await self._keys_of_snapshot(snapshot.contents, database, keys, elsewhere)
         except (NoSuchTable, SnapshotGone):
             return None
-        return rows
+        return rows if {_pages_elsewhere(one, rows[one]) for one in heads} <= elsewhere | {None} else None
 
-    async def _keys_of_snapshot(self, snapshot: OpenSnapshot, database: int, keys: Sequence[bytes]) -> RowsByAddress:
+    async def _keys_of_snapshot(
+        self, snapshot: OpenSnapshot, database: int, keys: Sequence[bytes], elsewhere: Collection[RowAddress | None]
+    ) -> RowsByAddress:
+        """`elsewhere`: the prefixes of pages that are not in the slot of their head row."""
         rows: dict[RowAddress, StoredRow | None] = {}
-        table, wanted, generations = table_name(database), set(keys), set[bytes]()
-        charge = Charge()
-        for place, pin in enumerate(snapshot.tables[table][1]):
-            last = max([key[: r.SLOT_BYTES] for key in keys if pin.info.owns(key)], default=b"")
-            if not last:
+        table, wanted, charge = table_name(database), set(keys), Charge()
+        prefixes = {one.key for one in elsewhere if one is not None and one.database == database}
+        slots = {key[: r.SLOT_BYTES] for key in (*keys, *prefixes)}
+        for place, (info, _) in enumerate(snapshot.tables[table][1]):  # a slot can lie in several shards
+            own = [one for one in slots if info.start[: r.SLOT_BYTES] <= one and (not info.end or one < info.end)]
+            if not own:
                 continue
-            async for key, row in self._entries(TableReader(snapshot, table, place, headers=True), last):
+            async for key, row in self._entries(TableReader(snapshot, table, place, headers=True), max(own)):
                 if key in wanted:  # head rows come first in a slot
-                    generations.add(r.generation_of(row.value))
-                if key in wanted or r.generation_of_page(key) in generations:
+                    prefixes.add(r.prefix_of_head(key, row.value))
+                if key in wanted or r.prefix_of_page(key) in prefixes:
                     charge.require(charge.size + ROW_BYTES + len(row.value))
                     rows[RowAddress(database, key)] = row
         return rows
@@ -341,6 +355,8 @@ class ClusterRows:
     def sweep_at(self, pages: Mapping[PagesOfKey, int]) -> None:
         """See Rows.sweep_at."""
         for one, at_ms in pages.items():
+            if self.to_sweep.get(one, at_ms) <= min(at_ms - 1, r.now_ms()):  # it is due
+                continue
             if one in self.to_sweep or len(self.to_sweep) < limits.SWEEP_KEYS_MAX:
                 self.to_sweep[one] = at_ms
 
@@ -386,6 +402,12 @@ class ClusterRows:
             operations.append((database, CheckRange(start, page.position or b"", len(kept), max([0, *kept.values()]))))
             start = page.position or b""
         return operations
+
+
+def _pages_elsewhere(head: RowAddress, row: StoredRow | None) -> RowAddress | None:
+    """The prefix of the pages of a key, if they are in another slot."""
+    prefix = b"" if row is None else r.prefix_of_head(head.key, row.value)
+    return RowAddress(head.database, prefix) if prefix and not prefix.startswith(head.key[: r.SLOT_BYTES]) else None
 
 
 def _counted(name: tuple[bytes, str], charge: Charge) -> tuple[bytes, str]:

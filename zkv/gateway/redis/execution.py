@@ -7,7 +7,7 @@ commands has at most one script of a user for each key.
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Hashable, Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, takewhile
 from typing import NamedTuple, TypeVar
 from zlib import crc32
 
@@ -21,6 +21,7 @@ from zkv.gateway.redis.commands.flags import BLIND, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, Message
 from zkv.gateway.redis.commands.scripting import named_scripts
 from zkv.gateway.redis.data.known_scripts import KnownScripts, Scripts
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.data.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.store import RowAddress, Rows, Versions
@@ -34,7 +35,6 @@ from zkv.gateway.redis.scripts.runner import Lua, Runner, ScriptContext, ScriptE
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.turns import Turn, in_slices, on_rows
 from zkv.limits import BATCH_OPERATIONS_MAX
-from zkv.net import machine
 
 C = TypeVar("C", bound=Context)
 
@@ -225,18 +225,22 @@ class Executor:
         return used
 
     def _outcomes(self, batches: Sequence[CommandBatch], view: View) -> list[_Outcome]:
-        return [self._outcome(view, batch) for batch in batches]
+        return together(partial(self._outcome, view), batches)
 
     def _outcome(self, view: View, batch: CommandBatch) -> _Outcome:
         if batch.watched and _has_changed(view, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
         outcome = _Outcome([], {}, {**batch.memory})  # a copy, because the view can be outdated
-        for call in batch.calls:
+
+        def run(call: Call) -> None:
             tick()
             self._run(call, self._context(Context, view, batch, call, outcome), outcome)
             view.count_reply(outcome.replies[-1])
-            if view.reply_bytes > limits.PIPELINE_REPLY_BYTES and not batch.is_transaction:
-                break
+
+        def has_room(_: Call) -> bool:
+            return view.reply_bytes <= limits.PIPELINE_REPLY_BYTES or batch.is_transaction or not outcome.replies
+
+        together(run, takewhile(has_room, batch.calls))
         return outcome
 
     async def _script_outcomes(self, batches: Sequence[CommandBatch], locks: ScriptLocks, view: View) -> list[_Outcome]:
@@ -272,7 +276,7 @@ class Executor:
         return outcome
 
     def _context(self, kind: type[C], view: View, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:
-        c = kind(view, call.database, machine.random, self._subscribers, version=batch.version, rights=batch.rights)
+        c = kind(view, call.database, view.random, self._subscribers, version=batch.version, rights=batch.rights)
         c.is_last_attempt, c.memory = batch.is_last_attempt, outcome.memory
         c.may_stream = batch.may_stream and not batch.writes and not batch.flags & RUNS_SCRIPT
         return c

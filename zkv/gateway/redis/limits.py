@@ -16,8 +16,12 @@ INLINE_BYTES_MAX = 64 * 1024
 UNREAD_MESSAGES_BYTES_MAX = 32 * 1024 * 1024
 
 PAGE_BYTES = 4_096  # a page of a collection with more is split
-PAGES_AHEAD = 64  # loaded together with the first page that a command needs; then as many as it has read
-DELETED_PAGES_MAX = 500  # in the commit that deletes a key; the sweeper deletes the others
+SEPARATOR_BYTES = 200  # of a member in a branch; among members with a longer common prefix, a search reads more pages
+PAGES_AHEAD = 64  # loaded together with a page, if a command or script has needed several one by one
+DELETED_PAGES_MAX = 100  # in the commit that deletes or trims a key; the sweeper deletes the others
+RENAME_COPIED_BYTES = 256 * 1024  # a larger collection keeps its pages, perhaps in another shard than its head
+SCANNED_WHOLE_ITEMS = 128  # a scan returns so few items of a collection at once, as Redis does
+GATE_S = 5.0  # between two questions whether gateways of release 0.2.0 can still exist
 
 CACHE_BYTES = 32 * 1024 * 1024  # of the rows that a gateway keeps
 CACHED_ROW_BYTES_MAX = 64 * 1024  # a larger row is not cached
@@ -44,6 +48,7 @@ FLUSH_CLAIM_S = 10.0  # after one to two such intervals, a gateway finishes the 
 
 WATCH_S = 600.0  # how long the marker of a watched key that does not exist is kept at least
 SWEEP_INTERVAL_S = 300.0  # between two passes of the sweeper
+RENAMED_PAGES_S = 6 * 3_600.0  # a pass spares the pages of a renamed key so long: a restore may yet write its head
 SWEEP_KEYS_S = 2.0  # between two sweeps of the keys whose pages this gateway expects to be left
 SWEEP_KEYS_MAX = 10_000  # of such keys; the next pass finds the pages of the others
 SWEEP_ROWS_MAX = 500  # deleted in one request
@@ -106,10 +111,11 @@ COMPUTED_STRING_BYTES_MAX = 8 * 1024 * 1024
 COPIED_STRINGS_BYTES_MAX = 1024 * 1024 * 1024
 PIECE_BYTES = _core.PIECE_BYTES  # a string or page with a longer row is stored in pieces of this size
 LOADED_STRINGS_BYTES = 16 * 1024 * 1024  # of large strings in a reply; commands that only read stream the further ones
-# An element of a list, a field of a hash with its value, or an entry of a stream. A larger one is refused.
+# An element of a list, a member of a set or sorted set, a field of a hash with its value, or an entry of a stream. A
+# larger one is refused.
 ELEMENT_BYTES_MAX = 8_000_000
-# A member of a set or sorted set, the name of a field of a hash, a stored script, or the consumer groups of a stream. A
-# command that would make a larger one is refused.
+# A stored script, or the consumer groups of a stream. A command that would make a larger one is refused. In an upgraded
+# cluster before `zkv tune --spread on`, also the first members of all pages of a key together.
 VALUE_BYTES_MAX = 1_000_000
 # The name of a consumer group. A longer one is refused.
 GROUP_NAME_BYTES_MAX = 4_096

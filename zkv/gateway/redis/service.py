@@ -107,12 +107,14 @@ class RedisService:
             new_worker=new_worker,
             new_short=partial(ShortCommands, call_of(client), cache_of(client)),
         )
+        self._rows = rows
         self._sweeper = Sweeper(client, rows)
         self._drops = TableDrops(client)
 
     async def start(self) -> None:
         """Begin to delete abandoned rows and to finish flushes. Tables are created with the first write."""
         self._tasks = [keep_running("redis", self._sweeper.run), keep_running("redis", self._drops.run)]
+        self._tasks.append(asyncio.create_task(self._rows.await_gate()))
         self._has_peers = False
 
     def connection(self, listener: Listener) -> asyncio.Protocol:

@@ -1,8 +1,9 @@
 """Deletes rows that belong to no key.
 
 A key that expires, or that a plain SET replaces, leaves the pages of its old value. New pages are written together with
-their head row, and no later value has their generation. So a page without a head row stays without one.
-Each row is deleted only in the version that was read, so any number of gateways can sweep at the same time.
+their head row, and no later value has their prefix. A rename writes their owner row in the same commit. So if no head
+row names the pages and their owner row has not changed since, none ever will. A trim leaves garbage rows.
+Each deletion has conditions, so any number of gateways can sweep at the same time.
 """
 
 import asyncio
@@ -15,15 +16,15 @@ from zkv.errors import ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.store import PagesOfKey, RowAddress
+from zkv.gateway.redis.data.garbage import Garbage
+from zkv.gateway.redis.data.store import PagesOfKey, RowAddress, version_of
 from zkv.gateway.redis.tables import DATABASES, scan_pages, table_name
 from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
 _RESTORE_S: Final = 10.0  # a restore can write a page shortly before its head row
-
-Pages = dict[bytes, dict[bytes, dict[RowAddress, int]]]  # versions by slot and generation
+_PARTS: Final = 2  # the most paged lists of a value
 
 
 class Sweeper:
@@ -35,6 +36,7 @@ class Sweeper:
     def __init__(self, client: AsyncClient, rows: ClusterRows | None = None) -> None:
         self._client = client
         self._rows = rows or ClusterRows(client)
+        self._waiting_s: dict[tuple[RowAddress, int], float] = {}  # since when an owner row has named no head row
 
     async def run(self) -> None:
         """Sweep until the task is cancelled."""
@@ -58,58 +60,87 @@ class Sweeper:
 
     async def _sweep_key(self, pages: PagesOfKey) -> None:
         (database, key), generation = pages
+        prefix = RowAddress(database, r.pages_prefix(key, generation))
         head = (await self._rows.load([pages.head])).rows[pages.head]
         if head is not None and r.generation_of(head.value) == generation:
             if not r.has_expired(head.value, r.now_ms()):
+                await self._delete_garbage(prefix)
+                self._rows.sweep_at({pages: r.expiry_of(head.value)} if r.expiry_of(head.value) else {})
                 return
             await self._rows.delete({pages.head: head.version})
-        slot = key[: r.SLOT_BYTES]
-        scan = scan_pages(self._client, table_name(database), prefix=r.pages_prefix(slot, generation))
-        versions = {RowAddress(database, one): version async for page in scan for one, version, _ in page.rows}
-        await self._delete_abandoned(database, {slot: {generation: versions}})
+        await self._sweep_pages(prefix, waits=False)
 
     async def sweep(self) -> int:
         """Make one pass over all databases that are available. Returns how many pages were deleted."""
-        found: dict[int, Pages] = {}
+        found: list[RowAddress] = []
         for database in range(DATABASES):
             with suppress(ZkvError):
-                found[database] = await self._scan(database)
-        if any(found.values()):
+                found += await self._scan(database)
+        if found:
             await asyncio.sleep(min(_RESTORE_S, limits.SWEEP_INTERVAL_S))
-        deleted = 0
-        for database, pages in found.items():
+        deleted, prefixes = 0, set(found)
+        self._waiting_s = {one: at_s for one, at_s in self._waiting_s.items() if one[0] in prefixes}
+        for prefix in found:
             with suppress(ZkvError):
-                deleted += await self._delete_abandoned(database, pages)
+                deleted += await self._sweep_pages(prefix, waits=True)
         if deleted:
-            log.info("redis: deleted %d pages of keys that do not exist", deleted)
+            log.info("redis: deleted %d pages that belong to no key", deleted)
         return deleted
 
-    async def _scan(self, database: int) -> Pages:
-        """Delete the head rows that have expired. Returns the pages whose head row the scan has not met."""
-        found: Pages = {}
-        slot, generations = b"", set[bytes]()
+    async def _scan(self, database: int) -> list[RowAddress]:
+        """Delete expired head rows. Returns the prefixes with garbage rows, or without a head row in their slot."""
+        found: dict[bytes, None] = {}
+        slot, prefixes = b"", set[bytes]()
         async for page in scan_pages(self._client, table_name(database)):
             expired, now_ms = {}, r.now_ms()
             for key, version, row in page.rows:
                 if key[: r.SLOT_BYTES] != slot:
-                    slot, generations = key[: r.SLOT_BYTES], set()
-                generation = r.generation_of_page(key)
+                    slot, prefixes = key[: r.SLOT_BYTES], set()
                 if r.is_head(key) and r.has_expired(row, now_ms):
                     expired[RowAddress(database, key)] = version
                 elif r.is_head(key):  # head rows come first in a slot
-                    generations.add(r.generation_of(row))
-                elif generation is not None and generation not in generations:
-                    found.setdefault(slot, {}).setdefault(generation, {})[RowAddress(database, key)] = version
+                    prefixes.add(r.prefix_of_head(key, row))
+                elif r.generation_of_page(key) and (
+                    r.prefix_of_page(key) not in prefixes or r.part_of_garbage(key) is not None
+                ):
+                    found[r.prefix_of_page(key)] = None
             await self._rows.delete(expired)
-        return found
+        return [RowAddress(database, prefix) for prefix in found]
 
-    async def _delete_abandoned(self, database: int, found: Pages) -> int:
-        """Read the head rows again, because a key can have been created or changed during the scan."""
-        abandoned: dict[RowAddress, int] = {}
-        for slot, by_generation in found.items():
-            pages = scan_pages(self._client, table_name(database), prefix=r.heads_prefix(slot))
-            used = {r.generation_of(row) async for page in pages for _, _, row in page.rows}
-            for generation, versions in by_generation.items():
-                abandoned |= {} if generation in used else versions
-        await self._rows.delete(abandoned)
-        return len(abandoned)
+    async def _sweep_pages(self, prefix: RowAddress, *, waits: bool) -> int:
+        """Delete all rows with a prefix, or only the garbage if a key has them. Returns their number."""
+        deleted = 0
+        async for page in scan_pages(self._client, table_name(prefix.database), prefix=prefix.key):
+            if page.rows and await self._has_key(prefix, waits=waits):  # after the scan, which has the versions
+                return deleted + await self._delete_garbage(prefix)
+            await self._rows.delete({RowAddress(prefix.database, key): version for key, version, _ in page.rows})
+            deleted += len(page.rows)
+        return deleted
+
+    async def _has_key(self, prefix: RowAddress, *, waits: bool) -> bool:
+        """Whether a head row names the pages, or may have done so during this call.
+
+        `waits`: also if a restore may still write one. It writes the rows in the order of their keys.
+        """
+        database, owner = prefix.database, (await self._rows.load([prefix])).rows[prefix]
+        if owner is None:
+            heads = scan_pages(self._client, table_name(database), prefix=r.heads_prefix(prefix.key[: r.SLOT_BYTES]))
+            named = {r.prefix_of_head(key, row) async for page in heads for key, _, row in page.rows}
+        else:
+            address, now_s = RowAddress(database, owner.value), machine.monotonic_s()
+            head = (await self._rows.load([address])).rows[address]
+            named = set() if head is None else {r.prefix_of_head(address.key, head.value)}
+            is_ahead = waits and address > prefix and (head is None or r.is_marker(head.value))
+            if is_ahead and now_s < self._waiting_s.setdefault((prefix, owner.version), now_s) + limits.RENAMED_PAGES_S:
+                return True
+        return prefix.key in named or version_of((await self._rows.load([prefix])).rows[prefix]) != version_of(owner)
+
+    async def _delete_garbage(self, prefix: RowAddress) -> int:
+        deleted = 0
+        for part in range(_PARTS):
+            scan = scan_pages(self._client, table_name(prefix.database), prefix=r.garbage_prefix(prefix.key, part))
+            async for page in scan:
+                for key, version, row in page.rows:
+                    garbage = Garbage(self._rows, RowAddress(prefix.database, key), version)
+                    deleted += await garbage.delete(r.decode_garbage(row))
+        return deleted

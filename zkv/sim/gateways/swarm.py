@@ -27,6 +27,9 @@ _REDIS, _STORE = "zkv.gateway.redis.limits.", "zkv.documents.store.limits."
 _ALWAYS: Final[dict[str, tuple[int, ...]]] = {
     _REDIS + "PAGE_BYTES": (30, 100, 300),
     _REDIS + "SWEEP_INTERVAL_S": (3,),
+    _REDIS + "RENAMED_PAGES_S": (3,),
+    _REDIS + "RENAME_COPIED_BYTES": (0, 300),
+    _REDIS + "SCANNED_WHOLE_ITEMS": (0,),
     _STORE + "LEASE_MS": (2_000, 6_000),
     "zkv.gateway.mongo.limits.HOUSEKEEPING_S": (1, 4),
 }
@@ -34,6 +37,7 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _REDIS + "BRIEF_S": (0,),
     _REDIS + "BRIEF_STEPS": (1,),
     _REDIS + "PAGES_AHEAD": (1, 2),
+    _REDIS + "SEPARATOR_BYTES": (1, 3),
     _REDIS + "DELETED_PAGES_MAX": (1, 3),
     _REDIS + "PIECE_BYTES": (32, 80),
     _REDIS + "LOADED_STRINGS_BYTES": (0, 20),

@@ -134,7 +134,7 @@ class Evictor:
         while self._owners and not has_more and len(rows) < limits.BATCH_OPERATIONS_MAX:
             key, prefix = self._owners[-1]
             stored = self._machine.rows.stored({}, key)
-            if stored is None or self._prefix(key, stored) != prefix:
+            if (stored is None or self._prefix(key, stored) != prefix) and not self._has_other_owner(prefix):
                 some, has_more = self._dependents(prefix, limits.BATCH_OPERATIONS_MAX - len(rows))
                 rows += some
             if not has_more:
@@ -143,6 +143,10 @@ class Evictor:
         size = sum([row_bytes(*row) for row in rows])
         self._owned_bytes = max(self._owned_bytes - size, 0) if self._owners else 0
         return self._add_entry(versions, size, needs_ttl=False)
+
+    def _has_other_owner(self, prefix: bytes) -> bool:
+        """See Layout.dependents."""
+        return self._machine.rows.stored({}, prefix) is not None or self._machine.transactions.is_locked(prefix)
 
     def _prefix(self, key: bytes, stored: bytes) -> bytes:
         value = value_of(stored)

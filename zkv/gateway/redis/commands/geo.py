@@ -1,8 +1,8 @@
 """Commands on positions. They are members of a sorted set whose score is a geohash of 52 bits."""
 
-from collections.abc import Sequence
-from itertools import pairwise
-from math import asin, cos, isfinite, radians, sin, sqrt
+from collections.abc import Iterable, Sequence
+from itertools import chain, pairwise
+from math import asin, cos, degrees, floor, inf, isfinite, pi, radians, sin, sqrt
 from typing import Final, NamedTuple
 
 from zkv.gateway.redis import numbers as n
@@ -12,9 +12,11 @@ from zkv.gateway.redis.commands.registry import Context, command, first_key, two
 from zkv.gateway.redis.commands.sorted_set_ranges import store
 from zkv.gateway.redis.commands.sorted_sets import zadd
 from zkv.gateway.redis.data.collections import SortedSet
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.replies import NULL_ARRAY, SYNTAX_ERROR, RedisError, Reply
 
 _BITS: Final = 26
+_SCORES: Final = 1 << 2 * _BITS
 _LONGITUDE: Final = (-180.0, 180.0)
 _LATITUDE: Final = (-85.05112878, 85.05112878)
 _RADIUS_M: Final = 6372797.560856
@@ -33,6 +35,10 @@ class Place(NamedTuple):
 def _encode(place: Place, latitudes: tuple[float, float] = _LATITUDE) -> int:
     x = int((place.longitude + 180) / 360 * (1 << _BITS))
     y = int((place.latitude - latitudes[0]) / (latitudes[1] - latitudes[0]) * (1 << _BITS))
+    return _interleaved(x, y)
+
+
+def _interleaved(x: int, y: int) -> int:
     return sum([((x >> bit & 1) << 1 | (y >> bit & 1)) << 2 * bit for bit in range(_BITS + 1)])
 
 
@@ -86,7 +92,7 @@ def geoadd(c: Context, key: bytes, *words: bytes) -> Reply:
 
 def _places(c: Context, key: bytes, members: Sequence[bytes]) -> list[Place | None]:
     value = c.read(key, SortedSet)
-    scores = [None if value is None else value.score(member) for member in members]
+    scores = [None] * len(members) if value is None else together(value.score, members)
     return [None if score is None else _decode(score) for score in scores]
 
 
@@ -214,10 +220,46 @@ def _parse(
 Found = tuple[float, float, bytes]  # distance in m, score, member
 
 
+def _candidates(value: SortedSet, search: Search) -> Iterable[tuple[float, bytes]]:
+    """The members in the cells that cover the area, and those whose score is no position, in the order of scores."""
+    cells = [(-inf, 0.0), *_covering_cells(search.centre, search.area), (_SCORES, inf)]
+    ranks = together(lambda score: value.by_score.find((score, b""))[0], [one for cell in cells for one in cell])
+    ranges = [*zip(ranks[::2], [*ranks[1:-1:2], len(value)], strict=True)]
+    if "ANY" in search.flags:
+        return chain.from_iterable([value.by_score.walk(*one) for one in ranges])
+    return chain.from_iterable(together(lambda one: value.by_score.slice(*one), ranges))
+
+
+def _covering_cells(centre: Place, area: Area) -> list[tuple[float, float]]:
+    """The scores [low, high) of a few cells that contain all places of an area."""
+    is_circle = area.height_m is None
+    north = (area.width_m if area.height_m is None else area.height_m / 2) / _RADIUS_M  # radians
+    east = min((area.width_m if is_circle else area.width_m / 2) / _RADIUS_M, pi)
+    south, top = (
+        max(centre.latitude - degrees(north), _LATITUDE[0]),
+        min(centre.latitude + degrees(north), _LATITUDE[1]),
+    )
+    sine = sin(east / 2) / cos(radians(max(abs(south), abs(top), abs(centre.latitude))))  # by the haversine formula
+    reach = 180.0 if sine >= 1 else degrees(2 * asin(sine))
+    columns = _cell(centre.longitude - reach, _LONGITUDE) - 1, _cell(centre.longitude + reach, _LONGITUDE) + 1
+    rows = max(_cell(south, _LATITUDE) - 1, 0), min(_cell(top, _LATITUDE) + 1, (1 << _BITS) - 1)
+    shift = max(max(columns[1] - columns[0], rows[1] - rows[0]).bit_length() - 2, 0)
+    cells = {
+        _interleaved(x % (1 << _BITS - shift), y)
+        for x in range(columns[0] >> shift, (columns[1] >> shift) + 1)
+        for y in range(rows[0] >> shift, (rows[1] >> shift) + 1)
+    }
+    return [(cell << 2 * shift, cell + 1 << 2 * shift) for cell in sorted(cells)]
+
+
+def _cell(degree: float, limits: tuple[float, float]) -> int:
+    return floor((degree - limits[0]) / (limits[1] - limits[0]) * (1 << _BITS))
+
+
 def _find(c: Context, key: bytes, search: Search) -> list[Found]:
     value = c.read(key, SortedSet)
     found: list[Found] = []
-    for score, member in value.by_score if value is not None else ():
+    for score, member in _candidates(value, search) if value is not None else ():
         distance = search.area.distance_m(search.centre, _decode(score))
         if distance is not None:
             found.append((distance, score, member))

@@ -7,6 +7,7 @@ from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, command, first_key, wrong_arity
 from zkv.gateway.redis.commands.sampling import sample, scan_page
 from zkv.gateway.redis.data.collections import HashValue
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
 
@@ -16,7 +17,7 @@ def hset(c: Context, key: bytes, *pairs: bytes) -> Reply:
     if len(pairs) % 2:
         raise RedisError(wrong_arity("hset"))
     value = c.open(key, HashValue)
-    return sum([value.put(field, text) for field, text in zip(pairs[::2], pairs[1::2], strict=True)])
+    return sum(together(lambda pair: value.put(*pair), zip(pairs[::2], pairs[1::2], strict=True)))
 
 
 @command("hmset", -4, first_key, "Set fields of a hash, as HSET does", right=WRITE)
@@ -48,7 +49,7 @@ def hget(c: Context, key: bytes, field: bytes) -> Reply:
 def hmget(c: Context, key: bytes, *fields: bytes) -> Reply:
     """HMGET key field [field ...]"""
     value = c.read(key, HashValue)
-    return [None if value is None else value.get(field) for field in fields]
+    return [None] * len(fields) if value is None else together(value.get, fields)
 
 
 @command("hgetall", 2, first_key, "Read all fields with their values", right=READ)
@@ -79,7 +80,7 @@ def _items(c: Context, key: bytes) -> Sequence[tuple[bytes, bytes]]:
 def hdel(c: Context, key: bytes, *fields: bytes) -> Reply:
     """HDEL key field [field ...]"""
     value = c.read(key, HashValue)
-    return 0 if value is None else sum([value.remove(field) for field in fields])
+    return 0 if value is None else sum(together(value.remove, fields))
 
 
 @command("hexists", 3, first_key, "Tell whether a field exists", right=READ)
@@ -135,7 +136,8 @@ def hrandfield(c: Context, key: bytes, *words: bytes) -> Reply:
     if len(words) > 2 or (len(words) == 2 and words[1].upper() != b"WITHVALUES"):
         raise RedisError(SYNTAX_ERROR)
     count = n.integer(words[0]) if words else None
-    items = _items(c, key)
+    value = c.read(key, HashValue)
+    items = None if value is None else value.lists[0]
     if count is None:
         return sample(items, 1, c.random)[0][0] if items else None
     chosen = sample(items, count, c.random)
@@ -147,4 +149,4 @@ def hrandfield(c: Context, key: bytes, *words: bytes) -> Reply:
 @command("hscan", -3, first_key, "Iterate over the fields of a hash", right=READ)
 def hscan(c: Context, key: bytes, cursor: bytes, *words: bytes) -> Reply:
     """HSCAN key cursor [MATCH pattern] [COUNT count]"""
-    return scan_page(_items(c, key), cursor, words, lambda item: item[0], lambda item: item)
+    return scan_page(c.read(key, HashValue), cursor, words, lambda item: item)

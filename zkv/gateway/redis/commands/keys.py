@@ -1,17 +1,15 @@
 """Commands on keys of any type."""
 
 from collections.abc import Sequence
-from copy import deepcopy
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key, two_keys
-from zkv.gateway.redis.data.collections import Collection, Value
+from zkv.gateway.redis.data.collections import Collection
 from zkv.gateway.redis.data.dump import dump_value, load_value
 from zkv.gateway.redis.data.keys import Keys
 from zkv.gateway.redis.data.large_strings import LargeString
-from zkv.gateway.redis.data.paged_list import PagedList
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.tables import DATABASES
 
@@ -143,8 +141,7 @@ def rename(c: Context, key: bytes, target: bytes) -> Reply:
     if c.find(key) is None:
         raise RedisError("ERR no such key")
     if key != target:
-        _copy(c, key, c, target)
-        c.delete(key)
+        c.rename(key, target)
     return OK
 
 
@@ -162,22 +159,7 @@ def renamenx(c: Context, key: bytes, target: bytes) -> Reply:
 def _copy(c: Context, key: bytes, target: Keys, name: bytes) -> None:
     value = c.find(key)
     assert value is not None
-    target.set(name, copied(value), c.expires_ms(key))
-
-
-def copied(value: Value) -> Value:
-    """A value with the same items and pages of its own."""
-    if not isinstance(value, Collection):
-        return value
-    kind: type[Collection] = type(value)
-    lists = []
-    for key, one in zip(kind.keys, value.lists, strict=True):
-        copy = PagedList([], 0, one.fetch, key)
-        copy.extend(one)
-        lists.append(copy)
-    result = kind(lists, deepcopy(value.extra))
-    result.has_new_extra = True
-    return result
+    target.set(name, value.copy() if isinstance(value, Collection) else value, c.expires_ms(key))
 
 
 @command("copy", -3, two_keys, "Copy a key, also to another database", right=WRITE)

@@ -1,6 +1,7 @@
 """Commands on lists. The blocking ones return `Blocked` while there is no element."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
@@ -74,7 +75,12 @@ def _pop_command(c: Context, name: str, key: bytes, count: Sequence[bytes]) -> R
 
 
 def _pop(value: ListValue, count: int, *, is_left: bool) -> list[bytes]:
-    return [value.elements.pop(0 if is_left else len(value) - 1) for _ in range(min(count, len(value)))]
+    if count == 1:
+        return [value.elements.pop(0 if is_left else len(value) - 1)]
+    start, stop = (0, count) if is_left else (len(value) - count, len(value))
+    popped = value.elements.slice(start, stop)
+    value.elements.delete(start, stop)
+    return popped if is_left else popped[::-1]
 
 
 @command("llen", 2, first_key, "Count the elements of a list", right=READ)
@@ -130,11 +136,21 @@ def linsert(c: Context, key: bytes, where: bytes, pivot: bytes, element: bytes) 
     value = c.read(key, ListValue)
     if value is None:
         return 0
-    for place, one in enumerate(value.elements):
-        if one == pivot:
-            value.elements.insert(place + (where.upper() == b"AFTER"), element)
-            return len(value)
-    return -1
+    place = next(_places(value, pivot, is_reversed=False), None)
+    if place is None:
+        return -1
+    value.elements.insert(place + (where.upper() == b"AFTER"), element)
+    return len(value)
+
+
+def _places(value: ListValue, element: bytes, *, is_reversed: bool, longest: int = 0) -> Iterator[int]:
+    """The indexes of an element among the first or last `longest` ones; 0: all."""
+    length = len(value)
+    count = min(longest or length, length)
+    start, stop = (length - count, length) if is_reversed else (0, count)
+    for step, one in enumerate(value.elements.walk(start, stop, is_reversed=is_reversed)):
+        if one == element:
+            yield length - 1 - step if is_reversed else step
 
 
 @command("lrem", 4, first_key, "Remove the elements that equal a value", right=WRITE)
@@ -143,9 +159,8 @@ def lrem(c: Context, key: bytes, count: bytes, element: bytes) -> Reply:
     wanted, value = n.integer(count), c.read(key, ListValue)
     if value is None:
         return 0
-    places = [place for place, one in enumerate(value.elements) if one == element]
-    chosen = places[:wanted] if wanted > 0 else places[wanted:]
-    for place in reversed(chosen):
+    chosen = [*islice(_places(value, element, is_reversed=wanted < 0), min(abs(wanted), len(value)) or None)]
+    for place in sorted(chosen, reverse=True):
         value.elements.pop(place)
     return len(chosen)
 
@@ -160,10 +175,8 @@ def ltrim(c: Context, key: bytes, start: bytes, stop: bytes) -> Reply:
         if first >= last:
             c.delete(key)
             return OK
-        for _ in range(len(value) - last):
-            value.elements.pop(len(value) - 1)
-        for _ in range(first):
-            value.elements.pop(0)
+        value.elements.delete(last, len(value))
+        value.elements.delete(0, first)
     return OK
 
 
@@ -191,13 +204,8 @@ def lpos(c: Context, key: bytes, element: bytes, *words: bytes) -> Reply:
     value = c.read(key, ListValue)
     if value is None:
         return None if count is None else []
-    elements = list(enumerate(value.elements))
-    if rank < 0:
-        elements.reverse()
-    found = [place for place, one in elements[: longest or None] if one == element][abs(rank) - 1 :]
-    if count is None:
-        return found[0] if found else None
-    return found[: count or None]
+    places = islice(_places(value, element, is_reversed=rank < 0, longest=longest), abs(rank) - 1, None)
+    return next(places, None) if count is None else [*islice(places, count or None)]
 
 
 @command("lmove", 5, two_keys, "Move an element between lists", right=WRITE)

@@ -3,12 +3,13 @@
 In a transaction or a script, those on a database load the names of all keys.
 """
 
+from zkv.documents.meter import each
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import PUBLISHES, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.needs import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
 from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, wrong_arity
-from zkv.gateway.redis.commands.sampling import scan_page
+from zkv.gateway.redis.commands.sampling import scan_options
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
@@ -31,7 +32,8 @@ def scan(c: Context, cursor: bytes, *words: bytes) -> Reply:
         else:
             others += words[at : at + 2]
     found = [key for key, one in names.items() if kind in ("", one)]
-    return scan_page(found, cursor, others, lambda key: key, lambda key: [key])
+    _, matches, _ = scan_options(cursor, others)
+    return [b"0", [one for one in each(found) if matches(one)]]
 
 
 @command("dbsize", 1, no_keys, "Count the keys of the database", right=READ)

@@ -1,49 +1,90 @@
-"""Random members of a collection, and the pages of HSCAN, SSCAN and ZSCAN."""
+"""Random members of a collection, and the pages of HSCAN, SSCAN and ZSCAN.
+
+A cursor names the leaf that comes next in the order of members. No item leaves a leaf for an earlier one while the leaf
+exists, so the scan misses none. If the leaf is gone, the scan continues at an earlier leaf that the cursor names too,
+or else at the beginning.
+"""
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from typing import Any, Final, TypeVar
 
 from zkv.documents.meter import each
 from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.options import Options
+from zkv.gateway.redis.data.collections import Collection
+from zkv.gateway.redis.data.missing import together
+from zkv.gateway.redis.data.paged_list import PagedList
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply, above_limit
 
 T = TypeVar("T")
+_SCAN_ITEMS: Final = 10
+_SCANNED_WHOLE_BYTES: Final = 64 * 1024
+_NUMBERS: Final = 1 << 26  # two lower numbers fit into a cursor, which stays exact as a double
+_TWO_LEAVES: Final = _NUMBERS**2
 
 
-def sample(items: Sequence[T], count: int, random: Callable[[], float]) -> list[T]:
+def sample(items: PagedList[T] | None, count: int, random: Callable[[], float]) -> list[T]:
     """Return `count` different items, or as many as there are. If it is negative, items can repeat."""
     if not items:
         return []
+    length = len(items)
+    if count == n.INT_MIN:
+        raise RedisError("ERR value is out of range")
+    if -count > limits.RANDOM_MEMBERS_MAX:
+        raise above_limit("the count", limits.RANDOM_MEMBERS_MAX, "repeating members")
+    everything = [*items] if 4 * abs(count) >= length else None
     if count < 0:
-        if count == n.INT_MIN:
-            raise RedisError("ERR value is out of range")
-        if -count > limits.RANDOM_MEMBERS_MAX:
-            raise above_limit("the count", limits.RANDOM_MEMBERS_MAX, "repeating members")
-        return [items[int(random() * len(items))] for _ in each(range(-count))]
-    rest = list(items)
-    for place in each(range(min(count, len(rest)))):
-        other = place + int(random() * (len(rest) - place))
-        rest[place], rest[other] = rest[other], rest[place]
-    return rest[:count]
+        places = [int(random() * length) for _ in each(range(-count))]
+    else:
+        places, swapped = [], dict[int, int]()
+        for place in each(range(min(count, length))):
+            other = place + int(random() * (length - place))
+            places.append(swapped.get(other, other))
+            swapped[other] = swapped.get(place, place)
+    return together(items.__getitem__, places) if everything is None else [everything[one] for one in places]
 
 
-def scan_page(
-    items: Sequence[T],
-    cursor: bytes,
-    words: Sequence[bytes],
-    name: Callable[[T], bytes],
-    shown: Callable[[T], Sequence[Reply]],
-) -> Reply:
-    """Return all matching items with the cursor 0: the reply of a SCAN command can have more than COUNT items."""
-    n.unsigned(cursor, "ERR invalid cursor")
-    options, pattern = Options(words), compile_glob(b"*")
+def scan_options(cursor: bytes, words: Sequence[bytes]) -> tuple[int, Callable[[bytes], object], int]:
+    """The cursor, the test of MATCH, and COUNT."""
+    start = n.unsigned(cursor, "ERR invalid cursor")
+    options, pattern, count = Options(words), compile_glob(b"*"), _SCAN_ITEMS
     while options:
         word = options.word()
         if word == "MATCH":
             pattern = compile_glob(options.value())
-        elif word != "COUNT" or n.integer(options.value()) < 1:
+        elif word != "COUNT" or (count := n.integer(options.value())) < 1:
             raise RedisError(SYNTAX_ERROR)
-    return [b"0", [one for item in each(items) if pattern.fullmatch(name(item)) for one in shown(item)]]
+    return start, pattern.fullmatch, count
+
+
+def scan_page(
+    value: Collection | None,
+    cursor: bytes,
+    words: Sequence[bytes],
+    shown: Callable[[Any], Sequence[bytes]],
+) -> Reply:
+    """Return whole leaves with at least COUNT items. `shown`: the reply for an item, which begins with its member."""
+    start, matches, count = scan_options(cursor, words)
+    if value is None:
+        return [b"0", []]
+    if len(value) <= limits.SCANNED_WHOLE_ITEMS and value.size <= _SCANNED_WHOLE_BYTES:
+        items, following = value.scanned_whole(), 0
+    else:
+        items, following = _next_items(value.lists[-1], start, count)
+    found = [reply for item in each(items) if matches((reply := shown(item))[0])]
+    return [b"%d" % following, [one for reply in found for one in reply]]
+
+
+def _next_items(items: PagedList[T], cursor: int, count: int) -> tuple[list[T], int]:
+    """The items from a cursor on, and the next cursor."""
+    numbers = divmod(cursor - _TWO_LEAVES, _NUMBERS) if _TWO_LEAVES <= cursor < 2 * _TWO_LEAVES else (cursor - 1,)
+    starts = (items.index_of_leaf(one) for one in numbers if one >= 0)
+    start = next((one for one in starts if one is not None), 0)
+    last, _, stop = items.leaf_at(min(start + count, len(items)) - 1)
+    found = items.slice(start, stop)
+    if stop == len(items):
+        return found, 0
+    following = items.leaf_at(stop)[0]
+    return found, _TWO_LEAVES + following * _NUMBERS + last if max(following, last) < _NUMBERS else following + 1

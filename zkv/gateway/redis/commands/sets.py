@@ -1,13 +1,14 @@
 """Commands on sets."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.lists import numbered_keys
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, counted_keys, first_key, two_keys
 from zkv.gateway.redis.commands.sampling import sample, scan_page
-from zkv.gateway.redis.data.collections import SetValue, new
+from zkv.gateway.redis.data.collections import SetValue, SortedSet, new
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.replies import SYNTAX_ERROR, Members, RedisError, Reply
 
 
@@ -15,14 +16,14 @@ from zkv.gateway.redis.replies import SYNTAX_ERROR, Members, RedisError, Reply
 def sadd(c: Context, key: bytes, *members: bytes) -> Reply:
     """SADD key member [member ...]"""
     value = c.open(key, SetValue)
-    return sum([value.add(member) for member in members])
+    return sum(together(value.add, members))
 
 
 @command("srem", -3, first_key, "Remove members of a set", right=WRITE)
 def srem(c: Context, key: bytes, *members: bytes) -> Reply:
     """SREM key member [member ...]"""
     value = c.read(key, SetValue)
-    return 0 if value is None else sum([value.remove(member) for member in members])
+    return 0 if value is None else sum(together(value.remove, members))
 
 
 @command("smembers", 2, first_key, "List the members of a set", right=READ)
@@ -45,7 +46,7 @@ def sismember(c: Context, key: bytes, member: bytes) -> Reply:
 def smismember(c: Context, key: bytes, *members: bytes) -> Reply:
     """SMISMEMBER key member [member ...]"""
     value = c.read(key, SetValue) or ()
-    return [int(member in value) for member in members]
+    return together(lambda member: int(member in value), members)
 
 
 @command("scard", 2, first_key, "Count the members of a set", right=READ)
@@ -75,12 +76,15 @@ def spop(c: Context, key: bytes, *count: bytes) -> Reply:
     if len(count) > 1:
         raise RedisError(SYNTAX_ERROR)
     wanted = n.count(count[0]) if count else 1
-    chosen = sample(_members(c, key), wanted, c.random)
     value = c.read(key, SetValue)
-    for member in chosen:
-        assert value is not None
-        value.remove(member)
+    chosen = _sample(c, value, wanted)
+    if value is not None:
+        together(value.remove, chosen)
     return Members(chosen) if count else next(iter(chosen), None)
+
+
+def _sample(c: Context, value: SetValue | None, count: int) -> list[bytes]:
+    return [] if value is None else sample(value.lists[0], count, c.random)
 
 
 @command("srandmember", -2, first_key, "Pick random members of a set", right=READ)
@@ -89,23 +93,54 @@ def srandmember(c: Context, key: bytes, *count: bytes) -> Reply:
     if len(count) > 1:
         raise RedisError(SYNTAX_ERROR)
     wanted = n.integer(count[0]) if count else 1
-    chosen = sample(_members(c, key), wanted, c.random)
+    chosen = _sample(c, c.read(key, SetValue), wanted)
     return list(chosen) if count else next(iter(chosen), None)
 
 
 @command("sscan", -3, first_key, "Iterate over the members of a set", right=READ)
 def sscan(c: Context, key: bytes, cursor: bytes, *words: bytes) -> Reply:
     """SSCAN key cursor [MATCH pattern] [COUNT count]"""
-    return scan_page(_members(c, key), cursor, words, lambda member: member, lambda member: [member])
+    return scan_page(c.read(key, SetValue), cursor, words, lambda member: [member])
 
 
-def _combined(c: Context, how: str, keys: Sequence[bytes]) -> list[bytes]:
-    first, *others = [_members(c, key) for key in dict.fromkeys(keys)]
+def _combined(c: Context, how: str, keys: Sequence[bytes], limit: int = 0) -> list[bytes]:
+    first, *others = [c.read(key, SetValue) or new(SetValue) for key in dict.fromkeys(keys)]
     if how == "union":
-        return sorted({*first}.union(*others))
-    if how == "diff":
-        return [] if keys[0] in keys[1:] else sorted({*first}.difference(*others))
-    return sorted({*first}.intersection(*others))
+        return sorted(set[bytes]().union(*together(list, [first, *others])))
+    if how == "inter":
+        return common_members([first, *others], limit)
+    members = [] if keys[0] in keys[1:] else [*first]
+    for other in others:
+        found = scores_of(other, members)
+        members = [one for one in members if one not in found] if found else members
+    return members
+
+
+def scores_of(value: SetValue | SortedSet, members: Collection[bytes]) -> dict[bytes, float]:
+    """The scores of at least these members, as far as the value has them. Those of a set are 1."""
+    if len(value) <= len(members):
+        return dict.fromkeys(value, 1.0) if isinstance(value, SetValue) else dict(value.lists[1])
+    found = together(value.lists[-1].get, members)
+    return {
+        one: 1.0 if isinstance(value, SetValue) else item[1]
+        for one, item in zip(members, found, strict=True)
+        if item is not None
+    }
+
+
+def common_members(values: Sequence[SetValue | SortedSet], limit: int = 0) -> list[bytes]:
+    """The intersection in byte order, with the work of the smallest value. It can end after `limit` members."""
+    first, *others = sorted(values, key=len)
+    common: list[bytes] = []
+    start, count = 0, limit or len(first)
+    while start < len(first) and not 0 < limit <= len(common):
+        members = [one if isinstance(one, bytes) else one[0] for one in first.lists[-1].slice(start, start + count)]
+        for other in others:
+            found = scores_of(other, members)
+            members = [one for one in members if one in found]
+        common += members
+        start, count = start + count, 2 * count
+    return common
 
 
 @command("sunion", -2, all_keys, "List the union of sets", right=READ)
@@ -161,5 +196,5 @@ def sintercard(c: Context, *words: bytes) -> Reply:
         if options.word() != "LIMIT":
             raise RedisError(SYNTAX_ERROR)
         limit = n.count(options.value(), "ERR LIMIT can't be negative")
-    found = len(_combined(c, "inter", keys))
+    found = len(_combined(c, "inter", keys, limit))
     return min(found, limit) if limit else found

@@ -1,28 +1,45 @@
 """Unions, intersections and differences of sorted sets. Sets take part with the score 1."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from math import isnan
+from typing import cast
 
 from zkv.documents.meter import each, ordered
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys
+from zkv.gateway.redis.commands.sets import common_members, scores_of
 from zkv.gateway.redis.commands.sorted_set_ranges import store
 from zkv.gateway.redis.commands.work import check_repeated_keys
-from zkv.gateway.redis.data.collections import SetValue, SortedSet
+from zkv.gateway.redis.data.collections import SetValue, SortedSet, new
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.replies import SYNTAX_ERROR, WRONG_TYPE, Pairs, RedisError, Reply
 
 
-def _scores(c: Context, key: bytes) -> dict[bytes, float]:
+def _value(c: Context, key: bytes) -> SetValue | SortedSet:
     value = c.find(key)
     if value is None:
-        return {}
+        return cast(SetValue, new(SetValue))
+    if not isinstance(value, SetValue | SortedSet):
+        raise RedisError(WRONG_TYPE)
+    return value
+
+
+def _scores(value: SetValue | SortedSet) -> dict[bytes, float]:
     if isinstance(value, SortedSet):
         return {member: score for score, member in value.by_score}
-    if isinstance(value, SetValue):
-        return dict.fromkeys(value, 1.0)
-    raise RedisError(WRONG_TYPE)
+    return dict.fromkeys(value, 1.0)
+
+
+def _needed_scores(values: Mapping[bytes, SetValue | SortedSet], how: str) -> dict[bytes, dict[bytes, float]]:
+    """By key. An intersection needs only the members of the smallest value, and a difference those of the first."""
+    if how == "union":
+        return dict(zip(values, together(_scores, values.values()), strict=True))
+    leading = next(iter(values.values())) if how == "diff" else min(values.values(), key=len)
+    scores = _scores(leading)
+    found = together(lambda one: scores if one is leading else scores_of(one, scores), values.values())
+    return dict(zip(values, found, strict=True))
 
 
 def _keys(name: str, words: Sequence[bytes]) -> tuple[Sequence[bytes], Options]:
@@ -38,8 +55,9 @@ def _combine(c: Context, name: str, words: Sequence[bytes]) -> tuple[list[tuple[
     """((member, score) in the order of scores, whether scores are wanted)."""
     keys, options = _keys(name, words)
     how, is_stored = name[1:].removesuffix("store"), name.endswith("store")
-    by_key = {key: _scores(c, key) for key in dict.fromkeys(keys)}
-    check_repeated_keys(keys, lambda key: len(by_key[key]))
+    values = {key: _value(c, key) for key in dict.fromkeys(keys)}
+    check_repeated_keys(keys, lambda key: len(values[key]))
+    by_key = _needed_scores(values, how)
     sets = [by_key[key] for key in keys]
     weights, aggregate, with_scores = [1.0] * len(keys), "SUM", False
     while options:
@@ -58,15 +76,14 @@ def _combine(c: Context, name: str, words: Sequence[bytes]) -> tuple[list[tuple[
         removed = set[bytes]().union(*sets[1:])
         result = {member: score for member, score in sets[0].items() if member not in removed}
     else:
-        result = _aggregated(sets, weights, aggregate, is_union=how == "union")
+        order = sorted(range(len(keys)), key=lambda place: len(values[keys[place]]))
+        result = _aggregated([(sets[one], weights[one]) for one in order], aggregate, is_union=how == "union")
     return ordered(result.items(), key=lambda item: (item[1], item[0])), with_scores
 
 
-def _aggregated(
-    sets: Sequence[dict[bytes, float]], weights: Sequence[float], how: str, *, is_union: bool
-) -> dict[bytes, float]:
+def _aggregated(sets: Sequence[tuple[dict[bytes, float], float]], how: str, *, is_union: bool) -> dict[bytes, float]:
     """The union or the intersection. Redis begins with the smallest set, and rounding and infinities show the order."""
-    (first, first_weight), *others = sorted(zip(sets, weights, strict=True), key=lambda pair: len(pair[0]))
+    (first, first_weight), *others = sets
     result = {member: _or_zero(score * first_weight) for member, score in each(first.items())}
     for other, weight in others:
         if is_union:
@@ -141,6 +158,5 @@ def zintercard(c: Context, *words: bytes) -> Reply:
         if options.word() != "LIMIT":
             raise RedisError(SYNTAX_ERROR)
         limit = n.count(options.value(), "ERR LIMIT can't be negative")
-    first, *others = [_scores(c, key) for key in dict.fromkeys(keys)]
-    found = len({*first}.intersection(*others))
+    found = len(common_members([_value(c, key) for key in dict.fromkeys(keys)], limit))
     return min(found, limit) if limit else found

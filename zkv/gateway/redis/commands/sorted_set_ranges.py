@@ -1,6 +1,7 @@
 """Ranges of sorted sets: by rank, by score and by member, and their stored and deleting variants."""
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import dropwhile
 from math import inf, nextafter
 from typing import NamedTuple
@@ -11,6 +12,7 @@ from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, two_keys
 from zkv.gateway.redis.data.collections import SortedSet, new
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.replies import SYNTAX_ERROR, Pairs, RedisError, Reply
 
 Item = tuple[float, bytes]
@@ -30,32 +32,47 @@ class Range(NamedTuple):
     limit: int = -1
 
 
-def find(value: SortedSet | None, wanted: Range) -> list[Item]:
-    """Return the (score, member) pairs of a range, in the order of the reply."""
+def _ranks_in(value: SortedSet | None, wanted: Range) -> tuple[int, int]:
+    """Return the ranks [start, stop) of a range."""
     if wanted.how == "RANK":
         first, last = n.integer(wanted.first), n.integer(wanted.last)
-        if value is None:
-            return []
-        start, stop = bounds(first, last, len(value))
-        if wanted.is_reversed:
-            start, stop = len(value) - stop, len(value) - start
-        items = value.by_score.slice(start, stop) if start < stop else []
-        return items[::-1] if wanted.is_reversed else items
+        length = len(value or ())
+        start, stop = bounds(first, last, length)
+        return (length - stop, length - start) if wanted.is_reversed else (start, stop)
     low, high = (wanted.last, wanted.first) if wanted.is_reversed else (wanted.first, wanted.last)
     limits = _score_limits(low, high) if wanted.how == "BYSCORE" else _member_limits(low, high, value)
     if value is None or wanted.offset < 0:
-        return []
-    start, stop = [len(value) if limit is None else value.by_score.find(limit)[0] for limit in limits]
-    end = stop if wanted.limit < 0 else min(stop, start + wanted.offset + wanted.limit)
+        return 0, 0
+    start, stop = together(partial(_rank, value), limits)
     if not wanted.is_reversed:
-        return value.by_score.slice(start + wanted.offset, end)
-    first = start if wanted.limit < 0 else max(start, stop - wanted.offset - wanted.limit)
-    return value.by_score.slice(first, stop - wanted.offset)[::-1]
+        return start + wanted.offset, stop if wanted.limit < 0 else min(stop, start + wanted.offset + wanted.limit)
+    return start if wanted.limit < 0 else max(start, stop - wanted.offset - wanted.limit), stop - wanted.offset
+
+
+def _rank(value: SortedSet, limit: Item | None) -> int:
+    if limit is None:
+        return len(value)
+    return 0 if limit == (-inf, b"") else value.by_score.find(limit)[0]
+
+
+def _ranks(c: Context, key: bytes, wanted: Range) -> tuple[SortedSet | None, int, int]:
+    """The sorted set, and the ranks [start, stop) of a range in it."""
+    _ranks_in(None, wanted)  # a wrong limit is the first error
+    value = c.read(key, SortedSet)
+    start, stop = _ranks_in(value, wanted)
+    return (value, start, stop) if start < stop else (None, 0, 0)
 
 
 def _find(c: Context, key: bytes, wanted: Range) -> list[Item]:
-    find(None, wanted)  # a wrong limit is the first error
-    return find(c.read(key, SortedSet), wanted)
+    """The (score, member) pairs of a range, in the order of the reply."""
+    value, start, stop = _ranks(c, key, wanted)
+    items = [] if value is None else value.by_score.slice(start, stop)
+    return items[::-1] if wanted.is_reversed else items
+
+
+def _count(c: Context, key: bytes, wanted: Range) -> int:
+    _, start, stop = _ranks(c, key, wanted)
+    return stop - start
 
 
 def _score_limits(low: bytes, high: bytes) -> tuple[Item | None, Item | None]:
@@ -193,22 +210,27 @@ def stored_score(score: float) -> float:
 @command("zcount", 4, first_key, "Count the members in a range of scores", right=READ)
 def zcount(c: Context, key: bytes, low: bytes, high: bytes) -> Reply:
     """ZCOUNT key min max"""
-    return len(_find(c, key, Range("BYSCORE", low, high)))
+    return _count(c, key, Range("BYSCORE", low, high))
 
 
 @command("zlexcount", 4, first_key, "Count the members in a range of names", right=READ)
 def zlexcount(c: Context, key: bytes, low: bytes, high: bytes) -> Reply:
     """ZLEXCOUNT key min max"""
-    return len(_find(c, key, Range("BYLEX", low, high)))
+    return _count(c, key, Range("BYLEX", low, high))
 
 
 def _remove(c: Context, key: bytes, wanted: Range) -> Reply:
-    items = _find(c, key, wanted)
-    value = c.read(key, SortedSet)
-    for _, member in items:
-        assert value is not None
-        value.remove(member)
-    return len(items)
+    value, start, stop = _ranks(c, key, wanted)
+    if value is None:
+        return 0
+    if stop - start == len(value):
+        c.delete(key)
+    elif 2 * (stop - start) > len(value):  # it is less work to copy the others
+        kept = [*value.by_score.slice(0, start), *value.by_score.slice(stop, len(value))]
+        c.set(key, new(SortedSet, [(member, score) for score, member in kept]), c.expires_ms(key))
+    else:
+        value.remove_range(start, stop)
+    return stop - start
 
 
 @command("zremrangebyrank", 4, first_key, "Remove a range by rank", right=WRITE)

@@ -1,6 +1,7 @@
 """Commands that change sorted sets or look at single members."""
 
 from collections.abc import Sequence
+from functools import partial
 from math import isnan
 
 from zkv.gateway.redis import numbers as n
@@ -11,6 +12,7 @@ from zkv.gateway.redis.commands.registry import Context, all_but_last, command, 
 from zkv.gateway.redis.commands.sampling import sample, scan_page
 from zkv.gateway.redis.commands.sorted_set_ranges import stored_score
 from zkv.gateway.redis.data.collections import SortedSet
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.replies import (
     NULL_ARRAY,
     SYNTAX_ERROR,
@@ -46,22 +48,24 @@ def zadd(c: Context, key: bytes, *words: bytes) -> Reply:
         if "XX" in flags:
             return None if "INCR" in flags else 0
         value = c.open(key, SortedSet)
-    added = changed = 0
-    result: float | None = None
-    for score, member in pairs:
-        old = value.score(member)
-        if "INCR" in flags and old is not None:
-            score += old
-            if isnan(score):
-                raise RedisError(_NOT_A_NUMBER)
-        if _is_skipped(flags, old, score):
-            continue
-        added += value.put(member, stored_score(score))
-        changed += old != score
-        result = score
+    results = [one for one in together(partial(_add, value, flags), pairs) if one is not None]
     if "INCR" in flags:
-        return result
-    return changed if "CH" in flags else added
+        return results[0][1] if results else None
+    return sum([old != score if "CH" in flags else old is None for old, score in results])
+
+
+def _add(value: SortedSet, flags: set[str], pair: tuple[float, bytes]) -> tuple[float | None, float] | None:
+    """The old and the new score of a member. None: the flags leave it as it is."""
+    score, member = pair
+    old = value.score(member)
+    if "INCR" in flags and old is not None:
+        score += old
+        if isnan(score):
+            raise RedisError(_NOT_A_NUMBER)
+    if _is_skipped(flags, old, score):
+        return None
+    value.put(member, stored_score(score))
+    return old, score
 
 
 def _is_skipped(flags: set[str], old: float | None, score: float) -> bool:
@@ -87,7 +91,7 @@ def zincrby(c: Context, key: bytes, by: bytes, member: bytes) -> Reply:
 def zrem(c: Context, key: bytes, *members: bytes) -> Reply:
     """ZREM key member [member ...]"""
     value = c.read(key, SortedSet)
-    return 0 if value is None else sum([value.remove(member) for member in members])
+    return 0 if value is None else sum(together(value.remove, members))
 
 
 @command("zcard", 2, first_key, "Count the members of a sorted set", right=READ)
@@ -107,7 +111,7 @@ def zscore(c: Context, key: bytes, member: bytes) -> Reply:
 def zmscore(c: Context, key: bytes, *members: bytes) -> Reply:
     """ZMSCORE key member [member ...]"""
     value = c.read(key, SortedSet)
-    return [None if value is None else value.score(member) for member in members]
+    return [None] * len(members) if value is None else together(value.score, members)
 
 
 @command("zrank", -3, first_key, "Read the rank of a member", right=READ)
@@ -137,12 +141,8 @@ def _rank(c: Context, key: bytes, member: bytes, words: Sequence[bytes], *, is_r
 
 def popped(value: SortedSet, count: int, *, is_max: bool) -> list[tuple[bytes, float]]:
     """Remove and return the members with the lowest or highest scores."""
-    found: list[tuple[bytes, float]] = []
-    for _ in range(min(count, len(value))):
-        score, member = value.by_score[len(value) - 1 if is_max else 0]
-        value.remove(member)
-        found.append((member, score))
-    return found
+    items = value.remove_range(len(value) - count, len(value))[::-1] if is_max else value.remove_range(0, count)
+    return [(member, score) for score, member in items]
 
 
 @command("zpopmin", -2, first_key, "Take the members with the lowest scores", right=WRITE)
@@ -224,7 +224,7 @@ def zrandmember(c: Context, key: bytes, *words: bytes) -> Reply:
         raise RedisError(SYNTAX_ERROR)
     count = n.integer(words[0]) if words else None
     value = c.read(key, SortedSet)
-    items = [(member, score) for score, member in value.by_score] if value is not None else []
+    items = None if value is None else value.lists[1]
     if count is None:
         return sample(items, 1, c.random)[0][0] if items else None
     chosen = sample(items, count, c.random)
@@ -236,6 +236,4 @@ def zrandmember(c: Context, key: bytes, *words: bytes) -> Reply:
 @command("zscan", -3, first_key, "Iterate over the members of a sorted set", right=READ)
 def zscan(c: Context, key: bytes, cursor: bytes, *words: bytes) -> Reply:
     """ZSCAN key cursor [MATCH pattern] [COUNT count]"""
-    value = c.read(key, SortedSet)
-    items = list(value.by_score) if value is not None else []
-    return scan_page(items, cursor, words, lambda item: item[1], lambda item: [item[1], format_float(item[0])])
+    return scan_page(c.read(key, SortedSet), cursor, words, lambda item: [item[0], format_float(item[1])])

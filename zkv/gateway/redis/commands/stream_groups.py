@@ -1,7 +1,8 @@
 """Consumer groups of streams."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
 from zkv.gateway.redis import limits
@@ -28,6 +29,7 @@ from zkv.gateway.redis.commands.streams import (
     streams_reply,
 )
 from zkv.gateway.redis.data.collections import StreamValue
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
 # A group is [last delivered id, number of entries read, {consumer: [time of the last request, of the last delivery]}].
@@ -126,8 +128,7 @@ def xgroup_destroy(c: Context, key: bytes, name: bytes) -> Reply:
         raise RedisError(_NO_KEY)
     if state_of(stream)["groups"].pop(name, None) is None:
         return 0
-    for pending in _pending(stream, name):
-        stream.lists[1].remove(pending[:3])
+    stream.lists[1].delete(*_pending_range(stream, name))
     _changed(stream)
     return 1
 
@@ -161,11 +162,25 @@ def _seen(c: Context, stream: StreamValue, group: Group, consumer: bytes, *, is_
     _changed(stream)
 
 
-def _pending(stream: StreamValue, group: bytes, start: EntryId | None = None) -> list[Pending]:
-    """The pending entries of a group from `start` on."""
-    items = stream.lists[1]
-    first = items.find((group, *(start or (0, 0))))[0]
-    return items.slice(first, items.find((group + b"\0", 0, 0))[0])
+def _pending_range(stream: StreamValue, group: bytes, start: EntryId = FIRST_ID) -> tuple[int, int]:
+    """The indexes [start, stop) of the pending entries of a group from an id on."""
+    (first, _), (after, _) = together(stream.lists[1].find, ((group, *start), (group + b"\0", 0, 0)))
+    return first, after
+
+
+def _pending_count(stream: StreamValue, group: bytes) -> int:
+    first, after = _pending_range(stream, group)
+    return after - first
+
+
+def _pending(stream: StreamValue, group: bytes) -> list[Pending]:
+    """All pending entries of a group."""
+    return stream.lists[1].slice(*_pending_range(stream, group))
+
+
+def _pending_from(stream: StreamValue, group: bytes, start: EntryId) -> Iterator[Pending]:
+    """The same from an id on, for a loop that ends early and changes none."""
+    return stream.lists[1].walk(*_pending_range(stream, group, start))
 
 
 @command("xreadgroup", -7, stream_keys, "Read entries as a consumer of a group", right=WRITE, flags=BLOCKS)
@@ -242,10 +257,10 @@ def _lag(stream: StreamValue, group: Group) -> int | None:
 
 def _deliver_again(c: Context, stream: StreamValue, group: bytes, consumer: bytes, after: EntryId, count: int) -> Reply:
     """The entries that are pending for a consumer. A deleted one has no fields."""
-    owned = [one for one in _pending(stream, group, after.following) if one[3] == consumer]
+    found = (one for one in _pending_from(stream, group, after.following) if one[3] == consumer)
+    owned = [*islice(found, None if count < 0 else count)]
     replies: list[Reply] = []
-    for one in owned if count < 0 else owned[:count]:
-        entry = stream.lists[0].get(one[1:3])
+    for one, entry in zip(owned, together(stream.lists[0].get, [one[1:3] for one in owned]), strict=True):
         replies.append(shown(entry) if entry is not None else [b"%d-%d" % one[1:3], NULL_ARRAY])
         if entry is not None:
             stream.lists[1].put((*one[:4], c.now_ms, min(one[5] + 1, n.INT_MAX)))
@@ -259,7 +274,7 @@ def xack(c: Context, key: bytes, name: bytes, *ids: bytes) -> Reply:
     if stream is None or name not in state_of(stream)["groups"]:
         return 0
     wanted = [parse_id(one) for one in ids]
-    return sum([stream.lists[1].remove((name, *one)) is not None for one in wanted])
+    return sum(together(lambda one: stream.lists[1].remove((name, *one)) is not None, wanted))
 
 
 @command("xpending", -3, first_key, "List the entries that are not acknowledged", right=READ)
@@ -282,12 +297,12 @@ def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
         raise RedisError(SYNTAX_ERROR)
     (start, end), count = range_ids(rest[0], rest[1]), max(n.integer(rest[2]), 0)
     stream, _ = _group(c, key, name)
-    shown_entries = [
+    shown_entries = (
         [b"%d-%d" % one[1:3], one[3], max(c.now_ms - one[4], 0), one[5]]
-        for one in _pending(stream, name, start)
-        if one[1:3] <= end and _is_idle(c, one, idle_ms) and one[3] in (rest[3:] or (one[3],))
-    ]
-    return shown_entries[:count]
+        for one in takewhile(lambda one: one[1:3] <= end, _pending_from(stream, name, start))
+        if _is_idle(c, one, idle_ms) and one[3] in (rest[3:] or (one[3],))
+    )
+    return [*islice(shown_entries, count)]
 
 
 @command("xclaim", -6, first_key, "Give pending entries to another consumer", right=WRITE)
@@ -299,6 +314,7 @@ def xclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, *w
     wanted, claim = [parse_id(one) for one in words[:at]], _parse_claim(Options(words[at:]), c.now_ms)
     group[0] = max(EntryId(*group[0]), claim.last)
     claimed: list[Reply] = []
+    together(lambda one: (stream.lists[1].get((name, *one)), stream.lists[0].get(one)), wanted)
     for one in wanted:
         old, entry = stream.lists[1].get((name, *one)), stream.lists[0].get(one)
         if entry is None:
@@ -365,7 +381,10 @@ def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes
     claimed: list[Reply] = []
     deleted: list[Reply] = []
     following = b"0-0"
-    for examined, one in enumerate(_pending(stream, name, first)):
+    at, after = _pending_range(stream, name, first)
+    pending = stream.lists[1].slice(at, min(after, at + count * _EXAMINED + 1))
+    together(stream.lists[0].get, [one[1:3] for one in pending[:count]])
+    for examined, one in enumerate(pending):
         if len(claimed) + len(deleted) == count or examined == count * _EXAMINED:
             following = b"%d-%d" % one[1:3]
             break
@@ -389,8 +408,8 @@ def xinfo_stream(c: Context, key: bytes, *words: bytes) -> Reply:
     state = state_of(stream)
     reply: dict[Reply, Reply] = {
         b"length": len(stream),
-        b"radix-tree-keys": len(stream.lists[0].pages),
-        b"radix-tree-nodes": len(stream.lists[0].pages) + 1,
+        b"radix-tree-keys": len(stream.lists[0].root.numbers),
+        b"radix-tree-nodes": len(stream.lists[0].root.numbers) + 1,
         b"last-generated-id": bytes(last_id(stream)),
         b"max-deleted-entry-id": bytes(deleted_id(stream)),
         b"entries-added": state["added"],
@@ -440,7 +459,7 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
         {
             b"name": name,
             b"consumers": len(group[2]),
-            b"pending": len(_pending(stream, name)),
+            b"pending": _pending_count(stream, name),
             b"last-delivered-id": bytes(EntryId(*group[0])),
             b"entries-read": None if group[1] == _UNKNOWN else group[1],
             b"lag": _lag(stream, group),

@@ -1,6 +1,7 @@
 """Commands on the entries of streams."""
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
 from zkv.gateway.redis import numbers as n
@@ -11,6 +12,7 @@ from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, wrong_arity
 from zkv.gateway.redis.commands.work import check_repeated_keys
 from zkv.gateway.redis.data.collections import StreamValue
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply
 
 PART_MAX: Final = 2**64 - 1
@@ -57,8 +59,7 @@ def last_id(stream: StreamValue | None) -> EntryId:
 
 def first_id(stream: StreamValue) -> EntryId:
     """The id of the first entry; 0-0 if there is none. This loads no page."""
-    pages = stream.lists[0].pages
-    return EntryId(*cast(tuple[int, int], pages[0].first)) if pages else FIRST_ID
+    return EntryId(*stream.lists[0].first_key()) if len(stream) else FIRST_ID
 
 
 def deleted_id(stream: StreamValue) -> EntryId:
@@ -77,10 +78,16 @@ def entries(
     """The first or last `count` entries from `start` to `end`, both included; negative: all."""
     if stream is None or start > end:
         return []
-    first = stream.lists[0].find(start)[0]
-    after = stream.lists[0].find((end.ms, end.number + 1))[0]
+    first, after = together(partial(_index_of, stream), (start, end.following))
     count = after - first if count < 0 else min(count, after - first)
     return stream.lists[0].slice(after - count, after) if from_end else stream.lists[0].slice(first, first + count)
+
+
+def _index_of(stream: StreamValue, entry: EntryId) -> int:
+    """The index of the first entry from this id on. At an end of the stream, it loads no page."""
+    if entry <= first_id(stream):
+        return 0
+    return len(stream) if entry > last_id(stream) else stream.lists[0].find(entry)[0]
 
 
 @command("xadd", -5, first_key, "Append an entry to a stream", right=WRITE)
@@ -173,12 +180,11 @@ def parse_trim(how: str, options: Options, earlier: Trim | None) -> Trim:
 def trim_stream(stream: StreamValue, trim: Trim) -> int:
     """Remove the oldest entries. Returns their number."""
     items = stream.lists[0]
-    count = len(items) - trim.length if trim.lowest is None else items.find(trim.lowest)[0]
+    count = len(items) - trim.length if trim.lowest is None else _index_of(stream, trim.lowest)
     count = max(min(count, trim.limit or count), 0)
     if trim.is_approximate and count < len(items):
         count -= count % _TRIMMED_TOGETHER
-    for _ in range(count):
-        items.pop(0)
+    items.delete(0, count)
     return count
 
 
@@ -202,7 +208,7 @@ def xdel(c: Context, key: bytes, *ids: bytes) -> Reply:
     if stream is None:
         return 0
     wanted = [parse_id(one) for one in ids]
-    removed = [one for one in wanted if stream.lists[0].remove(one) is not None]
+    removed = [EntryId(*one[:2]) for one in together(stream.lists[0].remove, wanted) if one is not None]
     if removed:
         state_of(stream)["deleted"], stream.has_new_extra = max(deleted_id(stream), *removed), True
     return len(removed)

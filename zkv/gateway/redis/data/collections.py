@@ -1,18 +1,20 @@
 """The values of keys that are not strings: lists, hashes, sets, sorted sets and streams, each of paged lists."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from copy import deepcopy
+from operator import itemgetter
 from typing import Any, ClassVar, Final
 
 from zkv.gateway.redis.data.large_strings import LargeString
+from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.data.paged_list import PagedList
-
-Fetch = Callable[[int, int], list[Any]]  # number of the paged list, number of the page -> items
+from zkv.gateway.redis.data.store import PagesOfKey
 
 
 class Collection:
     """A value of several items. `keys`: for each of its paged lists, the sort key of an item, or None.
 
-    `extra` is stored with the head row.
+    `extra` is stored with the head row. `origin`: where it was read; None: it is new.
     """
 
     name: ClassVar[str]
@@ -22,6 +24,7 @@ class Collection:
         self.lists = lists
         self.extra = extra
         self.has_new_extra = False
+        self.origin: PagesOfKey | None = None
 
     @property
     def is_changed(self) -> bool:
@@ -31,15 +34,32 @@ class Collection:
     @property
     def is_empty(self) -> bool:
         """Whether the key does not exist any more. Only an empty stream exists."""
-        return not self.lists[0].pages
+        return not self.lists[0]
 
     @property
     def size(self) -> int:
         """About the bytes of all pages."""
-        return sum([page.size for one in self.lists for page in one.pages])
+        return sum([one.root.size for one in self.lists])
+
+    @property
+    def has_stored_pages(self) -> bool:
+        """Whether there are rows besides the head row."""
+        return any(one.stored_pages() for one in self.lists)
 
     def __len__(self) -> int:
         return len(self.lists[0])
+
+    def scanned_whole(self) -> list[Any]:
+        """The items of the last paged list, in the order in which Redis scans a small value."""
+        return [*self.lists[-1]]
+
+    def copy(self) -> "Collection":
+        """A value with the same items and pages of its own."""
+        result: Collection = new(type(self))
+        for target, items in zip(result.lists, together(list, self.lists), strict=True):
+            target.extend(items)
+        result.extra, result.has_new_extra = deepcopy(self.extra), True
+        return result
 
 
 class ListValue(Collection):
@@ -58,7 +78,7 @@ class HashValue(Collection):
     """Fields with values, in the order of the fields."""
 
     name = "hash"
-    keys = (lambda item: item[0],)
+    keys = (itemgetter(0),)
 
     def get(self, field: bytes) -> bytes | None:
         """The value of a field, or None."""
@@ -104,12 +124,16 @@ class SortedSet(Collection):
     """Members with scores. The first paged list is in the order of scores, the second finds the score of a member."""
 
     name = "zset"
-    keys = (lambda item: (item[0], item[1]), lambda item: item[0])
+    keys = (lambda item: item, itemgetter(0))
 
     @property
     def by_score(self) -> PagedList[tuple[float, bytes]]:
         """(score, member) in the order of scores."""
         return self.lists[0]
+
+    def scanned_whole(self) -> list[Any]:
+        """See Collection.scanned_whole."""
+        return [(member, score) for score, member in self.lists[0]]
 
     def score(self, member: bytes) -> float | None:
         """The score of a member, or None."""
@@ -119,11 +143,12 @@ class SortedSet(Collection):
     def put(self, member: bytes, score: float) -> bool:
         """Set the score of a member. Returns whether it is new."""
         old = self.lists[1].put((member, score))
-        if old is not None:
-            if old[1] == score:
-                return False
+        if old is None:
+            self.lists[0].put((score, member))
+        elif old[1] != score:
+            together(self.lists[0].get, ((old[1], member), (score, member)))
             self.lists[0].remove((old[1], member))
-        self.lists[0].put((score, member))
+            self.lists[0].put((score, member))
         return old is None
 
     def remove(self, member: bytes) -> bool:
@@ -132,6 +157,13 @@ class SortedSet(Collection):
         if old is not None:
             self.lists[0].remove((old[1], member))
         return old is not None
+
+    def remove_range(self, start: int, stop: int) -> list[tuple[float, bytes]]:
+        """Remove and return the (score, member) pairs of the ranks [start, stop)."""
+        items = self.lists[0].slice(start, stop)
+        together(self.lists[1].remove, [member for _, member in items])
+        self.lists[0].delete(start, stop)
+        return items
 
     def rank(self, member: bytes) -> tuple[int, float] | None:
         """(rank from the lowest score, score) of a member, or None."""
@@ -143,7 +175,7 @@ class StreamValue(Collection):
     """Entries in the order of their ids, and the pending entries of consumer groups. `extra`: see `streams`."""
 
     name = "stream"
-    keys = (lambda item: (item[0], item[1]), lambda item: (item[0], item[1], item[2]))
+    keys = (itemgetter(0, 1), itemgetter(0, 1, 2))
 
     @property
     def is_empty(self) -> bool:
@@ -157,7 +189,7 @@ KINDS: Final[Sequence[type[Collection]]] = (ListValue, HashValue, SetValue, Sort
 
 def new(kind: type[Collection], items: Iterable[Any] = ()) -> Any:
     """Return a new collection with these items: members of a set, pairs of a hash or of a sorted set, elements."""
-    value: Any = kind([PagedList([], 0, _no_page, key) for key in kind.keys])
+    value: Any = kind([PagedList(key) for key in kind.keys])
     for item in items:
         if isinstance(value, ListValue):
             value.lists[0].insert(len(value), item)
@@ -166,7 +198,3 @@ def new(kind: type[Collection], items: Iterable[Any] = ()) -> Any:
         else:
             value.put(*item)
     return value
-
-
-def _no_page(number: int) -> list[Any]:
-    raise AssertionError(f"a new collection has no stored page {number}")

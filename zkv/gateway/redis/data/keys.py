@@ -6,6 +6,7 @@ from zkv.documents.meter import tick
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import Collection, Value, new
 from zkv.gateway.redis.data.large_strings import LargeString, String
+from zkv.gateway.redis.data.rows import SLOT_BYTES
 from zkv.gateway.redis.data.view import DatabaseRights, Entry, View
 from zkv.gateway.redis.replies import WRONG_TYPE, RedisError, above_limit
 
@@ -86,6 +87,18 @@ class Keys:
             return False
         self._view.delete(entry)
         return True
+
+    def rename(self, key: bytes, name: bytes) -> None:
+        """Give a key that exists another name. A large collection keeps its pages, also in another slot."""
+        entry, target = self._entry(key), self._entry(name)
+        value = entry.value
+        assert value is not None
+        if isinstance(value, Collection) and value.origin is not None:
+            is_near = entry.address.key[:SLOT_BYTES] == target.address.key[:SLOT_BYTES]
+            if not self._view.allows_trees or not (is_near or value.size > limits.RENAME_COPIED_BYTES):
+                value = value.copy()
+        self._view.set(target, value, entry.expires_ms)
+        self._view.delete(entry)
 
     def expires_ms(self, key: bytes) -> int:
         """The time of expiry, in ms since the epoch; 0: there is none, or no such key."""

@@ -1,266 +1,324 @@
-"""An ordered list of items in pages, so that a change writes one page and not the whole collection.
+"""An ordered list of items in a tree of pages. A change writes one leaf and the branches above it.
 
-The directory of the pages is part of the key's head row. A page that is not in memory is loaded by `fetch`, which can
-raise to ask for the row. A list with a single small page is stored in the head row as a whole.
+No two pages of a list ever have the same number. Items leave a leaf only for a later one, or together with the leaf,
+so the number of a leaf can be the cursor of a scan. A list with one small leaf is stored in the head row as a whole.
 """
 
-from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from operator import attrgetter
-from typing import Any, Final, Generic, TypeVar
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple, TypeVar, cast
 
-from zkv.documents.meter import tick
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.missing import together
+from zkv.gateway.redis.data.page_tree import Key, PageTree, Path, Source
+from zkv.gateway.redis.data.pages import Branch, Leaf, cut, item_bytes, no_children, separator_of, text_of
 
 T = TypeVar("T")
-_COUNT: Final = attrgetter("count")
-_FIRST: Final = attrgetter("first")
+ROOT: Final = -1  # as the number of a branch that has no row
+_SPLIT_CHILDREN_MIN: Final = 4
 
 
-class OutdatedPage(Exception):
-    """A page does not fit the directory, because one of them is from a cache. The execution must be repeated."""
+class PageName(NamedTuple):
+    """A stored page. `has_pages`: it stands for the pages below it too, which were not read."""
+
+    level: int
+    number: int
+    has_pages: bool = False
 
 
-class Page(Generic[T]):
-    """Some neighbouring items. `items` None: not in memory. `first` is the key of the first one in a sorted list."""
+class PagedList(PageTree[T]):
+    """A list of items. Without a `root`, it is a new one.
 
-    __slots__ = ("count", "first", "is_changed", "is_stored", "items", "number", "size")
-
-    def __init__(self, number: int, items: list[T] | None, count: int, size: int, first: object = None) -> None:
-        self.number = number
-        self.items = items
-        self.count = count
-        self.size = size
-        self.first = first
-        self.is_changed = False
-        self.is_stored = items is None
-
-
-class PagedList(Generic[T]):
-    """A list of items. `key`: the items are sorted by this key, and each key occurs once."""
+    `removed`: the stored pages that are no longer part of it. `needs_tree`: 0.2.0 could not read it as it is stored.
+    """
 
     def __init__(
-        self, pages: list[Page[T]], next_number: int, fetch: Callable[[int], list[T]], key: Callable[[T], Any] | None
+        self,
+        key: Key | None,
+        next_number: int = 0,
+        root: Branch | None = None,
+        source: Source | None = None,
+        separator_bytes: int = 0,
     ) -> None:
-        self.pages = pages
+        super().__init__(root or no_children(ROOT), key, source, separator_bytes if root else limits.SEPARATOR_BYTES)
         self.next_number = next_number
-        self.removed: list[int] = []  # numbers of stored pages that are no longer part of the list
+        self.needs_tree = separator_bytes > 0
+        self.removed: list[PageName] = []
         self.is_changed = False
-        self.fetch = fetch
-        self._key = key
-        self._length = sum([page.count for page in pages])
-        self._place = 0, 0  # the position of the page that was used last, and the index of its first item
 
     def begin_with(self, items: list[T]) -> None:
         """Give an empty list the items of its head row."""
-        page = self.new_page(items)
-        page.is_changed = False
-        self.pages.append(page)
-        self._length = page.count
-
-    def __len__(self) -> int:
-        return self._length
-
-    def __iter__(self) -> Iterator[T]:
-        for page in self.pages:
-            yield from self.items(page)
-
-    def __getitem__(self, index: int) -> T:
-        at, offset = self._locate(index)
-        return self.items(self.pages[at])[offset]
-
-    def items(self, page: Page[T]) -> list[T]:
-        """The items of a page, loaded if necessary. Each use of items comes here, so a long command can pause."""
-        tick()
-        if page.items is None:
-            items = self.fetch(page.number)
-            if len(items) != page.count:
-                raise OutdatedPage(f"page {page.number} has {len(items)} items in place of {page.count}")
-            page.items = items
-        return page.items
-
-    def slice(self, start: int, stop: int) -> list[T]:
-        """The items [start, stop)."""
-        found: list[T] = []
-        start, stop = max(start, 0), min(stop, self._length)
-        while start + len(found) < stop:
-            at, offset = self._locate(start + len(found))
-            found += self.items(self.pages[at])[offset : offset + stop - start - len(found)]
-        return found
+        self.root.add(0, self._new_leaf(items), self._key_of(items[0]))
+        self._length = len(items)
 
     def insert(self, index: int, item: T) -> None:
-        """Insert an item before `index`, which can be the length."""
-        if not self.pages:
-            self.pages.append(self.new_page([]))
-        at, offset = self._locate(index, is_insert=True)
-        page = self.pages[at]
-        if page.size > limits.PIECE_BYTES and offset in (0, page.count):  # a page in pieces is not written again
-            at, offset, page = at + bool(offset), 0, self.new_page([])
-            self.pages.insert(at, page)
-        self.items(page).insert(offset, item)
-        self._changed(page, 1, item_bytes(item))
-        if page.size > limits.PAGE_BYTES and page.count > 1:
-            self._split(at, offset)
+        """Insert an item before `index`, which can be the length. In a sorted list, it must be the length."""
+        if not self._length:
+            self.begin_with([item])
+            self.is_changed = True
+            return
+        path, offset = self._path_to(max(index - 1, 0))
+        branch, at = path[-1]
+        offset += index > 0
+        if branch.sizes[at] > limits.PIECE_BYTES and offset in (0, branch.counts[at]):
+            self._insert_leaf(path, item, is_after=offset > 0)  # a page in pieces is neither read nor written again
+        else:
+            self._insert(path, cast(Leaf, self._child(branch, at)), offset, item)
 
     def extend(self, items: Iterable[T]) -> None:
         """Append all items."""
         for item in items:
-            self.insert(len(self), item)
+            self.insert(self._length, item)
 
     def __setitem__(self, index: int, item: T) -> None:
-        at, offset = self._locate(index)
-        page = self.pages[at]
-        items = self.items(page)
-        old, items[offset] = items[offset], item
-        self._changed(page, 0, item_bytes(item) - item_bytes(old))
-        if page.size > limits.PAGE_BYTES and page.count > 1:
-            self._split(at, offset)
+        self._replace(*self._locate(index), item)
 
     def pop(self, index: int) -> T:
         """Remove and return an item."""
-        at, offset = self._locate(index)
-        page = self.pages[at]
-        item = self.items(page).pop(offset)
-        self._changed(page, -1, -item_bytes(item))
-        if not page.count:
-            self._drop(at)
-        elif (
-            at and page.size + self.pages[at - 1].size < limits.PAGE_BYTES // 2 and self.pages[at - 1].items is not None
-        ):
-            before = self.pages[at - 1]
-            self.items(before).extend(self.items(page))
-            self._drop(at)
-            self._changed(before, page.count, page.size)
-        return item
+        return self._pop(*self._locate(index))
 
-    def clear(self) -> None:
-        """Remove all items."""
-        self._place = 0, 0
-        while self.pages:
-            self._drop(len(self.pages) - 1)
+    def delete(self, start: int, stop: int) -> None:
+        """Remove the items [start, stop). Only the pages at both ends of the range are read."""
+        start, stop = max(start, 0), min(stop, self._length)
+        if start >= stop:
+            return
+        together(self._read_if_divided, (start, stop))
+        self._delete(self.root, start, stop)
+        self._length -= stop - start
         self.is_changed = True
-
-    # Sorted lists ----------------------------------------------------------------------------------------------------
-
-    def find(self, key: Any) -> tuple[int, bool]:
-        """The index of the first item whose key is not below `key`, and whether it has exactly this key."""
-        if not self.pages:
-            return 0, False
-        at, offset, is_found = self._search(key)
-        used, start = self._place
-        between = sum(map(_COUNT, self.pages[min(at, used) : max(at, used)]))
-        self._place = at, start + (between if at > used else -between)
-        return self._place[1] + offset, is_found
-
-    def _search(self, key: Any) -> tuple[int, int, bool]:
-        """As `find`, with the position of the page and the offset in it. There must be a page."""
-        at = max(bisect_right(self.pages, key, key=_FIRST) - 1, 0)
-        items = self.items(self.pages[at])
-        offset = bisect_left(items, key, key=self._key_of)
-        is_found = offset < len(items) and self._key_of(items[offset]) == key
-        return at, offset, is_found
-
-    def get(self, key: object) -> T | None:
-        """The item with this key, or None."""
-        if not self.pages:
-            return None
-        at, offset, is_found = self._search(key)
-        return self.items(self.pages[at])[offset] if is_found else None
+        if not self._length:
+            self.root = no_children(ROOT)
 
     def put(self, item: T) -> T | None:
-        """Insert an item, or replace the one of the same key. Returns the old one."""
-        index, is_found = self.find(self._key_of(item))
-        if not is_found:
-            self.insert(index, item)
+        """Insert an item into a sorted list, or replace the one of the same key. Returns the old one."""
+        if not self._length:
+            self.insert(0, item)
             return None
-        old = self[index]
+        path, leaf, offset, is_found = self._search(self._key_of(item))
+        if not is_found and leaf.size > limits.PIECE_BYTES and offset in (0, leaf.count):
+            self._insert_leaf(path, item, is_after=offset > 0)
+            return None
+        if not is_found:
+            self._insert(path, leaf, offset, item)
+            return None
+        old: T = leaf.items[offset]
         if old != item:
-            self[index] = item
+            self._replace(path, leaf, offset, item)
         return old
 
     def remove(self, key: object) -> T | None:
         """Remove and return the item with this key, or None."""
-        index, is_found = self.find(key)
-        return self.pop(index) if is_found else None
+        if not self._length:
+            return None
+        path, leaf, offset, is_found = self._search(key)
+        return self._pop(path, leaf, offset) if is_found else None
 
-    # Pages -----------------------------------------------------------------------------------------------------------
+    # Changes of a leaf -----------------------------------------------------------------------------------------------
 
-    def _key_of(self, item: T) -> Any:
-        return self._key(item) if self._key is not None else None
+    def _insert(self, path: Path, leaf: Leaf, offset: int, item: T) -> None:
+        leaf.items.insert(offset, item)
+        self._changed(path, leaf, offset, 1, item_bytes(item))
 
-    def _locate(self, index: int, *, is_insert: bool = False) -> tuple[int, int]:
-        """(position of the page, offset in it). An insertion between two pages goes to the end of the first.
+    def _replace(self, path: Path, leaf: Leaf, offset: int, item: T) -> None:
+        old, leaf.items[offset] = leaf.items[offset], item
+        self._changed(path, leaf, offset, 0, item_bytes(item) - item_bytes(old))
 
-        The search begins at the page that was used last, or at an end. So many steps in one region are linear.
-        """
-        wanted, pages = max(index - is_insert, 0), self.pages
-        if not 0 <= index < self._length + is_insert:
-            raise IndexError(index)
-        at, start = self._place
-        if wanted < abs(wanted - start):
-            at, start = 0, 0
-        elif self._length - wanted < abs(wanted - start):
-            at, start = len(pages) - 1, self._length - pages[-1].count
-        while wanted < start:
-            at -= 1
-            start -= pages[at].count
-        while wanted >= start + pages[at].count and at < len(pages) - 1:
-            start += pages[at].count
-            at += 1
-        self._place = at, start
-        return at, index - start
+    def _pop(self, path: Path, leaf: Leaf, offset: int) -> T:
+        item: T = leaf.items.pop(offset)
+        self._changed(path, leaf, offset, -1, -item_bytes(item))
+        branch, at = path[-1]
+        before = branch.children.get(branch.numbers[at - 1]) if at else None
+        if leaf.items and isinstance(before, Leaf) and leaf.size + before.size < limits.PAGE_BYTES // 2:
+            before.items += leaf.items
+            before.size, before.is_changed, leaf.items = before.size + leaf.size, True, []
+            branch.measure(at - 1)
+        if not leaf.items:
+            self._drop_empty(path)
+        return item
 
-    def _changed(self, page: Page[T], count: int, size: int) -> None:
+    def _changed(self, path: Path, leaf: Leaf, offset: int, count: int, size: int) -> None:
+        leaf.size += size
+        leaf.is_changed = True
+        self._count(path, count, size)
+        if not offset and leaf.items and self.key is not None:
+            self._keep_first_keys(path)
+        if count >= 0 and leaf.size > limits.PAGE_BYTES and len(leaf.items) > 1:
+            self._split_leaf(path, leaf, offset)
+
+    def _count(self, path: Path, count: int, size: int) -> None:
         self._length += count
-        page.count += count
-        page.size += size
-        page.is_changed = self.is_changed = True
-        if page.items and self._key is not None:
-            page.first = self._key(page.items[0])
-
-    def new_page(self, items: list[T]) -> Page[T]:
-        """Return a page with a new number, which is not part of the list yet."""
-        page = Page(self.next_number, items, len(items), sum(map(item_bytes, items)))
-        page.first = self._key(items[0]) if items and self._key is not None else None
-        page.is_changed = True
-        self.next_number += 1
-        return page
-
-    def _split(self, at: int, offset: int) -> None:
-        """Split a page whose item `offset` has changed. At an end of the list, only that item moves, so pages fill."""
-        items = self.items(self.pages[at])
-        if item_bytes(items[offset]) > limits.VALUE_BYTES_MAX:  # it gets a page of its own
-            for start in [one for one in (offset + 1, offset) if 0 < one < len(items)]:
-                self._cut(at, start)
-        elif at == len(self.pages) - 1 and offset == len(items) - 1:
-            self._cut(at, offset)
-        else:
-            self._cut(at, 1 if at == 0 and offset == 0 else len(items) // 2)
-
-    def _cut(self, at: int, start: int) -> None:
-        """Move the items of a page from `start` on into a new one."""
-        page = self.pages[at]
-        items = self.items(page)
-        rest = self.new_page(items[start:])
-        del items[start:]
-        page.count, page.size = len(items), sum(map(item_bytes, items))
-        page.is_changed = True
-        self.pages.insert(at + 1, rest)
-
-    def _drop(self, at: int) -> None:
-        """Remove the page that was used last, or any when `_place` is the first page."""
-        page = self.pages.pop(at)
-        self._length -= page.count
-        self._place = (at - 1, self._place[1] - self.pages[at - 1].count) if self._place[0] else (0, 0)
         self.is_changed = True
-        if page.is_stored:
-            self.removed.append(page.number)
+        for branch, at in path:
+            branch.counts[at] += count
+            branch.sizes[at] += size
+            branch.is_changed = True
+
+    def _keep_first_keys(self, path: Path) -> None:
+        """A separator stays the first key of its child if it has no text to shorten, or in the form of 0.2.0."""
+        for branch, at in reversed(path):
+            child = branch.children[branch.numbers[at]]
+            first = self._key_of(child.items[0]) if isinstance(child, Leaf) else child.separators[0]
+            if not self.separator_bytes or text_of(first) is None:
+                branch.separators[at] = first
+
+    # Splits ----------------------------------------------------------------------------------------------------------
+
+    def _new_leaf(self, items: list[T]) -> Leaf:
+        leaf = self.leaves[self.next_number] = Leaf(self.next_number, items, sum(map(item_bytes, items)))
+        self.next_number += 1
+        return leaf
+
+    def _insert_leaf(self, path: Path, item: T, *, is_after: bool) -> None:
+        """Give an item a leaf of its own, beside that of the path."""
+        (branch, at), leaf = path[-1], self._new_leaf([item])
+        branch.add(at + is_after, leaf, branch.separators[at])
+        if self.key is not None:
+            first = self._first_key(branch, at + 1)
+            branch.separators[at + 1] = cut(first, self.separator_bytes) if self.separator_bytes else first
+            self._keep_first_keys([] if is_after else path)
+        self._count(path[:-1], 1, leaf.size)
+        self._split_branches(path)
+
+    def _split_leaf(self, path: Path, leaf: Leaf, offset: int) -> None:
+        """Split a leaf whose item `offset` has changed. At an end of the list, only that item moves, so leaves fill."""
+        items, (branch, at) = leaf.items, path[-1]
+        if item_bytes(items[offset]) > limits.VALUE_BYTES_MAX or leaf.size > limits.PIECE_BYTES:
+            starts = [one for one in (offset + 1, offset) if 0 < one < len(items)]  # a large item stays alone
+        elif offset == len(items) - 1 and all(place == len(one.numbers) - 1 for one, place in path):
+            starts = [offset]
+        else:
+            starts = [1 if not offset and not any(place for _, place in path) else len(items) // 2]
+        for start in starts:
+            rest, separator = self._new_leaf(items[start:]), self._key_of(items[start])
+            if self.separator_bytes:
+                separator = separator_of(self._key_of(items[start - 1]), separator, self.separator_bytes)
+            del items[start:]
+            leaf.size -= rest.size
+            branch.add(at + 1, rest, separator)
+        branch.measure(at)
+        self._split_branches(path)
+
+    def _split_branches(self, path: Path) -> None:
+        """The last branch of the path has got children."""
+        for parent, at in reversed(path[:-1]):
+            if not self._split_child(parent, at):
+                return
+        self._split_root()
+
+    def _split_root(self) -> None:
+        while self.separator_bytes and _is_too_large(self.root):
+            old, self.root = self.root, no_children(ROOT, self.root.level + 1)
+            old.number, old.is_stored, old.is_changed = self.next_number, False, True
+            self.next_number += 1
+            self.root.add(0, old, cut(old.separators[0], self.separator_bytes))
+            self._split_child(self.root, 0)
+
+    def _split_child(self, parent: Branch, at: int) -> bool:
+        """Halve a branch until its parts are small enough. Returns whether it was too large."""
+        child = cast(Branch, parent.children[parent.numbers[at]])
+        if not _is_too_large(child):
+            return False
+        rest = child.take(len(child.numbers) // 2, len(child.numbers), self.next_number)
+        self.next_number += 1
+        parent.add(at + 1, rest, rest.separators[0])
+        parent.measure(at)
+        self._split_child(parent, at + 1)
+        self._split_child(parent, at)
+        return True
+
+    # Deletions -------------------------------------------------------------------------------------------------------
+
+    def _drop_empty(self, path: Path) -> None:
+        """Remove the leaf of the path, and the branches that have nothing else."""
+        while path:
+            branch, at = path.pop()
+            self._forget(branch.take(at, at + 1))
+            if branch.numbers:
+                self._keep_first_keys(path)
+                return
+        self.root = no_children(ROOT)
+
+    def _read_if_divided(self, index: int) -> None:
+        if 0 < index < self._length and self.leaf_at(index)[1] != index:
+            self._locate(index)
+
+    def _delete(self, page: Leaf | Branch, start: int, stop: int) -> None:
+        """Remove the items [start, stop) of a page."""
+        if isinstance(page, Leaf):
+            page.size -= sum(map(item_bytes, page.items[start:stop]))
+            del page.items[start:stop]
+            page.is_changed = True
+            return
+        whole, first = [], 0
+        for at, count in enumerate([*page.counts]):
+            if start <= first and first + count <= stop:
+                whole.append(at)
+            elif start < first + count and first < stop:
+                self._delete(self._child(page, at), max(start - first, 0), min(stop - first, count))
+                page.measure(at)
+                self._keep_first_keys([(page, at)])
+            first += count
+        if whole:
+            self._forget(page.take(whole[0], whole[-1] + 1))
+
+    def _forget(self, taken: Branch) -> None:
+        self.removed += _stored_below(taken)
+
+    # Storage ---------------------------------------------------------------------------------------------------------
+
+    def stored_pages(self) -> list[PageName]:
+        """All pages that have a row. It reads none."""
+        return [*self.removed, *_stored_below(self.root)]
+
+    def settle(self, *, may_be_tree: bool) -> None:
+        """Give the list the form in which it is stored. `may_be_tree`: no gateway of 0.2.0 can read it."""
+        root = self.root
+        while root.level > 1 and len(root.numbers) == 1:
+            root = self.root = cast(Branch, self._child(root, 0))
+            self.removed += [PageName(root.level, root.number)] if root.is_stored else []
+        if self.is_inline:
+            return
+        if may_be_tree and not self.separator_bytes:
+            self.separator_bytes = limits.SEPARATOR_BYTES
+            root.separators = [cut(one, self.separator_bytes) for one in root.separators]
+            self._split_root()
+        elif self.separator_bytes and not (may_be_tree or self.needs_tree):  # so all its pages are new
+            self.root, self.separator_bytes = no_children(ROOT), 0
+            for leaf in [*_leaves(root)]:
+                self.root.add(len(self.root.numbers), leaf, self._key_of(leaf.items[0]))
+
+    @property
+    def is_inline(self) -> bool:
+        """Whether the head row has all items: there is at most one leaf, and it is small."""
+        root = self.root
+        return not root.numbers or (root.level == len(root.numbers) == 1 and root.sizes[0] <= limits.PAGE_BYTES)
+
+    def changed_pages(self) -> Iterator[tuple[Branch, Leaf | Branch]]:
+        """The pages to write, each with its parent, and before it."""
+        return _changed_below(self.root)
 
 
-def item_bytes(item: object) -> int:
-    """The approximate size of an item in a row."""
-    if isinstance(item, bytes):
-        return len(item) + 3
-    if isinstance(item, Sequence):
-        return sum(map(item_bytes, item)) + 1
-    return 9
+def _is_too_large(branch: Branch) -> bool:
+    return len(branch.numbers) >= _SPLIT_CHILDREN_MIN and branch.row_bytes > limits.PAGE_BYTES
+
+
+def _stored_below(branch: Branch) -> Iterator[PageName]:
+    for number in branch.numbers:
+        child = branch.children.get(number)
+        if child is None or child.is_stored:
+            yield PageName(branch.level - 1, number, child is None and branch.level > 1)
+        if isinstance(child, Branch):
+            yield from _stored_below(child)
+
+
+def _leaves(branch: Branch) -> Iterator[Leaf]:
+    for number in branch.numbers:
+        child = branch.children[number]
+        yield from (child,) if isinstance(child, Leaf) else _leaves(child)
+
+
+def _changed_below(branch: Branch) -> Iterator[tuple[Branch, Leaf | Branch]]:
+    for child in [*branch.children.values()]:
+        if isinstance(child, Branch):
+            yield from _changed_below(child)
+        if child.is_changed:
+            yield branch, child

@@ -4,6 +4,9 @@ A key's head row has its type, its time of expiry and, if it is small, its whole
 for each page. All rows of a key begin with the hash slot of its name, as in Redis Cluster, and the delimiter of the
 table. So they are in one shard, together with the rows of all keys that have the same hash tag.
 
+A large key that is renamed keeps its pages in the slot where they are. Its head row then names that slot, and an owner
+row, whose key is the prefix of the pages, names the head row. Garbage rows name pages that a trim has cut off.
+
 A string above the size of a row is a large value of zkv. Its type and time of expiry are read from the first bytes,
 which its header has. A new time of expiry changes only these. A page with a large element is a large value too.
 
@@ -12,6 +15,7 @@ marker, so its version shows that the key has not existed since. The marker's ti
 """
 
 from binascii import crc_hqx
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
@@ -19,10 +23,11 @@ import msgspec
 
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.collections import KINDS, Collection, Fetch, Value
+from zkv.gateway.redis.data.collections import KINDS, Collection, Value
 from zkv.gateway.redis.data.large_strings import HEADER_BYTES as HEADER_BYTES
-from zkv.gateway.redis.data.paged_list import Page, PagedList, item_bytes
+from zkv.gateway.redis.data.page_tree import Key, Source
+from zkv.gateway.redis.data.paged_list import ROOT, PagedList, PageName
+from zkv.gateway.redis.data.pages import Branch, cut, item_bytes
 from zkv.gateway.redis.replies import RedisError
 from zkv.limits import KEY_BYTES_MAX as ROW_KEY_BYTES_MAX
 from zkv.limits import TTL_MS_MAX
@@ -38,12 +43,26 @@ _TYPES: Final = dict(zip(b"lhezx", KINDS, strict=True))
 _TYPE_BYTES: Final = {kind: byte for byte, kind in _TYPES.items()}
 _LONG_STRING: Final = b"\xc6"  # in msgpack, before a length of 4 bytes
 _COPIED_BYTES_MAX: Final = 2**16 - 1  # longer strings have that form
+GENERATION_BYTES: Final = 8
+LARGE_PAGE_NUMBERS: Final = 1 << 50  # the first one; cursors have these numbers, and some clients keep them in doubles
+_BRANCH: Final = 0x40  # in the key of a page, with the number of the paged list
+_GARBAGE: Final = 0x80
+_Item = bytes | tuple[Any, ...]
+_Columns = tuple[list[int], list[int], list[int], list[_Item | None]]
+decode_page: Final[Callable[[bytes], list[Any]]] = msgspec.msgpack.Decoder(list[_Item]).decode
+decode_branch: Final[Callable[[bytes], _Columns]] = msgspec.msgpack.Decoder(_Columns).decode
+decode_garbage: Final[Callable[[bytes], list[PageName]]] = msgspec.msgpack.Decoder(list[PageName]).decode
 _pack = msgspec.msgpack.Encoder().encode
-_unpack = msgspec.msgpack.Decoder().decode
+_unpack_head = msgspec.msgpack.Decoder(tuple[bytes, list[list[msgspec.Raw]], Any]).decode
+_unpack_number = msgspec.msgpack.Decoder(int).decode
+_unpack_directory = msgspec.msgpack.Decoder(list[tuple[int, int, int, _Item | None]]).decode
 
 
 class Head(NamedTuple):
-    """A decoded head row. `generation` names the rows of the pages; empty: there are none."""
+    """A decoded head row. `generation` names the rows of the pages; empty: there are none.
+
+    If they are not in the slot of the key, their slot follows its GENERATION_BYTES.
+    """
 
     value: Value
     expires_ms: int
@@ -65,14 +84,30 @@ def head_key(key: bytes) -> bytes:
     return b"%04x/h%b" % (slot_of(key), key)
 
 
-def page_key(key: bytes, generation: bytes, part: int, number: int) -> bytes:
+def page_key(prefix: bytes, part: int, level: int, number: int) -> bytes:
     """Return the row key of a page. `part`: which of the paged lists of the value."""
-    return b"%04x/p%b%c%b" % (slot_of(key), generation, part, number.to_bytes(8 if number >> 32 else 4, "big"))
+    return b"%b%c%b" % (prefix, part | _BRANCH if level else part, number.to_bytes(8 if number >> 32 else 4, "big"))
+
+
+def garbage_key(prefix: bytes, part: int, number: int) -> bytes:
+    """Return the key of a garbage row of a paged list."""
+    return page_key(prefix, part | _GARBAGE, 0, number)
+
+
+def garbage_prefix(prefix: bytes, part: int) -> bytes:
+    """Return the prefix of the garbage rows of a paged list."""
+    return b"%b%c" % (prefix, part | _GARBAGE)
+
+
+def part_of_garbage(row_key: bytes) -> int | None:
+    """Return the number of the paged list, if this row under the prefix of some pages is a garbage row."""
+    part = row_key[len(prefix_of_page(row_key)) :][:1]
+    return part[0] ^ _GARBAGE if part and part[0] & _GARBAGE else None
 
 
 def large_page_number(secret: bytes, place: int) -> int:
     """Return the number of a large page, which is above all counted ones. `secret`: 8 random bytes."""
-    return 1 << 62 | (int.from_bytes(secret, "big") + place) % (1 << 62)
+    return LARGE_PAGE_NUMBERS + (int.from_bytes(secret, "big") + place) % LARGE_PAGE_NUMBERS
 
 
 def heads_prefix(slot: bytes) -> bytes:
@@ -80,9 +115,26 @@ def heads_prefix(slot: bytes) -> bytes:
     return slot + b"h"
 
 
-def pages_prefix(slot: bytes, generation: bytes) -> bytes:
-    """Return the prefix of the pages of one value."""
-    return b"%bp%b" % (slot, generation)
+def pages_prefix(row_key: bytes, generation: bytes) -> bytes:
+    """Return the prefix of the pages of one value, which is also the key of their owner row. `row_key`: of the head."""
+    return b"%bp%b" % (generation[GENERATION_BYTES:] or row_key[:SLOT_BYTES], generation[:GENERATION_BYTES])
+
+
+def prefix_of_page(row_key: bytes) -> bytes:
+    """Return that prefix for a page, a garbage row or an owner row."""
+    return row_key[: SLOT_BYTES + 1 + GENERATION_BYTES]
+
+
+def prefix_of_head(row_key: bytes, row: bytes) -> bytes:
+    """Return that prefix for a head row; empty for a string or a marker."""
+    generation = generation_of(row)
+    return generation and pages_prefix(row_key, generation)
+
+
+def generation_at(prefix: bytes, row_key: bytes) -> bytes:
+    """Return the generation by which this head row names the pages with a prefix."""
+    slot = prefix[:SLOT_BYTES]
+    return prefix[SLOT_BYTES + 1 :] + (b"" if row_key.startswith(slot) else slot)
 
 
 def is_head(row_key: bytes) -> bool:
@@ -97,7 +149,7 @@ def generation_of_page(row_key: bytes) -> bytes | None:
 
 def generation_of(row: bytes) -> bytes:
     """Return the generation of the pages that a head row names; empty for a string or a marker."""
-    generation: bytes = b"" if row[0] not in _TYPES else _unpack(row[HEADER_BYTES:])[0]
+    generation: bytes = b"" if row[0] not in _TYPES else _unpack_head(row[HEADER_BYTES:])[0]
     return generation
 
 
@@ -155,14 +207,14 @@ def is_string(row: bytes) -> bool:
     return row[0] == _STRING
 
 
-def decode_head(row: bytes, fetch: Fetch) -> Head:
-    """Decode a head row that is no marker. `fetch` returns the items of a page that has a row of its own."""
+def decode_head(row: bytes, source: Callable[[bytes, int], Source]) -> Head:
+    """Decode a head row that is no marker. `source` gets the generation and the number of a paged list."""
     expires_ms = expiry_of(row)
     if row[0] == _STRING:
         return Head(row[HEADER_BYTES:], expires_ms, b"")
     kind = _TYPES[row[0]]
-    generation, lists, extra = _unpack(row[HEADER_BYTES:])
-    decoded = [_decode_list(one, part, fetch, kind.keys[part]) for part, one in enumerate(lists)]
+    generation, lists, extra = _unpack_head(row[HEADER_BYTES:])
+    decoded = [_decode_list(one, source(generation, part), kind.keys[part]) for part, one in enumerate(lists)]
     return Head(kind(decoded, extra), expires_ms, generation)
 
 
@@ -176,13 +228,17 @@ def encode_collection(value: Collection, expires_ms: int, generation: bytes) -> 
     )
 
 
-def is_inline(value: PagedList[Any]) -> bool:
-    """Whether the head row has all items: there is at most one page, and it is small."""
-    return not value.pages or (len(value.pages) == 1 and value.pages[0].size <= limits.PAGE_BYTES)
+def encode_branch(branch: Branch) -> bytes:
+    """Return the row of a branch. The first separator only matters if it has no text."""
+    return _pack(_columns(branch))
+
+
+def _columns(branch: Branch) -> tuple[list[Any], ...]:
+    return branch.numbers, branch.counts, branch.sizes, [cut(branch.separators[0], 0), *branch.separators[1:]]
 
 
 def encode_page(items: list[Any]) -> bytes:
-    """Return the row of a page."""
+    """Return the row of a leaf, or a garbage row."""
     return _pack(items)
 
 
@@ -196,27 +252,24 @@ def encode_in_parts(value: object) -> list[bytes]:
     return [head, *[part for one in value for part in encode_in_parts(one)]]
 
 
-def decode_page(row: bytes) -> list[Any]:
-    """Decode the row of a page."""
-    items: list[Any] = _unpack(row)
-    return [tuple(item) if isinstance(item, list) else item for item in items]
-
-
 def _encode_list(value: PagedList[Any]) -> tuple[object, ...]:
-    if is_inline(value):
-        return value.next_number, value.items(value.pages[0]) if value.pages else []
-    return value.next_number, None, [(page.number, page.count, page.size, page.first) for page in value.pages]
+    """A gateway of 0.2.0 fails at the third form before it uses or changes the value."""
+    if value.is_inline:
+        return value.next_number, [*value]
+    if not value.separator_bytes:
+        return value.next_number, None, [*zip(*value.root.columns, strict=True)]
+    return value.next_number, None, value.root.level, value.separator_bytes, _columns(value.root)
 
 
-def _decode_list(stored: list[Any], part: int, fetch: Fetch, key: Any) -> PagedList[Any]:
-    next_number, inline, *directory = stored
-    if inline is None:
-        pages: list[Page[Any]] = [  # calling `Page[Any]` would take three times as long
-            Page(number, None, count, size, tuple(first) if isinstance(first, list) else first)
-            for number, count, size, first in directory[0]
-        ]
-        return PagedList(pages, next_number, lambda number: fetch(part, number), key)
-    result: PagedList[Any] = PagedList([], next_number, lambda number: fetch(part, number), key)
-    if inline:
-        result.begin_with([tuple(item) if isinstance(item, list) else item for item in inline])
-    return result
+def _decode_list(stored: list[msgspec.Raw], source: Source, key: Key | None) -> PagedList[Any]:
+    next_number = _unpack_number(stored[0])
+    if len(stored) == 2:
+        result: PagedList[Any] = PagedList(key, next_number, None, source)
+        if inline := decode_page(bytes(stored[1])):
+            result.begin_with(inline)
+        return result
+    if len(stored) == 3:
+        columns = [list(column) for column in zip(*_unpack_directory(stored[2]), strict=True)]
+        return PagedList(key, next_number, Branch(ROOT, 1, columns), source)
+    root = Branch(ROOT, _unpack_number(stored[2]), decode_branch(bytes(stored[4])))
+    return PagedList(key, next_number, root, source, _unpack_number(stored[3]))

@@ -54,6 +54,10 @@ class Rows(Protocol):
     """The tables with the rows of all databases. The methods raise ZkvError."""
 
     @property
+    def allows_trees(self) -> bool:
+        """Whether collections may get forms that gateways of release 0.2.0 do not know."""
+
+    @property
     def large(self) -> "LargeRows":
         """The content of large strings."""
 
@@ -85,7 +89,7 @@ class Rows(Protocol):
         """Delete each of these rows that still has its version."""
 
     def sweep_at(self, pages: Mapping[PagesOfKey, int]) -> None:
-        """These pages probably belong to no key from these times on, in ms since the epoch."""
+        """These pages, or those that garbage rows name, probably belong to no key from these times on (ms)."""
 
     async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
         """Return True when the row has another version, or False after the timeout."""

@@ -116,14 +116,15 @@ class UsedRows:
         has_changed = any(one in rows and version_of(rows[one]) != version_of(self.loaded[one]) for one in each(known))
         if has_changed:
             self.loaded, self._has_changed = {}, True
+        self.wanted = ()
         if not load.is_one_moment and not self.loaded and not self.assumed:  # a page can be older than its head row
+            self.wanted = [one for one in each(rows) if not is_head(one.key)]
             rows = {one: rows[one] for one in each(_heads(rows))}
         self.loaded.update(rows)
         self._unmeasured += load.size
         if self._unmeasured > SMALL_WORK_BYTES:
             self._measure()
         self.is_one_moment = load.is_one_moment and all(one in rows for one in known)
-        self.wanted = ()
         if self.recent is not None:
             self.recent.loaded(rows)
             self._new_keys.found(self._command, is_new=not any(rows.values()))

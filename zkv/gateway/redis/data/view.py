@@ -5,7 +5,8 @@ not loaded raises `Missing`. The caller loads the rows and executes the commands
 have no effect outside its view.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Sequence
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Protocol, cast
 
@@ -16,9 +17,11 @@ from zkv.documents.meter import each
 from zkv.errors import Overloaded
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.collections import Collection, Value
+from zkv.gateway.redis.data.collections import Collection, StreamValue, Value
 from zkv.gateway.redis.data.large_strings import LargeString, Span, String, stored_string
+from zkv.gateway.redis.data.missing import MissingContent, MissingNames
 from zkv.gateway.redis.data.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
+from zkv.gateway.redis.data.stored_pages import PageWrites, StoredPages
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.replies import ELEMENT_BYTES, RedisError, Reply, above_limit, reply_bytes
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
@@ -34,22 +37,6 @@ _ITEM_BYTES: Final = 48  # and that of an item of a page
 _COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX  # of strings into the writes; no commit would take more
 
 
-class Missing(Exception):
-    """These pages must be loaded."""
-
-    def __init__(self, addresses: Iterable[RowAddress]) -> None:
-        super().__init__()
-        self.addresses = list(addresses)
-
-
-class MissingContent(Missing):
-    """These parts of large strings or pages must be loaded."""
-
-    def __init__(self, spans: list[Span]) -> None:
-        super().__init__(())
-        self.spans = spans
-
-
 class LargeWrite(NamedTuple):
     """The write of a string or a page in pieces. `header`: the first bytes of its row. `ttl_ms` 0: no TTL."""
 
@@ -57,22 +44,6 @@ class LargeWrite(NamedTuple):
     header: bytes
     string: LargeString
     ttl_ms: int
-
-
-class MissingNames(Exception):
-    """The names of all keys of this database must be loaded."""
-
-    def __init__(self, database: int) -> None:
-        super().__init__()
-        self.database = database
-
-
-class MissingPage(Exception):
-    """A page of this key does not exist. The key has changed since its head row was read, or it is damaged."""
-
-    def __init__(self, key: bytes) -> None:
-        super().__init__()
-        self.key = key
 
 
 class DatabaseRights(Protocol):
@@ -88,13 +59,12 @@ class DatabaseRights(Protocol):
 class Entry:
     """A key in a view."""
 
-    __slots__ = ("address", "expires_ms", "generation", "is_written", "made_bytes", "stored", "value")
+    __slots__ = ("address", "expires_ms", "is_written", "made_bytes", "stored", "value")
 
     def __init__(self, address: RowAddress) -> None:
         self.address = address
         self.value: Value | None = None
         self.expires_ms = 0
-        self.generation = b""
         self.stored: Collection | None = None  # the collection that was read, also after the key has another value
         self.is_written = False
         self.made_bytes = 0  # of a value that the execution has made
@@ -104,10 +74,12 @@ class View:
     """The keys of one execution. `generation`: 8 random bytes, the same in all attempts.
 
     Rows that were not loaded are taken from `used.recent`, and added to `used.assumed`.
+    `allows_trees`: no gateway of release 0.2.0 uses the cluster.
     """
 
-    def __init__(self, used: UsedRows, now_ms: int, generation: bytes) -> None:
+    def __init__(self, used: UsedRows, now_ms: int, generation: bytes, *, allows_trees: bool = True) -> None:
         self.now_ms = now_ms
+        self.allows_trees = allows_trees
         self.guessed: dict[RowAddress, None] = {}  # head rows that were taken as absent
         self.required: dict[RowAddress, int] = {}  # the versions on which the result depends
         self.expired: dict[RowAddress, int] = {}  # head rows that were taken as absent, and that no write replaces
@@ -124,6 +96,7 @@ class View:
         self._refusal = ""  # not the error, whose traceback would keep this view until a garbage collection
         self._used = used
         self._generation = generation
+        self._draws = 0
         self._entries: dict[tuple[int, bytes], Entry] = {}
         self._users: dict[int, dict[DatabaseRights, None]] = {}  # the clients that have opened each database
 
@@ -142,6 +115,12 @@ class View:
     def key_count(self) -> int:
         """The number of keys that were used."""
         return len(self._entries)
+
+    def random(self) -> float:
+        """A number in [0, 1). Each attempt gets the same ones, so that it needs the pages that were loaded for it."""
+        self._draws += 1
+        digest = blake2b(b"%d" % self._draws, key=self._generation, digest_size=6).digest()
+        return int.from_bytes(digest, "big") / 2**48
 
     def count_reply(self, reply: Reply) -> None:
         """A command has this reply. Raises RedisError if the execution has exceeded a limit."""
@@ -198,7 +177,7 @@ class View:
         if entry is None:
             entry = self.replaced(database, key)
             if database not in self.flushed:
-                self._load(key, entry)
+                self._load(entry)
         if type(entry.value) is not bytes and entry.value is not None and cast(Collection, entry.value).is_empty:
             self.delete(entry)
         return entry
@@ -213,7 +192,7 @@ class View:
 
     def set(self, entry: Entry, value: Value, expires_ms: int = 0) -> None:
         """Give the key a value and a time of expiry; 0: none."""
-        if value is not entry.value:
+        if value is not entry.value and not (isinstance(value, Collection) and value.origin):
             size = len(value) if isinstance(value, bytes) else value.size
             self._count(size - entry.made_bytes)
             entry.made_bytes = size
@@ -274,7 +253,7 @@ class View:
         for database in self.flushed:
             self._require_write(database, b"")
         writes: list[Placed] = []
-        old_pages: list[tuple[PagesOfKey, bytes]] = []
+        replaced: list[Collection] = []
         copied = 0
         for (database, key), entry in each(self._entries.items()):
             value, stored = entry.value, entry.stored
@@ -289,24 +268,40 @@ class View:
             ):
                 raise above_limit("the change", TRANSACTION_BYTES_MAX)
             self.expired.pop(entry.address, None)
-            writes += [(database, operation) for operation in self._write(key, entry)]
+            writes += [(database, operation) for operation in self._write(entry)]
             if stored is not None and (value is not stored or stored.is_empty):
-                owner = PagesOfKey(entry.address, entry.generation)
-                old_pages += [(owner, page) for page in _stored_pages(key, entry.generation, stored)]
+                replaced.append(stored)
         copies = [one.string for one in self.large_writes if one.string.own_row(one.address) is None]
         if copies and sum(map(len, copies)) > limits.COPIED_STRINGS_BYTES_MAX:
             raise above_limit("the change", limits.COPIED_STRINGS_BYTES_MAX)
-        if old_pages:  # the sweeper deletes those for which the commit has no room
+        if replaced:
             room = max(min(BATCH_OPERATIONS_MAX - len(self.required) - len(writes), limits.DELETED_PAGES_MAX), 0)
-            writes += [(owner.head.database, Delete(page)) for owner, page in old_pages[:room]]
-            self.left_pages |= {owner: self.now_ms for owner, _ in old_pages[room:]}
+            writes += self._old_pages(replaced, room)
+        return writes
+
+    def _old_pages(self, replaced: Sequence[Collection], room: int) -> list[Placed]:
+        """Delete the pages of values that no key has any more. The sweeper deletes those for which there is no room."""
+        kept = {one.value.origin for one in self._entries.values() if isinstance(one.value, Collection) and one.value}
+        kept |= {one.value.origin for one in self._entries.values() if isinstance(one.value, StreamValue)}
+        writes: list[Placed] = []
+        for value in each([one for one in replaced if one.origin not in kept]):
+            assert value.origin is not None
+            (database, head), generation = value.origin
+            prefix = r.pages_prefix(head, generation)
+            names = [(part, name) for part, one in enumerate(value.lists) for name in one.stored_pages()]
+            deleted = names[: max(room - len(writes), 0)]
+            writes += [(database, Delete(prefix))] if len(generation) > r.GENERATION_BYTES else []  # the owner row
+            writes += [(database, Delete(r.page_key(prefix, part, *name[:2]))) for part, name in deleted]
+            if names:  # there can also be pages below these, garbage rows and an owner row
+                self.left_pages[value.origin] = self.now_ms
         return writes
 
     def _require_write(self, database: int, key: bytes) -> None:
         for rights in self._users.get(database, ()):
             rights.require_write(database, key)
 
-    def _is_known(self, address: RowAddress) -> bool:
+    def is_known(self, address: RowAddress) -> bool:
+        """See PageRows.is_known."""
         used = self._used
         if address in used.loaded or address in used.assumed:
             return True
@@ -316,7 +311,7 @@ class View:
         return True
 
     def _row(self, address: RowAddress) -> StoredRow | None:
-        if not self._is_known(address):
+        if not self.is_known(address):
             self.guessed[address] = None
             return None
         used = self._used
@@ -329,29 +324,27 @@ class View:
             self.expired[address] = row.version
         return row
 
-    def _load(self, key: bytes, entry: Entry) -> None:
+    def _load(self, entry: Entry) -> None:
         row = self._head(entry.address)
         if row is None or r.is_marker(row.value):
             return
         self._count(len(row.value))
-        head = r.decode_head(row.value, lambda part, number: self._page(key, entry, part, number))
+        head = r.decode_head(row.value, partial(StoredPages, self, entry.address))
         if row.large is not None:
             head = head._replace(value=stored_string(entry.address, row.large))
-        entry.generation = head.generation
-        entry.stored = head.value if isinstance(head.value, Collection) else None
+        if isinstance(head.value, Collection):
+            entry.stored, head.value.origin = head.value, PagesOfKey(entry.address, head.generation)
         if entry.address not in self.expired:
             entry.value, entry.expires_ms = head.value, head.expires_ms
 
-    def _page(self, key: bytes, entry: Entry, part: int, number: int) -> list[Any]:
-        address = RowAddress(entry.address.database, r.page_key(key, entry.generation, part, number))
-        if not self._is_known(address):
-            raise Missing([address, *self._pages_after(key, entry, part, number)])
+    def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
+        """See PageRows.page."""
         row = self._row(address)
         if address in self._used.assumed:  # a loaded page belongs to the version of its head row
             self.required[address] = version_of(row)
         if row is None:
-            raise MissingPage(key)
-        items = r.decode_page(row.value if row.large is None else self._large_page(address, row.large))
+            return None
+        items = decode(row.value if row.large is None else self._large_page(address, row.large))
         self._count(len(row.value) + _ITEM_BYTES * len(items))
         return items
 
@@ -362,15 +355,7 @@ class View:
             missing.spans += self._used.pages_ahead(address)
             raise
 
-    def _pages_after(self, key: bytes, entry: Entry, part: int, number: int) -> list[RowAddress]:
-        """A command that reads one page often reads more. Their number doubles, so that it needs few executions."""
-        pages = entry.stored.lists[part].pages if entry.stored is not None else []
-        at = next((place for place, page in enumerate(pages) if page.number == number), len(pages))
-        count = max(limits.PAGES_AHEAD, min(sum([page.items is not None for page in pages]), limits.LOAD_ROWS_MAX))
-        keys = [r.page_key(key, entry.generation, part, page.number) for page in pages[at + 1 : at + count]]
-        return [one for page in keys if not self._is_known(one := RowAddress(entry.address.database, page))]
-
-    def _write(self, key: bytes, entry: Entry) -> list[AtomicOperation]:
+    def _write(self, entry: Entry) -> list[AtomicOperation]:
         value = entry.value
         if value is None or (isinstance(value, Collection) and value.is_empty):
             return [Delete(entry.address.key)]
@@ -381,40 +366,29 @@ class View:
             header = r.encode_string(b"", entry.expires_ms)
             self.large_writes.append(LargeWrite(entry.address, header, string, r.ttl_ms(header, self.now_ms)))
             return []
-        # before the pages are encoded: they can repeat one large value
-        self._count(sum([page.size for one in value.lists for page in one.pages if page.is_changed]))
-        generation = entry.generation
-        large = [
-            page for one in value.lists for page in one.pages if page.is_changed and page.size > limits.PIECE_BYTES
-        ]
-        if value is not entry.stored or not generation or (large and not _stored_pages(key, generation, value)):
-            generation = blake2b(entry.address.key, key=self._generation, digest_size=8).digest()
-        if entry.expires_ms and not all(map(r.is_inline, value.lists)):
-            self.left_pages[PagesOfKey(entry.address, generation)] = entry.expires_ms
-        operations: list[AtomicOperation] = []
-        for part, one in enumerate(value.lists):
-            is_inline = r.is_inline(one)
-            for page in each([page for page in one.pages if is_inline or page.is_changed or not page.is_stored]):
-                items, is_large = one.items(page), page in large
-                if page.is_stored and (is_inline or is_large):
-                    operations.append(Delete(r.page_key(key, generation, part, page.number)))
-                if is_large:  # its row key is the same in each attempt, so that it is uploaded once
-                    page.number = r.large_page_number(self._generation, large.index(page))
-                if not is_inline:
-                    page_key = r.page_key(key, generation, part, page.number)
-                    operations += self._put_page(RowAddress(entry.address.database, page_key), items, page.size)
-            operations += [Delete(r.page_key(key, generation, part, number)) for number in one.removed]
-        return [*operations, self._put(entry, r.encode_collection(value, entry.expires_ms, generation))]
+        return self._write_collection(entry, value)
 
-    def _put_page(self, address: RowAddress, items: list[Any], size: int) -> list[AtomicOperation]:
-        """A large page is not copied: the shorter an attempt is, the less often another gateway interferes."""
-        parts = r.encode_in_parts(items) if size > limits.PIECE_BYTES else [r.encode_page(items)]
-        if sum(map(len, parts)) <= limits.PIECE_BYTES:
-            return [Put(address.key, b"".join(parts))]
-        if max(map(_text_bytes, items)) > limits.ELEMENT_BYTES_MAX:
-            raise above_limit("the value", limits.ELEMENT_BYTES_MAX)
-        self.large_writes.append(LargeWrite(address, b"", LargeString(parts), 0))
-        return []
+    def _write_collection(self, entry: Entry, value: Collection) -> list[AtomicOperation]:
+        (database, head), origin = entry.address, value.origin
+        for one in value.lists:
+            one.settle(may_be_tree=self.allows_trees)
+        sizes = [page.size for one in value.lists for _, page in one.changed_pages() if not page.level]
+        self._count(sum(sizes))  # before the pages are encoded: they can repeat one large value
+        is_moved = origin is not None and origin.head != entry.address
+        is_usual = origin is not None and len(origin.generation) == r.GENERATION_BYTES and not is_moved
+        if origin is None or not ((is_usual and max(sizes, default=0) <= limits.PIECE_BYTES) or value.has_stored_pages):
+            generation, is_moved = blake2b(head, key=self._generation, digest_size=r.GENERATION_BYTES).digest(), False
+        else:
+            generation = r.generation_at(r.pages_prefix(origin.head.key, origin.generation), head)
+        prefix = r.pages_prefix(head, generation)
+        pages = PageWrites(value, prefix, self._generation)
+        self.large_writes += [LargeWrite(RowAddress(database, key), b"", content, 0) for key, content in pages.large]
+        if pages.has_garbage:
+            self.left_pages[PagesOfKey(entry.address, generation)] = self.now_ms
+        elif entry.expires_ms and not all(one.is_inline for one in value.lists):
+            self.left_pages[PagesOfKey(entry.address, generation)] = entry.expires_ms
+        owner = [Put(prefix, head)] if is_moved else []
+        return [*pages.operations, *owner, self._put(entry, r.encode_collection(value, entry.expires_ms, generation))]
 
     def _put(self, entry: Entry, row: bytes) -> AtomicOperation:
         if len(row) > limits.VALUE_BYTES_MAX + r.HEADER_BYTES and not _is_users_string(entry):
@@ -434,19 +408,3 @@ def _is_users_string(entry: Entry) -> bool:
 def _is_large(database: int, string: bytes) -> bool:
     """Whether a string is stored in pieces. Scripts and functions never are."""
     return len(string) + r.HEADER_BYTES > limits.PIECE_BYTES and database != SYSTEM_DATABASE
-
-
-def _text_bytes(item: object) -> int:
-    """The size of the strings in an item of a page."""
-    if isinstance(item, tuple | list):
-        return sum(map(_text_bytes, item))
-    return len(item) if isinstance(item, bytes) else 0
-
-
-def _stored_pages(key: bytes, generation: bytes, value: Collection) -> list[bytes]:
-    """The row keys of the pages of a collection."""
-    return [
-        r.page_key(key, generation, part, number)
-        for part, one in enumerate(value.lists)
-        for number in [*one.removed, *(page.number for page in one.pages if page.is_stored)]
-    ]

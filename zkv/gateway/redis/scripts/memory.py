@@ -43,4 +43,5 @@ def _changed_bytes(value: Value | None) -> int:
         return value.size
     if not isinstance(value, Collection):
         return len(value or b"")
-    return sum([page.size + ITEM_BYTES * page.count for one in value.lists for page in one.pages if page.is_changed])
+    leaves = [leaf for one in value.lists for leaf in one.leaves.values() if leaf.is_changed]
+    return sum([leaf.size + ITEM_BYTES * leaf.count for leaf in leaves])

@@ -12,9 +12,8 @@ from zkv.gateway.redis.attempts import Abandoned
 from zkv.gateway.redis.commands.flags import NOT_IN_SCRIPTS, PUBLISHES, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, find_command
 from zkv.gateway.redis.data.known_scripts import Scripts
-from zkv.gateway.redis.data.paged_list import OutdatedPage
+from zkv.gateway.redis.data.missing import Missing, MissingNames, MissingPage, OutdatedPage
 from zkv.gateway.redis.data.sized_cache import SizedCache
-from zkv.gateway.redis.data.view import Missing, MissingNames, MissingPage
 from zkv.gateway.redis.replies import RedisError, Reply
 from zkv.gateway.redis.scripts import messages as m
 from zkv.gateway.redis.scripts.memory import ViewMemory

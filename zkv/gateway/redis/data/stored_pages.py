@@ -1,0 +1,130 @@
+"""The rows of the pages of a collection: how an execution reads them, and what its commit writes."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, Protocol
+
+from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.commands import Delete, Put
+from zkv.documents.meter import each
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.collections import Collection
+from zkv.gateway.redis.data.large_strings import LargeString
+from zkv.gateway.redis.data.missing import Missing, MissingPage
+from zkv.gateway.redis.data.paged_list import PagedList, PageName
+from zkv.gateway.redis.data.pages import Branch, Leaf
+from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.replies import above_limit
+
+
+class PageRows(Protocol):
+    """The rows of an execution."""
+
+    def is_known(self, address: RowAddress) -> bool:
+        """Whether the row is loaded or cached."""
+
+    def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
+        """A known row, decoded. None: it does not exist."""
+
+
+class StoredPages:
+    """The pages of one paged list of the key with this head row. See `Source`."""
+
+    __slots__ = ("_generation", "_head", "_part", "_rows")
+
+    def __init__(self, rows: PageRows, head: RowAddress, generation: bytes, part: int) -> None:
+        self._rows = rows
+        self._head = head
+        self._generation = generation
+        self._part = part
+
+    def require(self, level: int, numbers: Sequence[int], ahead: Sequence[int] = ()) -> None:
+        """See Source.require."""
+        is_known = self._rows.is_known
+        if missing := [one for number in each(numbers) if not is_known(one := self._address(level, number))]:
+            raise Missing(missing, (one for number in ahead if not is_known(one := self._address(level, number))))
+
+    def read(self, level: int, number: int) -> Sequence[Any] | None:
+        """See Source.read."""
+        address = self._address(level, number)
+        if not self._rows.is_known(address):
+            raise Missing([address])
+        return self._rows.page(address, r.decode_branch if level else r.decode_page)
+
+    def absent(self) -> Exception:
+        """See Source.absent."""
+        return MissingPage(self._head.key[r.SLOT_BYTES + 1 :])
+
+    def _address(self, level: int, number: int) -> RowAddress:
+        prefix = r.pages_prefix(self._head.key, self._generation)
+        return RowAddress(self._head.database, r.page_key(prefix, self._part, level, number))
+
+
+class LargePage(NamedTuple):
+    """The write of a leaf in pieces."""
+
+    key: bytes
+    content: LargeString
+
+
+class PageWrites:
+    """The writes for the pages of a collection under this prefix. `secret`: 8 random bytes, the same in all attempts.
+
+    `has_garbage`: there is a row that names pages for the sweeper.
+    """
+
+    def __init__(self, value: Collection, prefix: bytes, secret: bytes) -> None:
+        self.operations: list[AtomicOperation] = []
+        self.large: list[LargePage] = []
+        self.has_garbage = False
+        self._prefix = prefix
+        self._secret = secret
+        self._large_leaves = 0
+        for part, one in enumerate(value.lists):
+            if one.is_inline:
+                self._remove(part, one, one.stored_pages())
+                continue
+            for parent, page in each([*one.changed_pages()]):
+                self._write(part, parent, page)
+            self._remove(part, one, one.removed)
+
+    def _write(self, part: int, parent: Branch, page: Leaf | Branch) -> None:
+        key = r.page_key(self._prefix, part, page.level, page.number)
+        if isinstance(page, Branch):
+            self.operations.append(Put(key, r.encode_branch(page)))
+        elif page.size <= limits.PIECE_BYTES:
+            self._put(key, page, [r.encode_page(page.items)])
+        else:  # its row key is the same in each attempt, so that it is uploaded once
+            self.operations += [Delete(key)] if page.is_stored else []
+            number = r.large_page_number(self._secret, self._large_leaves)
+            self._large_leaves += 1
+            parent.numbers[parent.numbers.index(page.number)] = number
+            self._put(r.page_key(self._prefix, part, 0, number), page, r.encode_in_parts(page.items))
+
+    def _put(self, key: bytes, leaf: Leaf, parts: list[bytes]) -> None:
+        """A large leaf is not copied: the shorter an attempt is, the less often another gateway interferes."""
+        if sum(map(len, parts)) <= limits.PIECE_BYTES:
+            self.operations.append(Put(key, b"".join(parts)))
+        elif max(map(_text_bytes, leaf.items)) > limits.ELEMENT_BYTES_MAX:
+            raise above_limit("the value", limits.ELEMENT_BYTES_MAX)
+        else:
+            self.large.append(LargePage(key, LargeString(parts)))
+
+    def _remove(self, part: int, value: PagedList[Any], names: Sequence[PageName]) -> None:
+        """Delete a few pages, and name the others in rows for the sweeper."""
+        known = [one for one in names if not one.has_pages]
+        deleted = known[: limits.DELETED_PAGES_MAX]
+        self.operations += [Delete(r.page_key(self._prefix, part, one.level, one.number)) for one in deleted]
+        left = [*known[len(deleted) :], *[one for one in names if one.has_pages]]
+        for start in range(0, len(left), limits.SWEEP_ROWS_MAX):
+            row = r.encode_page(left[start : start + limits.SWEEP_ROWS_MAX])
+            self.operations.append(Put(r.garbage_key(self._prefix, part, value.next_number), row))
+            value.next_number += 1
+            self.has_garbage = True
+
+
+def _text_bytes(item: object) -> int:
+    """The size of the strings in an item of a page."""
+    if isinstance(item, tuple | list):
+        return sum(map(_text_bytes, item))
+    return len(item) if isinstance(item, bytes) else 0

@@ -10,7 +10,7 @@ from zkv.gateway.redis import limits as redis_limits
 _REDIS = {"PAGE_BYTES": 300, "PAGES_AHEAD": 8, "CACHE_BYTES": 20_000, "PIPELINE_COMMANDS_MAX": 3}
 _DOCUMENTS = {
     **dict.fromkeys(("PAGE_ROWS", "FIRST_PAGE_ROWS", "READ_ROWS", "MODIFY_PAGE_ROWS", "BUILD_PAGE_ROWS"), 3),
-    **dict.fromkeys(("RANGES_AT_ONCE", "SORT_TRIM_ROWS", "GROUP_STATEMENTS", "CACHED_LOOKUPS"), 2),
+    **dict.fromkeys(("RANGES_AT_ONCE", "GROUP_STATEMENTS", "CACHED_LOOKUPS"), 2),
     **dict.fromkeys(("PAGE_BYTES", "READ_BYTES", "CACHED_DOCUMENT_BYTES"), 500),
 }
 

@@ -1,15 +1,19 @@
 """Pipelines: results and error codes as MongoDB has them, and what the store learns from a pipeline."""
 
 import itertools
+from collections.abc import Iterable
 from typing import Any
 
 import pytest
 from bson import Decimal128, Int64, ObjectId, encode
 
+from tests.documents.listed import Listed, results_of
 from zkv.documents import limits
 from zkv.documents.aggregation import Find, Pipeline, compile_pipeline
+from zkv.documents.aggregation.stage import Item, Wait
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
+from zkv.documents.store.parallel import at_once
 
 Document = dict[str, Any]
 RANDOM = itertools.cycle((0.7, 0.1, 0.4))
@@ -195,10 +199,15 @@ REFUSED: list[tuple[object, int]] = [
 ]
 
 
+def run_on(pipeline: Pipeline, documents: Iterable[Item], **foreign: list[Document]) -> list[Document]:
+    """Return the results for the documents that `pushed` has found."""
+    return results_of(pipeline.run(documents, Listed({"others": OTHERS, **foreign}), ENVIRONMENT, None))
+
+
 def run(pipeline: Pipeline) -> list[Document]:
     """Return the results for all documents. `pushed` must be a `$match` by `_id`, a `$limit` or nothing."""
     found = [one for one in DOCUMENTS if pipeline.pushed.filter.get("_id") in (None, one["_id"], {"$lt": 9})]
-    return list(pipeline.run(found[: pipeline.pushed.limit or None], {"others": OTHERS}, ENVIRONMENT))
+    return run_on(pipeline, found[: pipeline.pushed.limit or None])
 
 
 @pytest.mark.parametrize(("stages", "expected"), RESULTS, ids=str)
@@ -209,17 +218,24 @@ def test_pipeline_has_results(stages: list[Document], expected: list[Document]) 
 @pytest.mark.parametrize("stages", [stages for stages, _ in RESULTS if "$sample" not in stages[0]], ids=str)
 def test_documents_in_parts_have_the_same_results(stages: list[Document]) -> None:
     pipeline = compile_pipeline([{"$skip": 0}, {"$addFields": {}}, *stages])
-    run_in_parts = pipeline.start({"others": OTHERS}, ENVIRONMENT)
-    results = [result for document in DOCUMENTS for result in run_in_parts.feed([document])]
-    assert [*results, *run_in_parts.finish()] == list(pipeline.run(DOCUMENTS, {"others": OTHERS}, ENVIRONMENT))
+    parts: list[Item] = [item for document in DOCUMENTS for item in (document, Wait(at_once(list)))]
+    assert run_on(pipeline, parts) == run_on(pipeline, DOCUMENTS)
 
 
-def test_run_is_full_when_its_limit_is_reached() -> None:
-    run_in_parts = compile_pipeline([{"$unwind": "$l"}, {"$limit": 2}]).start({}, ENVIRONMENT)
-    assert list(run_in_parts.feed([{"l": [1]}])) == [{"l": 1}]
-    assert not run_in_parts.is_full
-    assert list(run_in_parts.feed([{"l": [2, 3]}])) == [{"l": 2}]
-    assert run_in_parts.is_full
+@pytest.mark.parametrize("stages", [stages for stages, _ in RESULTS if "$sample" not in stages[0]], ids=str)
+def test_spilled_documents_have_the_same_results(stages: list[Document], monkeypatch: pytest.MonkeyPatch) -> None:
+    pipeline = compile_pipeline([{"$skip": 0}, {"$addFields": {}}, *stages])
+    expected = run_on(pipeline, DOCUMENTS)
+    monkeypatch.setattr(limits, "SPILL_BYTES", 1)
+    found = results_of(pipeline.run(DOCUMENTS, Listed({"others": OTHERS}), ENVIRONMENT, ENVIRONMENT.disk))
+    order = sorted if any("$group" in stage or "$sortByCount" in stage for stage in stages) else list
+    assert order(map(encode, found)) == order(map(encode, expected))
+
+
+def test_run_ends_when_its_limit_is_reached() -> None:
+    documents = iter([{"l": [1]}, {"l": [2, 3]}, {"l": [4]}])
+    assert run_on(compile_pipeline([{"$unwind": "$l"}, {"$limit": 2}]), documents) == [{"l": 1}, {"l": 2}]
+    assert list(documents) == [{"l": [4]}]
 
 
 @pytest.mark.parametrize(("stages", "code"), REFUSED, ids=str)
@@ -240,21 +256,21 @@ def test_first_stages_become_a_query() -> None:
     ]
     pipeline = compile_pipeline([*stages, {"$match": {"d": 1}}])
     assert pipeline.pushed == Find({"$and": [{"a": 1}, {"c": 1}]}, {"b": 1}, 2, 5)
-    assert list(pipeline.run([{"d": 1}, {"d": 2}], {}, ENVIRONMENT)) == [{"d": 1}]
+    assert run_on(pipeline, [{"d": 1}, {"d": 2}]) == [{"d": 1}]
 
 
 def test_expression_stays_out_of_the_query() -> None:
     pipeline = compile_pipeline([{"$match": {"a": 1, "$expr": {"$eq": ["$b", "$$x"]}}}, {"$skip": 1}], {"x": 5})
     assert pipeline.pushed == Find({"a": 1}, {}, 0, 0)
-    assert list(pipeline.run([{"a": 1, "b": value} for value in (5, 6, 5)], {}, ENVIRONMENT)) == [{"a": 1, "b": 5}]
+    assert run_on(pipeline, [{"a": 1, "b": value} for value in (5, 6, 5)]) == [{"a": 1, "b": 5}]
 
 
 def test_counting_pipeline_needs_no_documents() -> None:
     """`count_documents` of the drivers sends this pipeline."""
     pipeline = compile_pipeline([{"$match": {"a": 1}}, {"$group": {"_id": 1, "n": {"$sum": 1}}}])
     assert pipeline.counting is not None
-    assert list(pipeline.run_count(7, {}, ENVIRONMENT)) == [{"_id": 1, "n": 7}]
-    assert list(pipeline.run_count(0, {}, ENVIRONMENT)) == []
+    assert list(pipeline.run_count(7, Listed({}), ENVIRONMENT, None)) == [{"_id": 1, "n": 7}]
+    assert list(pipeline.run_count(0, Listed({}), ENVIRONMENT, None)) == []
     assert compile_pipeline([{"$group": {"_id": "$a", "n": {"$sum": 1}}}]).counting is None
 
 
@@ -269,30 +285,29 @@ def test_lookup_by_equality_evaluates_only_equal_documents() -> None:
     inner = [{"$match": {"$expr": condition}}, {"$project": {"_id": 0, "n": 1}}]
     pipeline = compile_pipeline([{"$lookup": {"from": "f", "let": {"mine": "$v"}, "pipeline": inner, "as": "o"}}])
     foreign = [{"k": 1, "n": 2}, {"k": 2, "n": 0}, {"k": 1.0, "n": 4}]  # n: 0 would fail
-    results = list(pipeline.run([{"v": 1}, {"v": 3}], {"f": foreign}, ENVIRONMENT))
+    results = run_on(pipeline, [{"v": 1}, {"v": 3}], f=foreign)
     assert results == [{"v": 1, "o": [{"n": 2}, {"n": 4}]}, {"v": 3, "o": []}]
 
 
 def test_null_joins_documents_without_the_field() -> None:
     pipeline = compile_pipeline([{"$lookup": {"from": "f", "localField": "a", "foreignField": "x.y", "as": "o"}}])
     foreign = [{"_id": 1, "x": []}, {"_id": 2, "x": [{}, {"y": 1}]}, {"_id": 3}, {"_id": 4, "x": {"y": 1}}]
-    (result,) = pipeline.run([{}], {"f": foreign}, ENVIRONMENT)
+    (result,) = run_on(pipeline, [{}], f=foreign)
     assert [found["_id"] for found in result["o"]] == [2, 3]
 
 
-def test_lookup_reads_only_what_it_joins() -> None:
+def test_joins_query_only_what_they_need() -> None:
     first = {"$lookup": {"from": "a", "localField": "x", "foreignField": "k", "as": "a"}}
-    second = {"$lookup": {"from": "b", "localField": "a.next", "foreignField": "_id", "as": "b"}}
-    pipeline = compile_pipeline([first, second, {"$unionWith": "c"}])
-    reads = pipeline.reads([{"x": 1}, {"x": [1.0, "s"]}], ENVIRONMENT)
-    assert next(reads) == ("c", {})
-    assert reads.send([]) == ("a", {"k": {"$in": [1.0, "s"]}})
-    assert reads.send([{"k": 1, "next": 7}]) == ("b", {"_id": {"$in": [7]}})
-    with pytest.raises(StopIteration) as end:
-        reads.send([{"_id": 7}])
-    assert end.value.value == {"a": [{"k": 1, "next": 7}], "b": [{"_id": 7}], "c": []}
-    assert next(compile_pipeline([first, {"$unionWith": "a"}]).reads([], ENVIRONMENT)) == ("a", {})
-    assert next(compile_pipeline([first]).reads(None, ENVIRONMENT)) == ("a", {})
+    second = {"$lookup": {"from": "a", "localField": "a.next", "foreignField": "_id", "as": "b"}}
+    union = {"$unionWith": {"coll": "c", "pipeline": [{"$match": {"n": 1}}, {"$limit": 2}]}}
+    foreign = Listed({"a": [{"k": 1, "next": 7}, {"_id": 7}]})
+    run = compile_pipeline([first, second, union]).run([{"x": 1}, {"x": [1.0, "s"]}], foreign, ENVIRONMENT, None)
+    assert [one["b"] for one in results_of(run)] == [[{"_id": 7}]] * 2
+    assert foreign.queries == [
+        ("a", Find({"k": {"$in": [1.0, "s"]}})),
+        ("a", Find({"_id": {"$in": [7]}})),
+        ("c", Find({"n": 1}, limit=2)),
+    ]
 
 
 def test_merge_combines_old_and_new_document() -> None:
@@ -315,9 +330,9 @@ def test_merge_combines_old_and_new_document() -> None:
 def test_stage_past_its_memory_is_refused(last: Document, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "STAGE_BYTES_MAX", 1_000)
     pipeline = compile_pipeline([{"$addFields": {"x": 1}}, last])
-    assert len(list(pipeline.run([{"s": "x" * 100}] * 5, {}, ENVIRONMENT))) in (1, 5)
+    assert len(run_on(pipeline, [{"s": "x" * 100}] * 5)) in (1, 5)
     with pytest.raises(DocumentError) as caught:
-        list(pipeline.run([{"s": "x" * 100}] * 50, {}, ENVIRONMENT))
+        run_on(pipeline, [{"s": "x" * 100}] * 50)
     assert caught.value.code == 292
 
 
@@ -332,6 +347,4 @@ def test_deep_pipeline_is_refused() -> None:
 def test_decimal_sum_is_exact() -> None:
     pipeline = compile_pipeline([{"$group": {"_id": None, "s": {"$sum": "$v"}}}])
     values = [Decimal128("0.5"), 2.5, 4]
-    assert list(pipeline.run([{"v": value} for value in values], {}, ENVIRONMENT)) == [
-        {"_id": None, "s": Decimal128("7.0")}
-    ]
+    assert run_on(pipeline, [{"v": value} for value in values]) == [{"_id": None, "s": Decimal128("7.0")}]

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from bson import Int64, ObjectId, decode, encode
 
+from tests.documents.listed import Listed, results_of
 from tests.shared_data import SHARED
 from zkv.documents.aggregation import compile_pipeline
 from zkv.documents.environment import Environment
@@ -92,11 +93,11 @@ class Collections:
 
     def aggregate(self, name: str, command: Document) -> Document:
         pipeline = compile_pipeline(command["pipeline"], command.get("let"))
-        foreign = {other: self.documents.get(other, []) for other in pipeline.foreign}
+        foreign = Listed(self.documents)
         documents = self.select(name, *pipeline.pushed)
-        results = list(pipeline.run(documents, foreign, ENVIRONMENT))
+        results = results_of(pipeline.run(documents, foreign, ENVIRONMENT, None))
         if pipeline.counting is not None:
-            assert list(pipeline.run_count(len(documents), foreign, ENVIRONMENT)) == results
+            assert results_of(pipeline.run_count(len(documents), foreign, ENVIRONMENT, None)) == results
         if pipeline.output is not None:
             self.documents[pipeline.output.collection] = results
             results = []

@@ -44,7 +44,7 @@ T = TypeVar("T")
 
 def environment() -> Environment:
     """The outside world of an operation that begins now."""
-    return Environment(int(machine.wall_s() * 1_000), ObjectId, machine.random)
+    return Environment(int(machine.wall_s() * 1_000), ObjectId, machine.random, machine.temporary_file)
 
 
 def new_store() -> DocumentStore:

@@ -1,9 +1,12 @@
-"""What documents need from the outside: time, object ids and random numbers."""
+"""What documents need from the outside: time, object ids, random numbers and temporary files."""
 
 from collections.abc import Callable
+from io import BytesIO
 from typing import NamedTuple
 
 from bson import ObjectId
+
+from zkv.documents.spilling.files import Disk
 
 
 class Environment(NamedTuple):
@@ -12,3 +15,4 @@ class Environment(NamedTuple):
     now_ms: int
     new_object_id: Callable[[], ObjectId]
     random: Callable[[], float]  # at least 0, less than 1
+    disk: Disk = BytesIO

@@ -7,7 +7,13 @@ _MIB = 1024 * 1024
 
 # Memory
 EXPRESSION_BYTES_MAX = 192 * _MIB  # of memory for the expressions on one document; above it, error 146
-STAGE_BYTES_MAX = 100 * _MIB  # of BSON that one stage of a pipeline keeps; above it, error 292
+# Of BSON in one group, window partition, `$facet` or joined array, and in a sort or all groups with
+# `allowDiskUse: false`. Above it, error 292.
+STAGE_BYTES_MAX = 100 * _MIB
+SPILL_BYTES = 32 * _MIB  # of memory for one sort, `$group` or join; further documents go to a temporary file
+SPILL_CHUNK_BYTES = 128 * 1024  # of memory for the documents that are read from such a file at once
+SPILL_FILE_BYTES_MAX = 32 * 1024 * _MIB  # of one temporary file; above it, error 14031
+JOIN_VALUES = 1_000  # that a join searches with one query
 SMALL_OPERATION_BYTES = 4 * _MIB  # an operation that has used no more can use the reserve of zkv.budget
 
 # Values

@@ -1,4 +1,4 @@
-"""The clocks and random numbers of the machine, for code that the simulator runs too: gateways and the asyncio client.
+"""The machine's clocks, random numbers and temporary files, for simulated code: gateways and the asyncio client.
 
 Callers write `machine.wall_s()` and do not import the functions, so that `replaced` reaches each of them.
 """
@@ -7,12 +7,22 @@ import random as _random
 import secrets
 import time
 from collections.abc import Callable
-from typing import NamedTuple
+from io import BytesIO
+from typing import BinaryIO, NamedTuple
+
+
+def _temporary_file() -> BinaryIO:
+    """A file with mode 0600 and no name, so it is deleted when it is closed or the process is killed."""
+    import tempfile  # not above: it slows the start of each command
+
+    return tempfile.TemporaryFile(buffering=0, prefix="zkv-")
+
 
 wall_s: Callable[[], float] = time.time  # since 1970; it can be set at any time
 monotonic_s: Callable[[], float] = time.monotonic
 random: Callable[[], float] = _random.random  # at least 0, less than 1; predictable
 token_bytes: Callable[[int], bytes] = secrets.token_bytes  # unpredictable
+temporary_file: Callable[[], BinaryIO] = _temporary_file
 thread_cpu_s: Callable[[], float] = time.thread_time  # only for work that a simulation does not have
 
 
@@ -23,6 +33,7 @@ class Machine(NamedTuple):
     monotonic_s: Callable[[], float]
     random: Callable[[], float]
     token_bytes: Callable[[int], bytes]
+    temporary_file: Callable[[], BinaryIO] = BytesIO
 
 
 def random_id() -> int:
@@ -32,7 +43,7 @@ def random_id() -> int:
 
 def replaced(other: Machine) -> Machine:
     """Use the functions of another machine from now on. Returns those used before."""
-    global wall_s, monotonic_s, random, token_bytes
-    before = Machine(wall_s, monotonic_s, random, token_bytes)
-    wall_s, monotonic_s, random, token_bytes = other
+    global wall_s, monotonic_s, random, token_bytes, temporary_file
+    before = Machine(wall_s, monotonic_s, random, token_bytes, temporary_file)
+    wall_s, monotonic_s, random, token_bytes, temporary_file = other
     return before

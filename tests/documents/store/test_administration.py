@@ -109,9 +109,10 @@ def test_many_values_are_found_by_an_index() -> None:
     assert shop.run(shop.client.count(USERS, spec)) == 1_500
 
 
-def test_sort_beyond_memory_needs_an_index(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sort_beyond_memory_needs_a_disk_or_an_index(monkeypatch: pytest.MonkeyPatch) -> None:
     shop = Shop()
-    monkeypatch.setattr("zkv.documents.store.limits.SORT_BYTES_MAX", 100_000)
+    monkeypatch.setattr("zkv.documents.limits.STAGE_BYTES_MAX", 100_000)
+    shop.client = shop.client.without_disk()
     shop.insert(*({"_id": number, "name": "x" * 1_000, "place": -number} for number in range(200)))
     with pytest.raises(DocumentError) as error:
         shop.find(sort={"place": 1})

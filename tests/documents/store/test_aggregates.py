@@ -49,6 +49,7 @@ def test_count_needs_no_documents(shop: Shop) -> None:
 
 def test_group_reads_more_than_it_keeps(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("zkv.documents.limits.STAGE_BYTES_MAX", 10_000)
+    shop.client = shop.client.without_disk()
     assert aggregated(shop, {"$group": {"_id": "$user"}}, {"$sort": {"_id": 1}}) == [{"_id": 1}, {"_id": 2}]
     with pytest.raises(DocumentError, match="memory"):
         aggregated(shop, {"$group": {"_id": "$price"}})

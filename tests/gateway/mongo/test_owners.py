@@ -176,7 +176,7 @@ def until_refused(secured: Secured, user: str, command: Document) -> int:
 HOLDERS = {
     "sort": FIND | {"sort": {"text": 1}},
     "filter": FIND | {"filter": {"text": {"$ne": "y" * 200_000}}, "batchSize": 0},
-    "lookup": pipeline({"$limit": 2}, {"$lookup": {"from": "people", "pipeline": [{"$count": "n"}], "as": "x"}})
+    "lookup": pipeline({"$limit": 2}, {"$lookup": {"from": "people", "pipeline": [{"$skip": 1}], "as": "x"}})
     | {"cursor": {"batchSize": 1}},
     "reads": {"find": "people", "filter": {"_id": {"$in": [10, 11]}}, "startTransaction": True, **WITHIN},
     "writes": BEGIN | {"documents": [{"text": "x" * 200_000}]},

@@ -6,14 +6,13 @@ from typing import Any, Final
 
 from zkv.documents.aggregation import ranking
 from zkv.documents.aggregation.accumulation import Accumulator, Field
-from zkv.documents.aggregation.stage import Memory, Scope
+from zkv.documents.aggregation.stage import Kept, Memory, Scope
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions.evaluation import is_null
 from zkv.documents.expressions.objects import merge
-from zkv.documents.meter import Hold, each
+from zkv.documents.meter import each
 from zkv.documents.scalars.sizes import (
     OBJECT_BYTES,
-    hold,
 )
 from zkv.documents.scalars.sums import Deviation, Sum
 from zkv.documents.scalars.types import shown
@@ -29,7 +28,8 @@ class _Average(Sum):
 
 
 class _Extreme:
-    def __init__(self, is_better: Callable[[Any, Any], bool]) -> None:
+    def __init__(self, memory: Memory, is_better: Callable[[Any, Any], bool]) -> None:
+        self._memory = memory
         self._is_better = is_better
         self._value: Any = None
         self._key: Any = None
@@ -39,31 +39,34 @@ class _Extreme:
             return
         key = sort_key(value)
         if self._key is None or self._is_better(key, self._key):
-            self._value, self._key, self._hold = value, key, hold(key if isinstance(value, dict | list) else value)
+            self._value, self._key = value, key
+            self._kept = self._memory.keep(key if isinstance(value, dict | list) else value, is_spare=True)
 
     def result(self) -> Any:
         return self._value
 
 
 class _First:
-    def __init__(self) -> None:
+    def __init__(self, memory: Memory) -> None:
+        self._memory = memory
         self._value: Any = MISSING
         self._is_empty = True
 
     def add(self, value: Any) -> None:
         if self._is_empty:
-            self._value, self._is_empty, self._hold = value, False, hold(value)
+            self._value, self._is_empty, self._kept = value, False, self._memory.keep(value)
 
     def result(self) -> Any:
         return None if self._value is MISSING else self._value
 
 
 class _Last:
-    def __init__(self) -> None:
+    def __init__(self, memory: Memory) -> None:
+        self._memory = memory
         self._value: Any = None
 
     def add(self, value: Any) -> None:
-        self._value, self._hold = value, hold(value)
+        self._value, self._kept = value, self._memory.keep(value)
 
     def result(self) -> Any:
         return None if self._value is MISSING else self._value
@@ -99,13 +102,14 @@ class _Distinct:
 
 
 class _Merged:
-    def __init__(self) -> None:
+    def __init__(self, memory: Memory) -> None:
+        self._memory = memory
         self._value: dict[str, Any] = {}
-        self._holds: dict[str, Hold | None] = {}
+        self._kept: dict[str, Kept | None] = {}
 
     def add(self, value: Any) -> None:
         for name, item in each(merge(value).items()):
-            self._value[name], self._holds[name] = item, hold((name, item))
+            self._value[name], self._kept[name] = item, self._memory.keep((name, item))
 
     def result(self) -> Any:
         return dict(self._value)
@@ -154,13 +158,13 @@ def compile_accumulator(name: str, spec: Any, scope: Scope) -> Field:
 ACCUMULATORS: Final[dict[str, Callable[[str, Any, Scope], Field]]] = {
     "$sum": _plain(lambda memory: _Total()),
     "$avg": _plain(lambda memory: _Average()),
-    "$min": _plain(lambda memory: _Extreme(operator.lt)),
-    "$max": _plain(lambda memory: _Extreme(operator.gt)),
-    "$first": _plain(lambda memory: _First()),
-    "$last": _plain(lambda memory: _Last()),
+    "$min": _plain(lambda memory: _Extreme(memory, operator.lt)),
+    "$max": _plain(lambda memory: _Extreme(memory, operator.gt)),
+    "$first": _plain(_First),
+    "$last": _plain(_Last),
     "$push": _plain(_Push),
     "$addToSet": _plain(_Distinct),
-    "$mergeObjects": _plain(lambda memory: _Merged()),
+    "$mergeObjects": _plain(_Merged),
     "$stdDevPop": _plain(lambda memory: _Deviation(is_sample=False)),
     "$stdDevSamp": _plain(lambda memory: _Deviation(is_sample=True)),
     "$count": _compile_count,

@@ -1,28 +1,75 @@
-"""Documents of another collection by the value of a field."""
+"""Finds the documents of another collection that belong to some values.
 
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
-from typing import Any
+With an index, each batch of values is one query. Without one, or once more values were searched than the collection
+has documents, it is read once into a table. If that does not fit and there is no disk, each batch reads it again.
+"""
 
-from zkv.documents.expressions import Evaluate
-from zkv.documents.meter import Hold, each, ordered
+from collections.abc import Callable, Collection, Container, Generator, Iterable, Iterator, Mapping
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from bson import Regex
+
+from zkv.documents import limits
+from zkv.documents.aggregation.stage import Context, Document, Find, Item, ParsedStages, Wait, waiting
+from zkv.documents.expressions import compile_expression
+from zkv.documents.meter import Hold, each
 from zkv.documents.query import compile_filter
-from zkv.documents.scalars.sizes import (
-    OBJECT_BYTES,
-    VALUE_BYTES,
-    check_array_size,
-    size_of,
-)
-from zkv.documents.values import lookup, sort_key
+from zkv.documents.scalars.sizes import check_array_size
+from zkv.documents.spilling.table import Table, key_bytes
+from zkv.documents.store.exact_bson import as_decoded
+from zkv.documents.values import MISSING, lookup, sort_key
+from zkv.documents.values.order import unwrapped
 
-_NULL = sort_key(None)
+Values = dict[Any, Any]  # by their sort keys
+Links = Callable[[Document], Iterable[Any]]
 
-
-def local_values(document: Mapping[str, Any], path: str) -> list[Any]:
-    """Return the values for which a `$lookup` searches. Each element of an array counts; nothing counts as null."""
-    return _elements(document, path) or [None]
+_NULL: Final = sort_key(None)
+_FEW_VALUES: Final = 8  # for no more, one scan with a filter is cheaper than a table
 
 
-def _elements(document: Mapping[str, Any], path: str) -> list[Any]:
+class JoinKey(NamedTuple):
+    """What is compared. `keys`: the different sort keys by which a foreign document is found.
+
+    A filter on `path` finds these documents, and maybe more; None: no filter does. `finds_arrays`: also for an array.
+    """
+
+    path: str | None
+    keys: Callable[[Document], Collection[Any]]
+    finds_arrays: bool = True
+
+
+ANY_DOCUMENT: Final = JoinKey(None, lambda document: (_NULL,))  # each is found by null
+
+
+def field_key(path: str) -> JoinKey:
+    """Return the key of `foreignField`. An array counts as a whole and by its elements."""
+    is_null = compile_filter({path: None}).matches  # or missing, also in one of several documents
+
+    def keys(document: Document) -> Collection[Any]:
+        found = {_NULL: None} if is_null(document) else {}
+        for value in lookup(document, path):
+            found[sort_key(value)] = None
+            if isinstance(value, list):
+                found |= dict.fromkeys(map(sort_key, each(value)))
+        return tuple(found)
+
+    return JoinKey(path, keys)
+
+
+def expression_key(path: str) -> JoinKey:
+    """Return the key of a field path such as `$a.b`. Within arrays, it collects values that no filter compares."""
+    value = compile_expression(path)
+    return JoinKey(path[1:], lambda document: (sort_key(value(document, {})),), finds_arrays="." not in path)
+
+
+def by_key(values: Collection[Any]) -> Values:
+    """Return the different values."""
+    return {sort_key(value): value for value in each(values)}
+
+
+def elements(document: Mapping[str, Any], path: str) -> list[Any]:
+    """Return the values at a path. Each element of an array counts."""
     found: list[Any] = []
     for value in lookup(document, path):
         check_array_size("$lookup", len(found) + (len(value) if isinstance(value, list) else 1))
@@ -30,13 +77,12 @@ def _elements(document: Mapping[str, Any], path: str) -> list[Any]:
     return found
 
 
-def equal_parts(stages: Any, variables: Container[str]) -> tuple[str, str] | None:
+def equal_parts(stages: ParsedStages, variables: Container[str]) -> tuple[str, str] | None:
     """Return a field path and a variable that must be equal, if the pipeline begins with a `$match` that says so.
 
     Such a pipeline needs only the documents with the variable's value, not all of them.
     """
-    first = stages[0] if isinstance(stages, list) and stages else {}
-    conditions = first.get("$match", {}).get("$expr", {}) if isinstance(first.get("$match"), Mapping) else {}
+    conditions = stages[0][1].get("$expr", {}) if stages and stages[0][0] == "$match" else {}
     parts = conditions.get("$and", [conditions]) if isinstance(conditions, Mapping) else []
     for part in parts if isinstance(parts, list) else ():
         operands = part.get("$eq") if isinstance(part, Mapping) else None
@@ -51,66 +97,133 @@ def equal_parts(stages: Any, variables: Container[str]) -> tuple[str, str] | Non
     return None
 
 
-def _key_bytes(value: Any) -> int:
-    """Return the memory for finding a document by this value, and by its elements."""
-    return OBJECT_BYTES + 4 * size_of(value).in_memory
+class Join(NamedTuple):
+    """The documents of `collection` that match `filter`, by `key`."""
+
+    collection: str
+    filter: Mapping[str, Any]
+    key: JoinKey
+
+    def start(self, context: Context) -> "Joined":
+        """Return the reader. A stage within a `$lookup` starts for each document, and all these runs share one."""
+        joined: Joined = context.shared.get(id(self)) or Joined(self, context)
+        context.shared[id(self)] = joined
+        return joined
+
+    def query(self, values: Collection[Any]) -> Find | None:
+        """Return a query for at least the documents with these values; None: it would be one for all."""
+        path = self.key.path
+        if path is None or not (self.key.finds_arrays or not any(isinstance(one, list) for one in values)):
+            return None
+        plain = [None if one is MISSING else one for one in values if not _is_operator(one)]
+        parts = [{path: {"$in": plain}}, *({path: {"$eq": one}} for one in values if _is_operator(one))]
+        wanted: Mapping[str, Any] = as_decoded(parts[0] if len(parts) == 1 else {"$or": parts})
+        return Find({"$and": [self.filter, wanted]} if self.filter else wanted)
 
 
-class EqualDocuments:
-    """The documents by the value of an expression."""
-
-    def __init__(self, documents: Iterable[Any], value: Evaluate) -> None:
-        self._groups: dict[Any, list[Any]] = {}
-        self._hold = Hold()
-        for document in documents:
-            found = value(document, {})
-            self._hold.add(_key_bytes(found))
-            self._groups.setdefault(sort_key(found), []).append(document)
-
-    def find(self, value: Any) -> list[Any]:
-        """Return the documents for which the expression equals the value."""
-        return self._groups.get(sort_key(value), [])
+def _is_operator(value: Any) -> bool:
+    """Whether `$in` would not take the value as it is."""
+    if isinstance(value, Mapping):
+        return next(iter(value), "").startswith("$")
+    return isinstance(unwrapped(value), Regex)
 
 
-class ForeignIndex:
-    """The documents by the values at a path. An array counts as a whole and by its elements."""
+class _Asked:
+    """The number of the query that had each key. A document counts only for the first query with one of its keys."""
 
-    def __init__(self, documents: Iterable[Mapping[str, Any]], path: str) -> None:
-        self._documents = list(documents)
-        self._places: dict[Any, list[int]] = {}
-        is_null = compile_filter({path: None}).matches  # or missing, also in one of several documents
-        self._hold = Hold()
-        for place, document in enumerate(self._documents):
-            self._hold.add(sum(map(_key_bytes, lookup(document, path))) or VALUE_BYTES)
-            keys = dict.fromkeys(self._keys(document, path))
-            if is_null(document):
-                keys[_NULL] = None
-            for key in keys:
-                self._places.setdefault(key, []).append(place)
+    def __init__(self) -> None:
+        self.numbers: dict[Any, int] = {}
+        self.hold = Hold()
 
-    @staticmethod
-    def _keys(document: Mapping[str, Any], path: str) -> Iterator[Any]:
-        for value in lookup(document, path):
-            yield sort_key(value)
-            if isinstance(value, list):
-                yield from map(sort_key, each(value))
+    def parts(self, values: Values) -> Iterator[tuple[int, list[Any]]]:
+        """Yield the number and the values of each query for those that are new."""
+        new = iter([key for key in each(values) if key not in self.numbers])
+        while keys := list(islice(new, limits.JOIN_VALUES)):
+            number = len(self.numbers)
+            self.hold.add(sum(map(key_bytes, each(keys))))
+            self.numbers |= dict.fromkeys(keys, number)
+            yield number, [values[key] for key in keys]
 
-    def _find(self, values: Collection[Any]) -> list[int]:
-        keys = dict.fromkeys(map(sort_key, each(values)))
-        places = [self._places.get(key, []) for key in each(keys)]
-        return places[0] if len(places) == 1 else ordered({place for group in places for place in each(group)})
+    def first(self, keys: Collection[Any]) -> int | None:
+        """Return the first query with one of the keys."""
+        return min([self.numbers[key] for key in each(keys) if key in self.numbers], default=None)
 
-    def find(self, values: Collection[Any]) -> list[Any]:
-        """Return the documents that have one of the values, in their own order."""
-        return [self._documents[place] for place in self._find(values)]
 
-    def reachable(self, start: Iterable[Any], link: str, max_depth: int | None) -> list[tuple[Any, int]]:
-        """Return the documents that `start` leads to, each with the number of links on the shortest way."""
-        depths: dict[int, int] = {}
-        values, depth = list(start), 0
-        while values and (max_depth is None or depth <= max_depth):
-            new = [place for place in self._find(values) if place not in depths]
-            depths |= dict.fromkeys(new, depth)
-            values = [value for place in each(new) for value in _elements(self._documents[place], link)]
-            depth += 1
-        return [(self._documents[place], depth) for place, depth in depths.items()]
+class Joined:
+    """Reads for a Join during one run of a pipeline."""
+
+    def __init__(self, join: Join, context: Context) -> None:
+        self._join = join
+        self._collections = context.foreign
+        self._disk = context.disk
+        self._all: Table | None = None
+        self._is_too_large = False
+        self._is_indexed: bool | None = None
+        self._count: int | None = None
+        self._searched = 0
+
+    def all_if_cheaper(self, values: Values) -> Generator[Wait, None, Table | None]:
+        """Return a table with all documents; None: search these values with `some` or `stream`."""
+        if self._all is None and not self._is_too_large and (yield from self._needs_all(values)):
+            table = Table(self._disk)
+            for item in self._collections.find(self._join.collection, Find(self._join.filter)):
+                if isinstance(item, Wait):
+                    yield item
+                elif not table.add(item, self._join.key.keys(item)):
+                    self._is_too_large = True
+                    return None
+            self._all = table
+        return self._all
+
+    def some(
+        self, values: Values, links: Links | None = None, depth: int | None = 0
+    ) -> Generator[Wait, None, Table | None]:
+        """Return a table with the documents for the values, and those that `depth` links lead to; None: any number.
+
+        The result is None if they do not fit.
+        """
+        table, asked, level = Table(self._disk), _Asked(), 0
+        while values:
+            following: Values = {}
+            for item in self._read(values, asked):
+                if isinstance(item, Wait):
+                    yield item
+                    continue
+                if not table.add(*item):
+                    return None
+                if links is not None and level != depth:
+                    new = by_key(list(links(item[0])))
+                    asked.hold.add(sum([key_bytes(key) for key in each(new) if key not in following]))
+                    following |= new
+            values, level = following, level + 1
+            if values and (whole := (yield from self.all_if_cheaper(values))) is not None:
+                return whole
+        return table
+
+    def stream(self, values: Values) -> Iterator[Item]:
+        """Yield the documents for the values, and keep none."""
+        return (item if isinstance(item, Wait) else item[0] for item in self._read(values, _Asked()))
+
+    def _read(self, values: Values, asked: _Asked) -> Iterator[tuple[Document, Collection[Any]] | Wait]:
+        for number, some in asked.parts(values):
+            query = self._join.query(some) or Find(self._join.filter)
+            for item in self._collections.find(self._join.collection, query):
+                if isinstance(item, Wait):
+                    yield item
+                elif asked.first(keys := self._join.key.keys(item)) == number:
+                    yield item, keys
+
+    def _needs_all(self, values: Values) -> Generator[Wait, None, bool]:
+        is_first, self._searched = not self._searched, self._searched + len(values)
+        if is_first and len(values) <= _FEW_VALUES:
+            return False
+        name, path = self._join.collection, self._join.key.path
+        if path is None or self._join.query(values.values()) is None:
+            return True
+        if self._is_indexed is None:
+            self._is_indexed = yield from waiting(self._collections.has_index(name, self._join.filter, path))
+        if not self._is_indexed or self._searched <= limits.JOIN_VALUES:
+            return not self._is_indexed
+        if self._count is None:
+            self._count = yield from waiting(self._collections.count(name))
+        return self._searched > self._count

@@ -3,21 +3,11 @@
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from zkv.documents.aggregation.stage import Find, ParsedStages
 from zkv.documents.aggregation.stages.grouping import count_field
 from zkv.documents.aggregation.stages.selecting import check_sort, has_expression, parse_limit, parse_skip
 from zkv.documents.scalars import numbers
 from zkv.documents.scalars.numbers import Number, is_number
-
-ParsedStages = list[tuple[str, Any]]  # names and specifications
-
-
-class Find(NamedTuple):
-    """A query. `limit` is 0 if there is none."""
-
-    filter: Mapping[str, Any]
-    sort: Mapping[str, Any]
-    skip: int
-    limit: int
 
 
 def leading_find(stages: ParsedStages) -> tuple[Find, ParsedStages]:

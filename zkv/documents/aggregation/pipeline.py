@@ -1,19 +1,29 @@
 """Compiles a pipeline and runs it over documents."""
 
-import functools
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.aggregation.leading import Count, Find, ParsedStages, counting_stage, leading_find
+from zkv.documents.aggregation.leading import Count, counting_stage, leading_find
 from zkv.documents.aggregation.output import Output, compile_output
-from zkv.documents.aggregation.reads import Join, Read, join_of
-from zkv.documents.aggregation.stage import Chain, Context, Document, Scope, Stage, Stages, check_length, parse_stage
+from zkv.documents.aggregation.stage import (
+    Collections,
+    Context,
+    Find,
+    Item,
+    ParsedStages,
+    Scope,
+    Stage,
+    Stages,
+    check_length,
+    parse_stage,
+)
 from zkv.documents.aggregation.stages import grouping, joining, selecting, shaping, windowing
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, define_variables, variables_of
 from zkv.documents.meter import each
 from zkv.documents.scalars.depth import check_depth
+from zkv.documents.spilling.files import Disk
 from zkv.documents.text.scores import scored_stages
 
 STAGES: Final[dict[str, Callable[[Any, Scope], Stage]]] = {
@@ -43,45 +53,20 @@ class Pipeline(NamedTuple):
     source: tuple[str, Any] | None
     counting: Count | None
     stages: Stages
-    stages_after_count: Stages
     constants: Mapping[str, Any]
-    joins: tuple[Join, ...]
 
     def run(
-        self, documents: Iterable[Document], foreign: Mapping[str, list[Document]], environment: Environment
-    ) -> Iterator[Document]:
+        self, items: Iterable[Item], foreign: Collections, environment: Environment, disk: Disk | None
+    ) -> Iterator[Item]:
         """Return the results for the documents that `pushed` finds."""
-        return self.start(foreign, environment).run(documents)
-
-    def start(self, foreign: Mapping[str, list[Document]], environment: Environment) -> Chain:
-        """Begin a run that gets the documents in parts."""
-        return self.stages(Context(foreign, variables_of(environment, self.constants)))
-
-    def reads(
-        self, documents: list[Document] | None, environment: Environment
-    ) -> Generator[Read, list[Document], dict[str, list[Document]]]:
-        """Yield what to read from other collections, and take the documents found. Returns `foreign` for `run`.
-
-        `documents` are those that `pushed` finds, or None if they are many. Then whole collections are read.
-        """
-        foreign: dict[str, list[Document]] = {}
-        joins = () if documents is None else self.joins
-        joined = {join.collection for join in joins}
-        for name in self.foreign:
-            if name not in joined:
-                foreign[name] = yield name, {}
-        context = Context(foreign, variables_of(environment, self.constants))
-        for join in joins:
-            foreign[join.collection] = yield join.collection, join.filter_for(documents or (), context)
-        return foreign
+        return self.stages(Context(foreign, variables_of(environment, self.constants), disk, {})).run(items)
 
     def run_count(
-        self, count: int, foreign: Mapping[str, list[Document]], environment: Environment
-    ) -> Iterator[Document]:
+        self, count: int, foreign: Collections, environment: Environment, disk: Disk | None
+    ) -> Iterator[Item]:
         """Return the results if `pushed` finds `count` documents."""
         assert self.counting is not None
-        context = Context(foreign, variables_of(environment, self.constants))
-        return self.stages_after_count(context).run(self.counting.of(count))
+        return self._replace(stages=self.stages.after(1)).run(self.counting.of(count), foreign, environment, disk)
 
 
 def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variables: Variables | None = None) -> Pipeline:
@@ -91,7 +76,6 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
     constants = define_variables(let or {}, variables or {})
     scope = Scope(frozenset(constants), _compile_stages, {})
     _compile(parsed, scope)  # checks all stages, also those that the query replaces
-    uses = scope._replace(foreign=dict(scope.foreign))
     source = parsed.pop(0) if parsed and parsed[0][0] in SOURCES else None
     output = None
     if parsed and parsed[-1][0] in _OUTPUTS:
@@ -99,20 +83,7 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
         output = compile_output(name, spec, scope.names)
     pushed, rest = leading_find(parsed) if source is None else (Find({}, {}, 0, 0), parsed)
     counting = counting_stage(*rest[0]) if rest else None
-    after_count = _compile(rest[1:] if counting is not None else [], scope)
-    befores = [functools.partial(_compile, rest[:place], scope) for place in range(len(rest))]
-    joins = [join_of(rest, place, uses, before) for place, before in enumerate(befores)]
-    return Pipeline(
-        pushed,
-        tuple(uses.foreign),
-        output,
-        source,
-        counting,
-        _compile(rest, scope),
-        after_count,
-        constants,
-        tuple(join for join in joins if join is not None),
-    )
+    return Pipeline(pushed, tuple(scope.foreign), output, source, counting, _compile(rest, scope), constants)
 
 
 def check_collated_stages(stages: Any) -> None:
@@ -151,14 +122,21 @@ def _compile(stages: ParsedStages, scope: Scope) -> Stages:
     compiled: list[Stage] = []
     for place, (name, spec) in enumerate(each(stages)):
         _check_place(name, place, len(stages), scope.within)
-        before = stages[place - 1] if place else ("", None)
-        if name == "$limit" and before[0] == "$sort":
-            compiled[-1] = selecting.first_sorted(before[1], selecting.parse_limit(spec))
-        elif name in STAGES:
+        if name == "$limit":
+            _limit_sort(stages[:place], compiled, selecting.parse_limit(spec))
+        if name in STAGES:
             compiled.append(STAGES[name](spec, scope))
         elif name not in _OUTPUTS and name not in SOURCES:
             raise DocumentError(f"the stage {name} is not supported", Code.NotImplemented)
-    return lambda context: Chain([stage(context) for stage in each(compiled)])
+    return Stages(stages, compiled)
+
+
+def _limit_sort(before: ParsedStages, compiled: list[Stage], limit: int) -> None:
+    """Let a `$sort` before a `$limit`, or before a `$skip` and a `$limit`, keep only what these pass on."""
+    distance = 2 if before and before[-1][0] == "$skip" else 1
+    if len(before) >= distance and before[-distance][0] == "$sort":
+        skip = selecting.parse_skip(before[-1][1]) if distance == 2 else 0
+        compiled[-distance] = selecting.first_sorted(before[-distance][1], skip + limit)
 
 
 def _check_place(name: str, place: int, count: int, within: str) -> None:

@@ -5,17 +5,14 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.aggregation.accumulation import Field
-from zkv.documents.aggregation.stage import Memory, Scope
+from zkv.documents.aggregation.stage import Kept, Memory, Scope
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.arrays import greatest, least
-from zkv.documents.meter import Hold, each, ordered
+from zkv.documents.meter import each, ordered
 from zkv.documents.query import compile_sort
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.scalars.numbers import is_number, to_double, to_integer
-from zkv.documents.scalars.sizes import (
-    hold,
-)
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
 
@@ -31,7 +28,7 @@ class _Chosen:
         self._choose = choose
         self._values: list[Any] = []
         self._counted = 0
-        self._holds: list[Hold | None] = []  # for the values that have replaced others
+        self._holds: list[Kept | None] = []  # for the values that have replaced others
 
     def add(self, value: Any) -> None:
         """Count a value. Only those that stay need memory."""
@@ -39,9 +36,9 @@ class _Chosen:
         self._values.append(value)
         if len(self._values) > 2 * self._limit + _SPARE:
             self._values = self._choose(self._values)
-            self._holds = [hold(self._values)]
+            self._holds = [self._memory.keep(self._values, is_spare=True)]
         elif self._counted == self._limit:
-            self._holds.append(hold(value))
+            self._holds.append(self._memory.keep(value, is_spare=True))
         else:
             self._counted += 1
             self._memory.add(value.output if type(value) is _Ranked else value)

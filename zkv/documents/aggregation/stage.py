@@ -1,12 +1,17 @@
 """What a stage is, and what it may use beside the documents.
 
-Documents come in parts, so that a pipeline over many of them needs memory only for what its stages keep.
+Documents come in parts, so that a pipeline over many of them needs memory only for what its stages keep. A stage
+that reads another collection yields a `Wait` between its documents. Only the caller of the chain gets it.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from itertools import groupby, islice
+from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
+from bson import Int64, ObjectId
+
+from zkv.core.client.steps import Steps
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate, compile_expression
@@ -15,6 +20,7 @@ from zkv.documents.scalars.sizes import (
     VALUE_BYTES,
     size_of,
 )
+from zkv.documents.spilling.files import Disk
 from zkv.limits import WORK_BYTES_MAX
 
 # The stages of MongoDB. Those without an implementation are refused as not supported, all other names as unknown.
@@ -66,29 +72,81 @@ STAGE_NAMES: Final = frozenset(
     )
 )
 
+_SMALL_TYPES: Final = frozenset((type(None), bool, int, float, Int64, ObjectId, datetime))
 _FEW_FIELDS: Final = 100  # a copy of a document with more counts for the process
 _FIELD_BYTES: Final = 7  # of BSON, around a value
 
+T = TypeVar("T")
 Document = dict[str, Any]
 
 
-class Context(NamedTuple):
-    """One run of a pipeline: the documents of other collections by name, and the variables."""
+class Wait:
+    """Requests that a stage needs. The caller runs `steps` and sets `result` before it takes the next item.
 
-    foreign: Mapping[str, list[Document]]
+    `is_of_source`: they read the collection of the pipeline itself.
+    """
+
+    __slots__ = ("is_of_source", "result", "steps")
+
+    def __init__(self, steps: Steps[Any], *, is_of_source: bool = False) -> None:
+        self.is_of_source = is_of_source
+        self.steps = steps
+        self.result: Any = None
+
+
+Item = Document | Wait
+
+
+def waiting(steps: Steps[T], *, is_of_source: bool = False) -> Generator[Wait, None, T]:
+    """Return the result of the steps, which the caller of the pipeline runs."""
+    wait = Wait(steps, is_of_source=is_of_source)
+    yield wait
+    result, wait.result = wait.result, None
+    return cast(T, result)
+
+
+class Find(NamedTuple):
+    """A query. `limit` is 0 if there is none."""
+
+    filter: Mapping[str, Any]
+    sort: Mapping[str, Any] = {}
+    skip: int = 0
+    limit: int = 0
+
+
+class Collections(Protocol):
+    """The other collections of the database."""
+
+    def find(self, name: str, query: Find) -> Iterator[Item]:
+        """Yield the documents of a query."""
+
+    def has_index(self, name: str, filter: Mapping[str, Any], path: str) -> Steps[bool]:
+        """Return whether a query with this filter finds single values of the path without reading the others."""
+
+    def count(self, name: str) -> Steps[int]:
+        """Return about how many documents a query for all of them reads."""
+
+
+class Context(NamedTuple):
+    """One run of a pipeline. `disk` is None if stages may not spill. `shared`: see `Join.start`."""
+
+    foreign: Collections
     variables: dict[str, Any]
+    disk: Disk | None
+    shared: dict[int, Any]
 
 
 class Step:
     """One run of a stage. This one passes all documents on."""
 
     is_full = False  # whether further documents make no difference
+    waits = False  # whether its results can have a Wait
 
-    def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
+    def feed(self, documents: Iterable[Document]) -> Iterable[Item]:
         """Take some documents. Return those that the stage gives for them already."""
         return documents
 
-    def finish(self) -> Iterable[Document]:
+    def finish(self) -> Iterable[Item]:
         """Return the documents that the stage gives once it has all."""
         return ()
 
@@ -120,35 +178,69 @@ class Chain(Step):
     """Steps one after the other. The caller must go through what `feed` and `finish` return."""
 
     def __init__(self, steps: list[Step]) -> None:
+        self.waits = any(step.waits for step in steps)
         self._steps = steps
 
     @property
     def is_full(self) -> bool:  # type: ignore[override]  # computed here
         """Return whether a step needs no more documents."""
-        return any(step.is_full for step in self._steps)
+        return self._is_full(0)
 
-    def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
+    def feed(self, documents: Iterable[Document]) -> Iterable[Item]:
         """Pass the documents through all steps."""
         return self._feed(documents, 0)
 
-    def _feed(self, documents: Iterable[Document], first: int) -> Iterable[Document]:
-        for step in self._steps[first:]:
-            documents = step.feed(map(_passing(), documents))
-        return documents
-
-    def finish(self) -> Iterator[Document]:
+    def finish(self) -> Iterator[Item]:
         """Finish all steps in order."""
         for place, step in enumerate(each(self._steps), 1):
-            yield from self._feed(step.finish(), place)
+            if step.waits:
+                yield from self._feed_between_waits(step.finish(), place)
+            elif results := step.finish():
+                yield from self._feed(cast(Iterable[Document], results), place)
 
-    def run(self, documents: Iterable[Document]) -> Iterator[Document]:
-        """Return the results for these documents alone."""
-        yield from self.feed(documents)
+    def run(self, items: Iterable[Item]) -> Iterator[Item]:
+        """Return the results for these documents alone. It takes no more of them than it needs."""
+        yield from self._feed_between_waits(items, 0)
         yield from self.finish()
+
+    def _is_full(self, first: int) -> bool:
+        return any(step.is_full for step in self._steps[first:])
+
+    def _feed(self, documents: Iterable[Document], first: int) -> Iterable[Item]:
+        for place, step in enumerate(self._steps[first:], first + 1):
+            results = step.feed(map(_passing(), documents))
+            if step.waits:
+                return self._feed_between_waits(results, place)
+            documents = cast(Iterable[Document], results)
+        return documents
+
+    def _feed_between_waits(self, items: Iterable[Item], first: int) -> Iterator[Item]:
+        if self._is_full(first):
+            return
+        for kind, some in groupby(items, type):
+            documents = cast(Iterable[Document], some)
+            yield from documents if kind is Wait else self._feed(documents, first)
+            if self._is_full(first):
+                return
 
 
 Stage = Callable[[Context], Step]
-Stages = Callable[[Context], Chain]
+ParsedStages = list[tuple[str, Any]]  # names and specifications
+
+
+class Stages(NamedTuple):
+    """A compiled pipeline, with one entry for each stage."""
+
+    parsed: ParsedStages
+    stages: Sequence[Stage]
+
+    def __call__(self, context: Context) -> Chain:
+        """Begin a run."""
+        return Chain([stage(context) for stage in each(self.stages)])
+
+    def after(self, count: int) -> "Stages":
+        """Return the pipeline without its first stages."""
+        return Stages(self.parsed[count:], self.stages[count:])
 
 
 class Scope(NamedTuple):
@@ -171,20 +263,47 @@ class Scope(NamedTuple):
 class Memory:
     """What one stage keeps. It counts for the process, and `add` fails above the limit of a stage."""
 
-    __slots__ = ("_bytes", "_hold", "_message")
+    __slots__ = ("_message", "encoded", "held")
 
     def __init__(self, message: str) -> None:
-        self._bytes = 0
-        self._hold = Hold()
+        self.encoded = 0
+        self.held = Hold()
         self._message = message
 
-    def add(self, value: Any, beside: int = 0) -> None:
-        """Count a value that the stage keeps. `beside`: bytes of memory that it needs for this."""
+    def add(self, value: Any, beside: int = 0) -> int:
+        """Count a value that the stage keeps. `beside`: bytes of memory that it needs for this. Returns its BSON."""
         size = size_of(value, most=limits.STAGE_BYTES_MAX)
-        self._bytes += size.encoded + _FIELD_BYTES
-        if self._bytes > limits.STAGE_BYTES_MAX:
+        self.encoded += size.encoded + _FIELD_BYTES
+        if self.encoded > limits.STAGE_BYTES_MAX:
             raise DocumentError(self._message, Code.QueryExceededMemoryLimitNoDiskUseAllowed)
-        self._hold.add(size.in_memory + beside)
+        self.held.add(size.in_memory + beside)
+        return size.encoded + _FIELD_BYTES
+
+    def keep(self, value: Any, *, is_spare: bool = False) -> "Kept | None":
+        """Count a value while the result exists. `is_spare`: only its memory, not for the limit of a stage."""
+        if type(value) in _SMALL_TYPES:
+            return None
+        before = self.held.size
+        if is_spare:
+            size = size_of(value, most_in_memory=WORK_BYTES_MAX).in_memory
+            self.held.add(size)
+            return Kept(self, 0, size)
+        return Kept(self, self.add(value), self.held.size - before)
+
+
+class Kept:
+    """See `Memory.keep`."""
+
+    __slots__ = ("_encoded", "_in_memory", "_memory")
+
+    def __init__(self, memory: Memory, encoded: int, in_memory: int) -> None:
+        self._memory = memory
+        self._encoded = encoded
+        self._in_memory = in_memory
+
+    def __del__(self) -> None:
+        self._memory.encoded -= self._encoded
+        self._memory.held.add(-self._in_memory)
 
 
 class Batch(list[Document]):

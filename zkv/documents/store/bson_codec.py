@@ -32,6 +32,9 @@ class Repeated(str):
         made.occurrence = occurrence
         return made
 
+    def __getnewargs__(self) -> tuple[str, int]:  # type: ignore[override]  # as `__new__` takes them
+        return self[:], self.occurrence
+
     def __hash__(self) -> int:
         return hash((self[:], self.occurrence))
 

@@ -74,6 +74,10 @@ class DocumentStore:
         """The same store. Its writes are accepted also if the collection has a validator."""
         return self._with(self._state._replace(validates=False))
 
+    def without_disk(self) -> "DocumentStore":
+        """The same store. Its sorts and groups fail where they would need temporary files."""
+        return self._with(self._state._replace(allows_disk=False))
+
     def with_collation(self, collation: Mapping[str, Any]) -> "DocumentStore":
         """The same store. Its queries compare strings in this collation. Raises DocumentError."""
         return self._with(self._state._replace(collation=parse_collation(collation)))

@@ -7,10 +7,8 @@ result, except the first ones, which refuse a command, and those of snapshots.
 from zkv import limits
 
 DOCUMENT_BYTES_MAX = 16 * 1024 * 1024  # the BSON of one stored document; above it, error 10334
-# The BSON of the documents that a query sorts without an index. Above it, error 292.
+# The BSON of documents whose long values begin alike, in a query that an index sorts. Above it, error 292.
 SORT_BYTES_MAX = 100 * 1024 * 1024
-# The BSON that a pipeline reads at once from one collection: for a join, `$out` or `$merge`. Above it, error 146.
-PIPELINE_BYTES_MAX = 100 * 1024 * 1024
 ATTEMPTS_MAX = 1_000  # the attempts of an operation that other writes interfere with; then it fails with WriteConflict
 # The entries of one document in one index. Above it, error 67.
 INDEX_ENTRIES_MAX = 100_000
@@ -43,7 +41,6 @@ RANGES_MAX = 2_000  # of an index, for one query
 MERGED_SCANS_MAX = 200  # that are merged into the order of a query; with more, its documents are sorted
 MERGE_PAGE_ROWS = 20  # of the first page of each of many merged scans
 BRANCHES_MAX = 1_000  # of an `$or` for which each branch gets an index
-SORT_TRIM_ROWS = 1_000  # a sort with a limit keeps this many documents more than it needs
 SAMPLE_ROWS = 100  # from which the size of a collection is estimated
 MOMENT_ROWS = 900  # a read that needs more documents or index entries is large: see `at_one_moment`
 MOMENT_BYTES = 16 * 1024 * 1024  # the same for their size

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 from zkv.documents.collation import Collation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.spilling.files import Disk
 from zkv.documents.store import limits
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.collection import Namespace
@@ -30,6 +31,12 @@ class StoreState(NamedTuple):
     validates: bool = True
     collation: Collation | None = None
     is_in_transaction: bool = False
+    allows_disk: bool = True
+
+    @property
+    def disk(self) -> Disk | None:
+        """Where sorts, groups and joins keep what exceeds their memory; None: the command forbids that."""
+        return self.environment().disk if self.allows_disk else None
 
 
 def attempts() -> Iterator[int]:

@@ -86,6 +86,9 @@ class _NotANumber:
     def __ge__(self, other: object) -> bool:
         return other is self
 
+    def __reduce__(self) -> str:
+        return "NAN"  # a key from a temporary file has the same object
+
 
 NAN: Final = _NotANumber()
 

@@ -241,6 +241,8 @@ class Call:
             store = self.gateway.store_without_users
         if self.command.get("bypassDocumentValidation"):
             store = store.without_validation()
+        if (allows_disk := self.command.get("allowDiskUse")) is not None and not allows_disk:
+            store = store.without_disk()
         return store.with_collation(self.document("collation")) if self.command.get("collation") else store
 
     @property

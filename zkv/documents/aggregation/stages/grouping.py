@@ -3,24 +3,29 @@
 import bisect
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from math import inf
 from typing import Any, Final, NamedTuple
 
+from zkv.documents import limits
 from zkv.documents.aggregation.accumulation import Accumulator, Field
 from zkv.documents.aggregation.accumulators import compile_accumulator
-from zkv.documents.aggregation.stage import Context, Document, Memory, Scope, Stage, Step
+from zkv.documents.aggregation.stage import Chain, Context, Document, Memory, Scope, Stage, Step
+from zkv.documents.aggregation.stages.selecting import SORT_MEMORY, Sorted
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import Evaluate
 from zkv.documents.expressions.evaluation import Constant
-from zkv.documents.meter import each, ordered
+from zkv.documents.meter import each
 from zkv.documents.scalars.numbers import INT_MAX, is_number, to_integer
 from zkv.documents.scalars.sizes import (
     OBJECT_BYTES,
 )
 from zkv.documents.scalars.types import shown, type_name
+from zkv.documents.spilling.sorter import Sorter
 from zkv.documents.values import MISSING, sort_key
 from zkv.documents.values.order import is_string
 
 GROUP_MEMORY = "Exceeded memory limit for $group, but didn't allow external spilling; pass allowDiskUse:true to opt in"
+ONE_GROUP_MEMORY = "one group needs more than 104857600 bytes, and cannot spill to disk"
 _FEW: Final = 8  # fields; more need ticks
 _COUNT: Final = {"count": {"$sum": 1}}
 
@@ -30,19 +35,27 @@ class _Group(NamedTuple):
     fields: list[Accumulator]
 
 
+_Row = tuple[Any, list[Any]]  # of a document: the identifier of its group, and the value for each field
+
+
 class Groups(Step):
-    """Gives a document for each value of `identify`. A missing value is null."""
+    """Gives a document for each value of `identify`. A missing value is null.
+
+    When the groups fill their memory, the rows of new groups are sorted on disk. When they have doubled it, all are.
+    """
 
     def __init__(self, identify: Evaluate, fields: Mapping[str, Field], context: Context) -> None:
         self._identify = identify
         self._fields = fields
         self._variables = context.variables
-        self._memory = Memory(GROUP_MEMORY)
+        self._bytes_max = inf if context.disk is None else limits.SPILL_BYTES
+        self._memory = Memory(GROUP_MEMORY if context.disk is None else ONE_GROUP_MEMORY)
         self._groups: dict[Any, _Group] = {}
+        self._rows: Sorter[_Row] = Sorter(context.disk, GROUP_MEMORY)
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
         """Add the documents to their groups."""
-        groups, variables, identify = self._groups, self._variables, self._identify
+        groups, variables, identify, held = self._groups, self._variables, self._identify, self._memory.held
         values = [field.value for field in self._fields.values()]
         is_few = len(values) < _FEW
         for document in documents:
@@ -51,35 +64,45 @@ class Groups(Step):
                 identifier = None
             key = sort_key(identifier)
             group = groups.get(key)
-            if group is None:
+            if group is None and held.size <= self._bytes_max and not self._rows.count:
                 group = groups[key] = self._new_group(identifier)
+            if group is None or held.size > 2 * self._bytes_max:  # it stays so large, since no group changes
+                self._rows.add(key, (identifier, [value(document, variables) for value in each(values)]))
+                continue
             for accumulator, value in zip(group.fields, values if is_few else each(values), strict=True):
                 accumulator.add(value(document, variables))
         return ()
+
+    def finish(self) -> Iterator[Document]:
+        """Return the groups. Without a spill, they have the order of their first documents."""
+        for key, rows in itertools.groupby(self._rows.items(), lambda row: sort_key(row[0])):
+            self._memory.encoded, before = 0, self._memory.held.size  # the limit is that of one group
+            yield self._completed(self._groups.pop(key, None), rows)
+            self._memory.held.add(min(before - self._memory.held.size, 0))
+        yield from map(self._result, self._groups.values())
+        self._groups, self._memory = {}, Memory("")
+
+    def _completed(self, group: _Group | None, rows: Iterable[_Row]) -> Document:
+        for identifier, values in rows:
+            group = group or self._new_group(identifier)
+            for accumulator, value in zip(group.fields, each(values), strict=True):
+                accumulator.add(value)
+        assert group is not None
+        return self._result(group)
 
     def _new_group(self, identifier: Any) -> _Group:
         self._memory.add(identifier, OBJECT_BYTES * (1 + len(self._fields)))
         return _Group(identifier, [field.start(self._memory) for field in each(self._fields.values())])
 
-    def finish(self) -> Iterator[Document]:
-        """Return the groups in the order of their first documents."""
-        for identifier, accumulators in self._groups.values():
-            results = (accumulator.result() for accumulator in each(accumulators))
-            yield {"_id": identifier, **dict(zip(self._fields, results, strict=True))}
+    def _result(self, group: _Group) -> Document:
+        results = (accumulator.result() for accumulator in each(group.fields))
+        return {"_id": group.identifier, **dict(zip(self._fields, results, strict=True))}
 
 
-class _SortedGroups(Step):
-    """Gives the groups in order."""
-
-    def __init__(self, groups: Groups, order: Callable[[Document], Any]) -> None:
-        self._groups = groups
-        self._order = order
-
-    def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
-        return self._groups.feed(documents)
-
-    def finish(self) -> Iterable[Document]:
-        return ordered(list(self._groups.finish()), self._order)
+def _sorted_groups(
+    identify: Evaluate, fields: Mapping[str, Field], order: Callable[[Document], Any], context: Context
+) -> Step:
+    return Chain([Groups(identify, fields, context), Sorted(order, context)])
 
 
 def _compile_group(spec: Any, scope: Scope) -> Stage:
@@ -143,7 +166,7 @@ def _compile_sort_by_count(spec: Any, scope: Scope) -> Stage:
         message = "the sortByCount field must be defined as a $-prefixed path or an expression inside an object"
         raise DocumentError(message, 40148 if is_string(spec) else 40147)
     identify, fields = scope.compile(spec), _output(_COUNT, scope)
-    return lambda context: _SortedGroups(Groups(identify, fields, context), lambda group: -group["count"])
+    return lambda context: _sorted_groups(identify, fields, lambda group: -group["count"], context)
 
 
 def _is_expression(spec: Any) -> bool:
@@ -193,7 +216,7 @@ def _compile_bucket(spec: Any, scope: Scope) -> Stage:
             raise DocumentError(message, 40066)
         return default
 
-    return lambda context: _SortedGroups(Groups(identify, fields, context), lambda group: sort_key(group["_id"]))
+    return lambda context: _sorted_groups(identify, fields, lambda group: sort_key(group["_id"]), context)
 
 
 def _constant(name: str, spec: Any, scope: Scope) -> Any:
@@ -253,22 +276,32 @@ class _EqualBuckets(Step):
         self._value = value
         self._fields = fields
         self._context = context
-        self._memory = Memory(GROUP_MEMORY)
-        self._found: list[_Placed] = []
+        self._found: Sorter[_Placed] = Sorter(context.disk, SORT_MEMORY)
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
         for document in documents:
             value = self._value(document, self._context.variables)
-            self._memory.add([document, value], OBJECT_BYTES)
-            self._found.append(_Placed(None if value is MISSING else value, len(self._found), document))
+            placed = _Placed(None if value is MISSING else value, self._found.count, document)
+            self._found.add(sort_key(placed.value), placed)
         return ()
 
     def finish(self) -> Iterator[Document]:
-        self._found = ordered(self._found, lambda item: sort_key(item.value))
-        for least, limit, members in _divide(self._found, self._count):
-            groups = Groups(Constant({"min": least, "max": limit}), self._fields, self._context)
-            groups.feed(members)
-            yield from groups.finish()
+        """The limit of a bucket is the least value of the next one. That of the last bucket is its greatest value."""
+        size, left = max(1, int(self._found.count / self._count + 0.5)), self._count
+        members: Sorter[Document] = Sorter(self._context.disk, SORT_MEMORY)
+        least = last = None
+        for value, place, document in self._found.items():
+            if members.count >= size and left > 1 and sort_key(value) != sort_key(last):  # equal values stay together
+                yield from self._bucket(least, value, members)
+                members, left = Sorter(self._context.disk, SORT_MEMORY), left - 1
+            least, last = least if members.count else value, value
+            members.add(place, document)
+        yield from self._bucket(least, last, members)
+
+    def _bucket(self, least: Any, limit: Any, members: Sorter[Document]) -> Iterator[Document]:
+        groups = Groups(Constant({"min": least, "max": limit}), self._fields, self._context)
+        groups.feed(members.items())
+        return groups.finish()
 
 
 def _bucket_count(value: Any) -> int:
@@ -282,25 +315,6 @@ def _bucket_count(value: Any) -> int:
     if count <= 0:
         raise DocumentError(f"The $bucketAuto 'buckets' field must be greater than 0, but found: {count}", 40243)
     return count
-
-
-def _divide(found: list[_Placed], count: int) -> Iterator[tuple[Any, Any, list[Document]]]:
-    """Yield buckets of about equal size: the least value, the limit and the documents.
-
-    The limit is the least value of the next bucket. That of the last bucket is its greatest value.
-    """
-    size = max(1, int(len(found) / count + 0.5))
-    keys = [sort_key(item.value) for item in each(found)]
-    start = 0
-    for place in range(count):
-        if start >= len(found):
-            return
-        end = len(found) if place == count - 1 else min(start + size, len(found))
-        end = bisect.bisect_right(keys, keys[end - 1])  # equal values stay together
-        limit = found[min(end, len(found) - 1)].value
-        members = ordered(found[start:end], key=lambda item: item.place)
-        yield found[start].value, limit, [item.document for item in members]
-        start = end
 
 
 STAGES: Final[dict[str, Callable[[Any, Scope], Stage]]] = {

@@ -1,17 +1,42 @@
 """The stages with pipelines inside, and those that read other collections."""
 
-import functools
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from itertools import islice, takewhile
+from typing import Any, Final, NamedTuple
 
 from bson import Int64
 
-from zkv.documents.aggregation.joins import EqualDocuments, ForeignIndex, equal_parts, local_values
-from zkv.documents.aggregation.stage import Batch, Chain, Context, Document, Each, Memory, Scope, Stage, Step
-from zkv.documents.aggregation.stages.selecting import compile_match
+from zkv.documents import limits
+from zkv.documents.aggregation.joins import (
+    ANY_DOCUMENT,
+    Join,
+    Joined,
+    Values,
+    by_key,
+    elements,
+    equal_parts,
+    expression_key,
+    field_key,
+)
+from zkv.documents.aggregation.leading import leading_find
+from zkv.documents.aggregation.stage import (
+    Batch,
+    Chain,
+    Context,
+    Document,
+    Find,
+    Item,
+    Memory,
+    Scope,
+    Stage,
+    Stages,
+    Step,
+    Wait,
+)
+from zkv.documents.aggregation.stages.selecting import Matches, compile_match
 from zkv.documents.aggregation.stages.shaping import check_fields, with_value
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.expressions import compile_expression
+from zkv.documents.expressions import Evaluate, Variables, compile_expression
 from zkv.documents.expressions.compiler import check_field, check_path
 from zkv.documents.meter import Hold, each
 from zkv.documents.scalars.numbers import to_integer
@@ -20,10 +45,14 @@ from zkv.documents.scalars.sizes import (
     VALUE_BYTES,
 )
 from zkv.documents.scalars.types import shown, type_name
+from zkv.documents.spilling.sorter import measured
+from zkv.documents.spilling.table import Table, key_bytes
 from zkv.documents.values import MISSING
 from zkv.documents.values.order import is_string
 
 LOOKUP_MEMORY = "$lookup needs more than 104857600 bytes for the documents that match one document"
+GRAPH_MEMORY = "$graphLookup needs more than 104857600 bytes for the documents that one document leads to"
+_FIRST_BATCH: Final = 16  # documents; a `$limit` can follow the join
 _FACET_DOCUMENTS: Final = 1_000  # that each pipeline gets at once
 FACET_MEMORY = "$facet needs more than 104857600 bytes for its documents"
 
@@ -53,55 +82,199 @@ def _compile_lookup(spec: Any, scope: Scope) -> Stage:
     name = _name_of_collection("$lookup", spec["from"], scope) if "from" in spec else None
     target = check_path(_string("$lookup", spec, "as"))
     define = _compile_let(spec.get("let", {}), scope)
-    inner = scope.compile_pipeline(spec["pipeline"], "$lookup", spec.get("let", ())) if "pipeline" in spec else None
+    let = spec.get("let", {})
+    inner = scope.compile_pipeline(spec.get("pipeline", []), "$lookup", let)
     fields = [_string("$lookup", spec, part) for part in ("localField", "foreignField") if part in spec]
     list(map(check_path, fields))
-    search = _compile_search(fields, spec.get("pipeline"), spec.get("let", {}))
-    is_same_for_all = not fields and not spec.get("let")
+    if not fields and not let:
+        read = _compile_read(name, inner)
+        return lambda context: _SameForAll(target, read(context))
+    query, done = _query_of(takewhile(lambda stage: stage[0] == "$match", inner.parsed if name is not None else ()))
+    values: Callable[[Document, Variables], list[Any]]
+    if fields:
+        key, values = field_key(fields[1]), lambda document, variables: elements(document, fields[0]) or [None]
+    elif (equal := equal_parts(inner.parsed[done:], let)) is not None:
+        wanted = compile_expression(equal[1], let)
+        key, values = expression_key(equal[0]), lambda document, variables: [wanted(document, variables)]
+    else:
+        key, values = ANY_DOCUMENT, lambda document, variables: [None]
+    lookup = _Lookup(target, define, values, inner.after(done))
+    join = Join(name, query.filter, key) if name is not None else None
+    return lambda context: _InBatches(lookup, join.start(context) if join is not None else None, context)
 
-    def start(context: Context) -> Step:
-        foreign = context.foreign.get(name, []) if name is not None else []
-        find = search(foreign)
+
+def _query_of(stages: Iterable[tuple[str, Any]]) -> tuple[Find, int]:
+    """Return the query for the beginning of valid stages, and how many of them it replaces."""
+    parsed = list(stages)
+    query, rest = leading_find(parsed)
+    return query, len(parsed) - len(rest)
+
+
+def _compile_read(name: str | None, inner: Stages) -> Callable[[Context], Iterator[Item]]:
+    """Return what runs a pipeline on another collection, or on none."""
+    query, done = _query_of(inner.parsed if name is not None else ())
+
+    def read(context: Context) -> Iterator[Item]:
+        yield from inner.after(done)(context).run(context.foreign.find(name, query) if name is not None else ())
+
+    return read
+
+
+def _collected(items: Iterable[Item], memory: Memory) -> Generator[Wait, None, list[Document]]:
+    found: list[Document] = []
+    for item in items:
+        if isinstance(item, Wait):
+            yield item
+        else:
+            memory.add(item)
+            found.append(item)
+    return found
+
+
+class _SameForAll(Step):
+    """A `$lookup` that does not depend on the document."""
+
+    waits = True
+
+    def __init__(self, target: list[str], results: Iterator[Item]) -> None:
+        self._target = target
+        self._results = results
+        self._memory = Memory(LOOKUP_MEMORY)
+        self._found: list[Document] | None = None
+
+    def feed(self, documents: Iterable[Document]) -> Iterator[Item]:
+        for document in documents:
+            if self._found is None:
+                self._found = yield from _collected(self._results, self._memory)
+            yield with_value(document, self._target, list(self._found))
+
+
+class _Wanted(NamedTuple):
+    """A document, its variables of `let`, and the values that it joins."""
+
+    document: Document
+    variables: dict[str, Any]
+    values: Values
+
+
+class _Lookup(NamedTuple):
+    """A `$lookup`. `inner`: its pipeline, without what the query does."""
+
+    target: list[str]
+    define: Callable[[Document, Context], dict[str, Any]]
+    values: Callable[[Document, Variables], list[Any]]
+    inner: Stages
+
+    def wanted(self, document: Document, context: Context) -> _Wanted:
+        variables = self.define(document, context)
+        return _Wanted(document, variables, by_key(self.values(document, variables)))
+
+    def load(self, joined: Joined, values: Values, count: int) -> Generator[Wait, None, Table | None]:
+        return (yield from joined.some(values)) if count > 1 else None
+
+    def join(self, wanted: _Wanted, joined: Joined | None, table: Table | None, context: Context) -> Iterator[Item]:
         memory = Memory(LOOKUP_MEMORY)
-
-        def results(document: Document) -> list[Document]:
-            nonlocal memory
-            memory, variables = Memory(LOOKUP_MEMORY), define(document, context)
-            found = find(document, variables)
-            if inner is None:
-                memory.add(None, 16 * len(found))
-                return found
-            joined = []
-            for result in inner(context._replace(variables=context.variables | variables)).run(found):
-                memory.add(result)
-                joined.append(result)
-            return joined
-
-        if is_same_for_all:
-            once = functools.cache(lambda: results({}))
-            return Each(lambda documents: (with_value(document, target, list(once())) for document in documents))
-        return Each(lambda documents: (with_value(document, target, list(results(document))) for document in documents))
-
-    return start
+        items: Iterable[Item] = ()
+        if table is not None:
+            items = map(table.value, table.find(wanted.values))
+        elif joined is not None:
+            items = joined.stream(wanted.values)
+        if self.inner.stages:
+            items = self.inner(context._replace(variables=context.variables | wanted.variables)).run(items)
+        if self.inner.stages or table is None or not table.is_in_memory:
+            found: list[Any] = yield from _collected(items, memory)
+        else:
+            found = list(items)
+            memory.held.add(VALUE_BYTES * len(found))
+        yield with_value(wanted.document, self.target, found)
 
 
-Find = Callable[[Document, Mapping[str, Any]], list[Document]]  # the document and the variables of `let`
+class _Graph(NamedTuple):
+    """A `$graphLookup`."""
+
+    target: list[str]
+    first: Evaluate
+    link: str
+    matches: Matches
+    max_depth: int | None
+    depth_path: list[str] | None
+
+    def wanted(self, document: Document, context: Context) -> _Wanted:
+        value = self.first(document, context.variables)
+        return _Wanted(document, {}, by_key([] if value is MISSING else value if isinstance(value, list) else [value]))
+
+    def load(self, joined: Joined, values: Values, count: int) -> Generator[Wait, None, Table | None]:
+        return joined.some(values, lambda found: elements(found, self.link), self.max_depth)
+
+    def join(self, wanted: _Wanted, joined: Joined | None, table: Table | None, context: Context) -> Iterator[Item]:
+        assert joined is not None
+        table = table or (yield from self.load(joined, wanted.values, 1))
+        if table is None:
+            raise DocumentError(GRAPH_MEMORY, Code.QueryExceededMemoryLimitNoDiskUseAllowed)
+        memory = Memory(GRAPH_MEMORY)
+        found = []
+        for document, depth in self._reached(table, wanted.values, context.variables):
+            memory.add(None if table.is_in_memory else document, 2 * OBJECT_BYTES)
+            found.append(document if self.depth_path is None else with_value(document, self.depth_path, Int64(depth)))
+        yield with_value(wanted.document, self.target, found)
+
+    def _reached(self, table: Table, values: Values, variables: Variables) -> Iterator[tuple[Document, int]]:
+        """Yield each document with the number of links on the shortest way."""
+        seen: set[Any] = set()
+        depth = 0
+        while values and (self.max_depth is None or depth <= self.max_depth):
+            new, values = [one for one in table.find(values) if one not in seen], {}
+            seen.update(new)
+            for document in map(table.value, each(new)):
+                if self.matches(document, variables):
+                    values |= by_key(elements(document, self.link))
+                    yield document, depth
+            depth += 1
 
 
-def _compile_search(fields: list[str], stages: Any, let: Mapping[str, Any]) -> Callable[[list[Document]], Find]:
-    """Return what finds the foreign documents that can belong to a document."""
-    equal = equal_parts(stages, let)
+class _InBatches(Step):
+    """Reads the foreign documents for several documents at once. The batches grow while those fit into memory."""
 
-    def search(foreign: list[Document]) -> Find:
-        if fields:
-            index = ForeignIndex(foreign, fields[1])
-            return lambda document, variables: index.find(local_values(document, fields[0]))
-        if equal is not None:
-            groups, wanted = EqualDocuments(foreign, compile_expression(equal[0])), compile_expression(equal[1], let)
-            return lambda document, variables: groups.find(wanted(document, variables))
-        return lambda document, variables: foreign
+    waits = True
 
-    return search
+    def __init__(self, stage: _Lookup | _Graph, joined: Joined | None, context: Context) -> None:
+        self._stage = stage
+        self._joined = joined
+        self._context = context
+        self._size = _FIRST_BATCH
+
+    def feed(self, documents: Iterable[Document]) -> Iterator[Item]:
+        given = iter(documents)
+        while True:
+            batch, values, held = self._next_batch(given)
+            if not batch:
+                return
+            table = None if self._joined is None else (yield from self._load(self._joined, values, len(batch)))
+            for wanted in each(batch):
+                yield from self._stage.join(wanted, self._joined, table, self._context)
+            del batch, values, held, table  # before the next ones are read
+
+    def _next_batch(self, given: Iterator[Document]) -> tuple[list[_Wanted], Values, Hold]:
+        batch: list[_Wanted] = []
+        values: Values = {}
+        held = Hold()
+        for document in islice(given, min(self._size, limits.JOIN_VALUES)):
+            batch.append(wanted := self._stage.wanted(document, self._context))
+            values |= wanted.values
+            held.add(measured([document, wanted.variables]).in_memory + sum(map(key_bytes, each(wanted.values))))
+            if held.size > limits.SPILL_BYTES // 4:
+                break
+        return batch, values, held
+
+    def _load(self, joined: Joined, values: Values, count: int) -> Generator[Wait, None, Table | None]:
+        if (table := (yield from joined.all_if_cheaper(values))) is not None:
+            return table
+        table = yield from self._stage.load(joined, values, count)
+        if table is not None and table.is_in_memory:
+            self._size = max(self._size, 2 * count)
+        elif count > 1:
+            self._size = max(count // 4, 2)
+        return table
 
 
 def _string(stage: str, spec: Mapping[str, Any], name: str) -> str:
@@ -137,25 +310,10 @@ def _compile_graph_lookup(spec: Any, scope: Scope) -> Stage:
     link, key = (_string("$graphLookup", spec, part) for part in ("connectFromField", "connectToField"))
     depth_path = check_path(_string("$graphLookup", spec, "depthField")) if "depthField" in spec else None
     max_depth = _max_depth(spec["maxDepth"]) if "maxDepth" in spec else None
-    matches = compile_match(spec.get("restrictSearchWithMatch", {}), scope)
-
-    def start(context: Context) -> Step:
-        foreign = [item for item in each(context.foreign.get(name, [])) if matches(item, context.variables)]
-        index = ForeignIndex(foreign, key)
-        held = Hold()
-
-        def join(document: Document) -> Document:
-            value = first(document, context.variables)
-            values = [] if value is MISSING else value if isinstance(value, list) else [value]
-            reached = index.reachable(values, link, max_depth)
-            held.add((VALUE_BYTES if depth_path is None else 2 * OBJECT_BYTES) * len(reached) - held.size)
-            if depth_path is not None:
-                reached = [(with_value(item, depth_path, Int64(depth)), depth) for item, depth in each(reached)]
-            return with_value(document, target, [item for item, _ in reached])
-
-        return Each(lambda documents: map(join, documents))
-
-    return start
+    restriction = spec.get("restrictSearchWithMatch", {})
+    graph = _Graph(target, first, link, compile_match(restriction, scope), max_depth, depth_path)
+    join = Join(name, _query_of([("$match", restriction)])[0].filter, field_key(key))
+    return lambda context: _InBatches(graph, join.start(context), context)
 
 
 def _max_depth(value: Any) -> int:
@@ -180,19 +338,20 @@ def _compile_union(spec: Any, scope: Scope) -> Stage:
     if "coll" not in spec and "pipeline" not in spec:
         message = "$unionWith stage without explicit collection must have a pipeline with $documents as first stage"
         raise DocumentError(message, Code.FailedToParse)
-    name = _name_of_collection("$unionWith", spec["coll"], scope) if "coll" in spec else ""
-    inner = scope.compile_pipeline(spec.get("pipeline", []), "$unionWith")
-
-    return lambda context: _Appended(lambda: inner(context).run(context.foreign.get(name, [])))
+    name = _name_of_collection("$unionWith", spec["coll"], scope) if "coll" in spec else None
+    read = _compile_read(name, scope.compile_pipeline(spec.get("pipeline", []), "$unionWith"))
+    return lambda context: _Appended(lambda: read(context))
 
 
 class _Appended(Step):
     """Passes all documents on, and then gives others."""
 
-    def __init__(self, others: Callable[[], Iterable[Document]]) -> None:
+    waits = True
+
+    def __init__(self, others: Callable[[], Iterable[Item]]) -> None:
         self._others = others
 
-    def finish(self) -> Iterable[Document]:
+    def finish(self) -> Iterable[Item]:
         return self._others()
 
 
@@ -211,27 +370,23 @@ def _compile_facet(spec: Any, scope: Scope) -> Stage:
 class _Facets(Step):
     """Gives one document with the results of several pipelines."""
 
+    waits = True
+
     def __init__(self, chains: Mapping[str, Chain]) -> None:
         self._chains = chains
         self._memory = Memory(FACET_MEMORY)
         self._results: dict[str, list[Document]] = {name: [] for name in chains}
 
-    def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
+    def feed(self, documents: Iterable[Document]) -> Iterator[Item]:
         given = iter(documents)
         while batch := Batch(given, _FACET_DOCUMENTS):
             for name, chain in each(self._chains.items()):
-                self._keep(name, chain.feed(batch))
-        return ()
+                self._results[name] += yield from _collected(chain.feed(batch), self._memory)
 
-    def _keep(self, name: str, results: Iterable[Document]) -> None:
-        for result in results:
-            self._memory.add(result)
-            self._results[name].append(result)
-
-    def finish(self) -> Iterable[Document]:
+    def finish(self) -> Iterator[Item]:
         for name, chain in self._chains.items():
-            self._keep(name, chain.finish())
-        return [dict(self._results)]
+            self._results[name] += yield from _collected(chain.finish(), self._memory)
+        yield dict(self._results)
 
 
 def _compile_documents(spec: Any, scope: Scope) -> Stage:

@@ -5,17 +5,14 @@ import sys
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
-from zkv.documents.aggregation.stage import Context, Document, Each, Memory, Scope, Stage, Step
+from zkv.documents.aggregation.stage import Context, Document, Each, Scope, Stage, Step
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import RANDOM, Variables, is_true
-from zkv.documents.meter import Hold, each, ordered
+from zkv.documents.meter import each
 from zkv.documents.query import compile_filter, compile_sort
 from zkv.documents.scalars.numbers import is_number, to_integer
-from zkv.documents.scalars.sizes import (
-    OBJECT_BYTES,
-    hold,
-)
 from zkv.documents.scalars.types import shown
+from zkv.documents.spilling.sorter import Sorter
 
 Matches = Callable[[Document, Variables], bool]
 
@@ -24,7 +21,6 @@ _LOGICAL: Final[dict[str, Callable[[Iterable[bool]], bool]]] = {
     "$or": any,
     "$nor": lambda results: not any(results),
 }
-_SPARE: Final = 64  # documents above a limit, so that few sorts are needed
 SORT_MEMORY = "Sort exceeded memory limit of 104857600 bytes, but did not opt in to external sorting."
 
 
@@ -78,58 +74,32 @@ def check_sort(spec: Any) -> Mapping[str, Any]:
     return spec
 
 
-class _Sort(Step):
-    def __init__(self, key: Callable[[Document], Any]) -> None:
+class Sorted(Step):
+    """Gives the documents in the order of their keys. `most`: only the first so many."""
+
+    def __init__(self, key: Callable[[Document], Any], context: Context, most: int | None = None) -> None:
         self._key = key
-        self._memory = Memory(SORT_MEMORY)
-        self._documents: list[Document] = []
+        self._sorter: Sorter[Document] = Sorter(context.disk, SORT_MEMORY, most)
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
+        """Keep the documents."""
         for document in documents:
-            self._memory.add(document, OBJECT_BYTES)
-            self._documents.append(document)
+            self._sorter.add(self._key(document), document)
         return ()
 
     def finish(self) -> Iterable[Document]:
-        return ordered(self._documents, self._key)
-
-
-class _Least(Step):
-    """Keeps the documents with the least keys."""
-
-    def __init__(self, limit: int, key: Callable[[Document], Any]) -> None:
-        self._limit = limit
-        self._key = key
-        self._kept: list[tuple[Any, Document, Hold | None]] = []
-        self._bound: Any = None  # enough documents have at most this key
-
-    def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
-        for document in documents:
-            key = self._key(document)
-            if self._bound is None or key < self._bound:
-                self._kept.append((key, document, hold(document)))
-                if len(self._kept) > 2 * self._limit + _SPARE:
-                    self._trim()
-                    self._bound = self._kept[-1][0]
-        return ()
-
-    def _trim(self) -> None:
-        self._kept = ordered(self._kept, lambda entry: entry[0])[: self._limit]
-
-    def finish(self) -> Iterable[Document]:
-        self._trim()
-        return [document for _, document, _ in self._kept]
+        """Return them in order."""
+        return self._sorter.items()
 
 
 def _compile_sort_stage(spec: Any, scope: Scope) -> Stage:
-    key = compile_sort(check_sort(spec))
-    return lambda context: _Sort(key)
+    return first_sorted(spec, None)
 
 
-def first_sorted(spec: Any, limit: int) -> Stage:
-    """Return a `$sort` with a `$limit` after it. It keeps only that many documents."""
+def first_sorted(spec: Any, limit: int | None) -> Stage:
+    """Return a `$sort`. With a `$limit` after it, it keeps only that many documents."""
     key = compile_sort(check_sort(spec))
-    return lambda context: _Least(limit, key)
+    return lambda context: Sorted(key, context, limit)
 
 
 def parse_limit(spec: Any) -> int:
@@ -206,21 +176,7 @@ def _compile_sample(spec: Any, scope: Scope) -> Stage:
     if size is None or size <= 0:
         raise DocumentError("size argument to $sample must be a positive integer", 28747)
 
-    return lambda context: _Sample(size, context.variables[RANDOM])
-
-
-class _Sample(Step):
-    """Gives each document a random number and keeps the least."""
-
-    def __init__(self, size: int, random: Callable[[], float]) -> None:
-        self._random = random
-        self._least = _Least(size, lambda pair: pair["number"])
-
-    def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
-        return self._least.feed({"number": self._random(), "document": document} for document in documents)
-
-    def finish(self) -> Iterable[Document]:
-        return [pair["document"] for pair in self._least.finish()]
+    return lambda context: Sorted(lambda document: context.variables[RANDOM](), context, size)
 
 
 STAGES: Final[dict[str, Callable[[Any, Scope], Stage]]] = {

@@ -1,12 +1,13 @@
 """`$setWindowFields`: fields that are computed from the neighbours of a document."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import groupby
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.aggregation.accumulation import Field
 from zkv.documents.aggregation.accumulators import ACCUMULATORS
 from zkv.documents.aggregation.stage import Context, Document, Memory, Scope, Stage, Step
-from zkv.documents.aggregation.stages.selecting import check_sort
+from zkv.documents.aggregation.stages.selecting import SORT_MEMORY, check_sort
 from zkv.documents.aggregation.stages.shaping import check_fields, with_value
 from zkv.documents.aggregation.windows import Bounds, Partition, Window, compile_bounds
 from zkv.documents.errors import Code, DocumentError
@@ -22,6 +23,7 @@ from zkv.documents.scalars.sizes import (
     VALUE_BYTES,
 )
 from zkv.documents.scalars.types import shown, type_name
+from zkv.documents.spilling.sorter import Sorter
 from zkv.documents.values import MISSING, sort_key
 
 WINDOW_MEMORY = "Exceeded memory limit in DocumentSourceSetWindowFields"
@@ -200,23 +202,24 @@ class _Windows(Step):
         self._order = order
         self._fields = fields
         self._context = context
-        self._memory = Memory(WINDOW_MEMORY)
-        self._partitions: dict[Any, list[Document]] = {}
+        self._documents: Sorter[tuple[Any, Document]] = Sorter(context.disk, SORT_MEMORY)
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
         variables: Variables = self._context.variables
         for document in documents:
             value = self._partition(document, variables)
-            self._memory.add([document, value], 2 * OBJECT_BYTES + VALUE_BYTES * len(self._fields))
             if isinstance(value, list):
                 raise DocumentError("An expression used to partition cannot evaluate to an array", Code.TypeMismatch)
-            key = sort_key(None if value is MISSING else value)
-            self._partitions.setdefault(key, []).append(document)
+            value = None if value is MISSING else value
+            self._documents.add(sort_key(value), (value, document))
         return ()
 
     def finish(self) -> Iterator[Document]:
-        for key in ordered(self._partitions):
-            documents = self._partitions[key]
+        for _, members in groupby(self._documents.items(), lambda member: sort_key(member[0])):
+            memory, documents = Memory(WINDOW_MEMORY), []
+            for _, document in members:
+                memory.add(document, 2 * OBJECT_BYTES + VALUE_BYTES * len(self._fields))
+                documents.append(document)
             if self._order is not None:
                 documents = ordered(documents, self._order)
             keys = list(map(self._order, each(documents))) if self._order is not None else []

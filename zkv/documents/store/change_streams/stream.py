@@ -1,9 +1,9 @@
 """Change streams: the changes of a collection, a database or the cluster as MongoDB's events."""
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from bson import Timestamp
 from bson.datetime_ms import DatetimeMS
@@ -29,6 +29,7 @@ from zkv.documents.store.exact_bson import exact_document
 from zkv.documents.store.headers import as_bytes
 from zkv.documents.store.keys import KEEP_CHANGES_S, TABLE
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
+from zkv.documents.store.reading.foreign import Foreign
 from zkv.documents.store.reading.large_documents import complete_content
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
@@ -65,7 +66,7 @@ class ChangeStream:
         self._events = 0
         self._readable: dict[bytes, Collection | None] = {}  # as they were read after the last changes arrived
         self._proven = ProvenNames()
-        self._run: Chain = options.stages(Context({}, variables_of(state.environment())))
+        self._run: Chain = options.stages(Context(Foreign(state, ""), variables_of(state.environment()), None, {}))
 
     @property
     def is_exhausted(self) -> bool:
@@ -215,7 +216,7 @@ class ChangeStream:
             "wallTime": DatetimeMS(now_ms),
             **fields,
         }
-        for result in self._run.feed([event]):
+        for result in cast(Iterable[Document], self._run.feed([event])):  # these stages never wait
             if result.get("_id") != identity:
                 what = "Encountered an event whose _id field, which contains the resume token, was modified by"
                 raise DocumentError(f"{what} the pipeline", Code.ChangeStreamFatalError, details=_FINAL)

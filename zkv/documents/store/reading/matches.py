@@ -259,7 +259,7 @@ class Matches:
 
     def _sort(self, sort_key: Callable[[Mapping[str, Any]], Any]) -> Steps[SortedDocuments]:
         """Read all matching documents and sort them."""
-        found = SortedDocuments(sort_key, self._left + self._skip if self._left is not None else None)
+        found = SortedDocuments(sort_key, self._left + self._skip if self._left is not None else None, self._state.disk)
         while not self.is_finished:
             found.add((yield from self._filtered_page(limits.PAGE_ROWS)))
         return found

@@ -1,84 +1,146 @@
 """The results of a pipeline over the documents of a query, which is read page by page."""
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import islice
+from typing import Any, NamedTuple, TypeVar, cast
 
-from zkv.documents.aggregation.stage import Chain
+from zkv.documents.aggregation.stage import Item, Wait, waiting
 from zkv.documents.meter import Hold, tick
-from zkv.documents.store import limits
+from zkv.documents.scalars.sizes import Size
+from zkv.documents.spilling.files import Disk
+from zkv.documents.spilling.sorter import Sorter
 from zkv.documents.store.bson_codec import Document, encode_result
+from zkv.documents.store.exact_bson import exact_document
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.matches import Matches
+from zkv.documents.store.reading.sorting import failed_before
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.stored_documents import Stored, exact_page
+from zkv.documents.store.stored_documents import exact_page
+from zkv.errors import ZkvError
+
+T = TypeVar("T")
+Keep = Callable[[bytes], bool]  # takes a result, and returns whether there are enough
+
+
+class PipelineRun:
+    """One run. `start` gives the results for the documents of `matches`; None: the pipeline reads no collection.
+
+    What the first call of `advance` reads of `matches` shows one moment. Reads of other collections are no part of it.
+    """
+
+    def __init__(self, matches: Matches | None, start: Callable[[Iterable[Item]], Iterator[Item]]) -> None:
+        self.is_finished = False
+        self._matches = matches
+        self._start = start
+        self._results: Iterator[Item] | None = None
+        self._has_failed = False
+
+    def advance(self, keep: Keep, forget: Callable[[], None]) -> Steps[None]:
+        """Compute results until there are enough or no more. `forget` drops all, if the first call must begin again."""
+        if self._has_failed:  # the generators of the stages have ended
+            raise failed_before()
+        self._has_failed = True
+        if self._results is not None:
+            yield from self._compute(self._results, keep, is_in_moment=False)
+        elif self._matches is None:
+            yield from self._compute(self._start(()), keep, is_in_moment=False)
+        else:
+            attempts = self._matches.at_one_moment(partial(self._attempt, self._matches, keep, forget))
+            yield from _with_requests(attempts, lambda request: request.own if type(request) is _Aside else request)
+        self._has_failed = False
+
+    def _attempt(self, matches: Matches, keep: Keep, forget: Callable[[], None]) -> Steps[None]:
+        forget()
+        return self._compute(self._start(_documents(matches)), keep, is_in_moment=True)
+
+    def _compute(self, results: Iterator[Item], keep: Keep, *, is_in_moment: bool) -> Steps[None]:
+        self._results, self.is_finished = results, False
+        for item in results:
+            tick()
+            if not isinstance(item, Wait):
+                if keep(encode_result(item)):
+                    return
+            elif is_in_moment and not item.is_of_source:
+                item.result = yield from _with_requests(item.steps, _Aside)
+            else:
+                item.result = yield from item.steps
+        self.is_finished = True
+
+
+class _Aside(NamedTuple):
+    """A request that `at_one_moment` passes on without a check."""
+
+    own: Any
+
+
+def _with_requests(steps: Steps[T], change: Callable[[Any], Any]) -> Steps[T]:
+    """Do the steps with other requests in place of theirs."""
+    answer: Any = None
+    while True:
+        try:
+            request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
+        except StopIteration as end:
+            return cast(T, end.value)
+        try:
+            answer = yield change(request)
+        except ZkvError as error:
+            answer = error
+
+
+def _documents(matches: Matches) -> Iterator[Item]:
+    while not matches.is_finished:
+        yield from exact_page((yield from waiting(matches.next_page(), is_of_source=True)))
 
 
 class PipelineCursor:
-    """See Cursor. It has in memory what the stages keep, and a page of results.
+    """See Cursor. It has in memory what the stages keep, and one result more than it has returned."""
 
-    `start` begins a run of the stages. `documents`: all of `matches`, if they were read already.
-    """
-
-    def __init__(self, matches: Matches, start: Callable[[], Chain], documents: list[Stored] | None) -> None:
-        self._first = documents or []
-        self._is_begun = documents is not None
-        self._matches = matches
-        self._start = start
+    def __init__(self, run: PipelineRun) -> None:
+        self._run = run
         self._ready: deque[bytes] = deque()
-        self._run = start()
-        self._results: Iterator[Document] = iter(())  # of the last page, or of the end of the stages
-        self._is_fed = False
-        self._is_finished = False
+        self._hold = Hold()
 
     @property
     def is_exhausted(self) -> bool:
         """See Cursor."""
-        return self._is_finished and not self._ready
+        return self._run.is_finished and not self._ready
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """See Cursor. One more result is computed, to know whether there are further ones."""
-        if self._is_begun:
-            return (yield from self._batch(count, byte_limit))
-        batch = yield from self._matches.at_one_moment(partial(self._first_batch, count, byte_limit))
-        self._is_begun = True
-        return batch
+        """See Cursor."""
 
-    def _first_batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
-        self._run = self._start()
-        self._ready, self._results, self._is_fed, self._is_finished = deque(), iter(()), False, False
-        return self._batch(count, byte_limit)
+        def is_enough() -> bool:
+            return len(self._ready) > count or (len(self._ready) > 1 and self._hold.size > byte_limit)
 
-    def _batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
+        def keep(content: bytes) -> bool:
+            self._hold.add(len(content))
+            self._ready.append(content)
+            return is_enough()
+
+        if not self._run.is_finished and not is_enough():
+            yield from self._run.advance(keep, self._forget)
         batch: list[bytes] = []
         size = 0
-        while True:
-            while not self._ready and not self._is_finished:
-                yield from self._compute_more()
-            if not self._ready or len(batch) == count:
-                return batch
+        while self._ready and len(batch) < count and (not batch or size + len(self._ready[0]) <= byte_limit):
             size += len(self._ready[0])
-            if batch and size > byte_limit:
-                return batch
             batch.append(self._ready.popleft())
+        self._hold.add(-size)
+        return batch
 
-    def _compute_more(self) -> Steps[None]:
-        """Compute a page of results. If the stages have none, give them the next documents."""
-        size = 0
-        for content in map(encode_result, islice(self._results, limits.PAGE_ROWS)):
-            tick()
-            self._ready.append(content)
-            size += len(content)
-            if size > limits.PAGE_BYTES:
-                break
-        self._hold = Hold(size)
-        if self._ready:
-            return
-        if self._is_fed:
-            self._is_finished = True
-        elif self._first or not (self._matches.is_finished or self._run.is_full):
-            page, self._first = self._first or (yield from self._matches.next_page()), []
-            self._results = iter(self._run.feed(exact_page(page)))
-        else:
-            self._results, self._is_fed = self._run.finish(), True
+    def _forget(self) -> None:
+        self._ready, self._hold = deque(), Hold()
+
+
+def all_results(run: PipelineRun, disk: Disk) -> Steps[Iterator[Document]]:
+    """Compute all results before the first is stored, so that the pipeline never reads what it has written."""
+    kept: list[Sorter[bytes]] = []
+
+    def forget() -> None:
+        kept[:] = [Sorter(disk, "", measure=lambda content: Size(len(content), len(content)))]
+
+    def keep(content: bytes) -> bool:
+        kept[0].add(0, content)
+        return False
+
+    yield from run.advance(keep, forget)
+    return map(exact_document, kept[0].items())

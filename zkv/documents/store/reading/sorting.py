@@ -1,60 +1,57 @@
-"""Sorts documents in memory, page by page: no step takes long, so other operations of the process go on."""
+"""Sorts the documents of a query, page by page: no step takes long, so other operations of the process go on."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from heapq import merge
-from itertools import count, islice
+from itertools import islice
 from typing import Any
 
+from zkv.documents.aggregation.stages.selecting import SORT_MEMORY
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.meter import Hold, each, ticking
-from zkv.documents.scalars.sizes import OBJECT_BYTES
+from zkv.documents.meter import each
+from zkv.documents.scalars.sizes import OBJECT_BYTES, Size
+from zkv.documents.spilling.files import Disk
+from zkv.documents.spilling.sorter import Sorter
 from zkv.documents.store import limits
 from zkv.documents.store.stored_documents import Stored
-
-Entry = tuple[Any, int, Stored]  # the sort key, and a number that no other entry has
-
-
-_ticked: Callable[[Entry], Entry] = ticking(lambda entry: entry)
 
 
 class SortedDocuments:
     """Documents in the order of `sort_key`. `most`: only the first so many are needed; None: all."""
 
-    def __init__(self, sort_key: Callable[[Mapping[str, Any]], Any], most: int | None) -> None:
+    def __init__(self, sort_key: Callable[[Mapping[str, Any]], Any], most: int | None, disk: Disk | None) -> None:
         self.left = 0  # documents that `take` has not returned
         self._sort_key = sort_key
         self._most = most
-        self._pages: list[list[Entry]] = []  # each in order
-        self._bytes = 0
-        self._hold = Hold()
-        self._numbers = count()
-        self._merged: Iterator[Entry] | None = None
+        self._sorter = Sorter(disk, SORT_MEMORY, most, _size)
+        self._sorted: Iterator[Stored] | None = None
 
     def add(self, page: Sequence[Stored]) -> None:
-        """Add documents. Raises DocumentError if they need too much memory."""
-        entries = [(self._sort_key(stored.document), next(self._numbers), stored) for stored in each(page)]
-        for stored in page:
+        """Add documents. Raises DocumentError if they need too much memory or disk space."""
+        for stored in each(page):
+            key = self._sort_key(stored.document)
             stored.forget_document()
-        entries.sort()
-        self._pages.append(entries)
-        self._bytes += sum(len(stored.row.value) for stored in page)
-        self.left += len(page)
-        if self._most is not None and (
-            self.left > 2 * self._most + limits.SORT_TRIM_ROWS or self._bytes > limits.SORT_BYTES_MAX
-        ):
-            kept = list(map(_ticked, islice(merge(*self._pages), self._most)))
-            self._pages, self.left = [kept], len(kept)
-            self._bytes = sum(len(stored.row.value) for _, _, stored in kept)
-        self._hold.add(self._bytes + 2 * OBJECT_BYTES * self.left - self._hold.size)
-        if self._bytes > limits.SORT_BYTES_MAX:
-            what = f"Sort exceeded memory limit of {limits.SORT_BYTES_MAX} bytes; create an index in this order"
-            raise DocumentError(what, Code.QueryExceededMemoryLimitNoDiskUseAllowed)
+            self._sorter.add(key, stored)
+        self.left = self._sorter.count if self._most is None else min(self._sorter.count, self._most)
 
     def take(self, wanted: int) -> list[Stored]:
-        """The next documents."""
-        if self._merged is None:
-            self._merged = merge(*self._pages)
-            self.left = self.left if self._most is None else min(self.left, self._most)
-        found = [stored for _, _, stored in map(_ticked, islice(self._merged, min(wanted, self.left)))]
+        """The next documents, up to limits.PAGE_BYTES."""
+        self._sorted = self._sorted or self._sorter.items()
+        found: list[Stored] = []
+        size = 0
+        for stored in islice(self._sorted, min(wanted, self.left)):
+            found.append(stored)
+            size += len(stored.row.value)
+            if size > limits.PAGE_BYTES:
+                break
+        if not found and wanted and self.left:  # the caller goes on after an error
+            raise failed_before()
         self.left -= len(found)
         return found
+
+
+def failed_before() -> DocumentError:
+    """The error for a cursor whose computation has ended with an error."""
+    return DocumentError("an earlier batch of this cursor failed; repeat the query", Code.QueryPlanKilled)
+
+
+def _size(stored: Stored) -> Size:
+    return Size(len(stored.row.value), len(stored.row.value) + OBJECT_BYTES)

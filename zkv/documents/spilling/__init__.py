@@ -1,0 +1,1 @@
+"""Temporary files for sorts, groups and joins that exceed their memory."""

@@ -1,0 +1,82 @@
+"""Values by their keys, in bounded memory: a hash table that becomes a file with a sorted index."""
+
+from collections.abc import Collection, Iterable
+from typing import Any, Final
+
+from zkv.documents import limits
+from zkv.documents.meter import Hold, each, ordered
+from zkv.documents.scalars.sizes import OBJECT_BYTES, VALUE_BYTES, Size
+from zkv.documents.spilling.files import Disk, Place, SpillFile
+from zkv.documents.spilling.sorter import Run, Sorter, measured
+
+_KEY_BYTES: Final = OBJECT_BYTES + VALUE_BYTES
+
+
+class Table:
+    """First all values are added, then they are searched. Each has an id; the ids ascend in the order of `add`."""
+
+    def __init__(self, disk: Disk | None) -> None:
+        self._disk = disk
+        self._values: list[tuple[Any, Collection[Any]]] = []
+        self._ids: dict[Any, list[int]] = {}
+        self._hold = Hold()
+        self._file: SpillFile | None = None
+        self._entries: Sorter[tuple[Place, int]] = Sorter(disk, "", measure=lambda entry: Size(0, entry[1]))
+        self._index: Run | None = None
+
+    @property
+    def is_in_memory(self) -> bool:
+        """Whether `value` returns objects that the table counts, and no copies."""
+        return self._file is None
+
+    def add(self, value: Any, keys: Collection[Any]) -> bool:
+        """Add a value with its different sort keys. False: it does not fit, and there is no disk."""
+        if self._file is not None:
+            self._write(self._file, value, keys)
+            return True
+        self._hold.add(measured(value).in_memory + sum(map(key_bytes, each(keys))))
+        for key in each(keys):
+            self._ids.setdefault(key, []).append(len(self._values))
+        self._values.append((value, keys))
+        if self._disk is None:
+            return self._hold.size <= limits.STAGE_BYTES_MAX
+        if self._hold.size > limits.SPILL_BYTES:
+            self._file = SpillFile(self._disk)
+            for one in self._values:
+                self._write(self._file, *one)
+            self._values, self._ids, self._hold = [], {}, Hold()
+        return True
+
+    def find(self, keys: Collection[Any]) -> Iterable[Any]:
+        """Return the ids of the values that have one of these different keys, in order."""
+        if len(keys) == 1:
+            return self._find(next(iter(keys)))
+        return ordered({one for key in each(keys) for one in self._find(key)})
+
+    def value(self, identity: Any) -> Any:
+        """Return the value with this id."""
+        return self._values[identity][0] if self._file is None else self._file.read(identity)
+
+    def _write(self, file: SpillFile, value: Any, keys: Collection[Any]) -> None:
+        place = file.write(value)
+        for key in each(keys):
+            self._entries.add(key, (place, key_bytes(key)))
+
+    def _find(self, key: Any) -> Iterable[Any]:
+        if self._file is None:
+            return each(self._ids.get(key, ()))
+        self._index = self._index or self._entries.searchable()
+        return (place for place, _ in self._index.find(key))
+
+
+def key_bytes(key: Any) -> int:
+    """Return the memory for a sort key in a dictionary."""
+    size, parts = _KEY_BYTES, [key[1]]
+    while parts:
+        part = parts.pop()
+        if type(part) is tuple:
+            size += 2 * VALUE_BYTES * len(part)
+            parts += each(part)
+        elif isinstance(part, str | bytes):
+            size += len(part)
+    return size

@@ -10,6 +10,8 @@ from tools.reference.markdown import link, names, sentence, table
 from zkv.documents.aggregation import accumulators, pipeline
 from zkv.documents.aggregation.stages import windowing
 from zkv.documents.expressions import compiler
+from zkv.documents.geo.near import NEAR_OPERATORS
+from zkv.documents.geo.regions import REGION_OPERATORS
 from zkv.documents.query import conditions, projection_spec
 from zkv.documents.query import filter as filters
 from zkv.documents.query.json_schema import compiler as schemas
@@ -25,7 +27,7 @@ def _operators_in(*modules: ModuleType) -> set[str]:
 
 # A test demands a scenario for each of these names, in which it gives a result.
 OPERATORS: dict[str, Collection[str]] = {
-    "Query operators": _operators_in(conditions, filters) - conditions._UNSUPPORTED - filters._UNSUPPORTED,
+    "Query operators": {*_operators_in(conditions, filters), *REGION_OPERATORS, *NEAR_OPERATORS} - filters._UNSUPPORTED,
     "Schema keywords": {*schemas._RULES, *schemas._NESTED},
     "Projection operators": _operators_in(projection_spec),
     "Update operators": {*_operators_in(update), *update._OPERATORS},

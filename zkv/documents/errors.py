@@ -69,6 +69,7 @@ class Code(IntEnum):
     IndexBuildAborted = 276
     ChangeStreamFatalError = 280
     ChangeStreamHistoryLost = 286
+    NoQueryExecutionPlans = 291
     QueryExceededMemoryLimitNoDiskUseAllowed = 292
     IngressRequestRateLimitExceeded = 462
     BSONObjectTooLarge = 10334

@@ -9,11 +9,13 @@ from bson import Regex
 from zkv.documents.collation.folding import fold
 from zkv.documents.collation.options import Collation
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.geo.regions import REGION_OPERATORS
 from zkv.documents.query import Filter, compile_filter
 from zkv.documents.query.conditions import is_operators
 
 _COMPARISONS: Final = frozenset(("$eq", "$ne", "$gt", "$gte", "$lt", "$lte", "$in", "$nin", "$all"))
 _LOGICAL: Final = frozenset(("$and", "$or", "$nor"))
+_OF_STORED_VALUES: Final = frozenset(("$regex", "$options", "$near", *REGION_OPERATORS))
 _UNAWARE: Final = frozenset(("$exists", "$type", "$size", "$mod", "$comment"))
 
 
@@ -94,7 +96,7 @@ def _is_pattern(value: Any) -> bool:
 
 
 def _is_of_pattern(operator: str, operand: Any) -> bool:
-    return operator in ("$regex", "$options") or (operator == "$not" and isinstance(operand, Regex))
+    return operator in _OF_STORED_VALUES or (operator == "$not" and isinstance(operand, Regex))
 
 
 def _refusal(what: str) -> DocumentError:

@@ -1,12 +1,15 @@
 """The operators on one field, such as {$gt: 1}, compiled into conditions."""
 
 from collections.abc import Callable, Mapping
+from math import inf
 from typing import Any, Final, NamedTuple
 
 from bson import DBRef, Regex
 
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import is_true
+from zkv.documents.geo.near import NEAR_OPERATORS, Near, misplaced_near
+from zkv.documents.geo.regions import REGION_OPERATORS, compile_region
 from zkv.documents.meter import each
 from zkv.documents.query.comparisons import RANGES, equal_to, in_range, one_of
 from zkv.documents.query.integers import BIT_TESTS, bits, integer, modulo
@@ -31,7 +34,6 @@ class Negated(NamedTuple):
 Part = Condition | Negated
 
 _OF_DOCUMENTS: Final = REFERENCE_FIELDS | {"$and", "$or", "$nor", "$expr", "$where"}
-_UNSUPPORTED = {"$near", "$nearSphere", "$geoWithin", "$geoIntersects", "$within", "$maxDistance", "$minDistance"}
 
 
 def is_operators(value: object) -> bool:
@@ -92,7 +94,21 @@ def _operator(path: str, name: str, value: Any, operators: Mapping[str, Any], ma
         return _all(path, value, matches)
     if name == "$elemMatch":
         return [_element_matches(path, value, matches)]
+    if name in NEAR_OPERATORS:
+        return _near(value)
     return [_simple(path, name, value, operators)]
+
+
+def _near(near: Any) -> list[Part]:
+    """A location is near enough, and none is too near. The plan of the query gives the order: see `with_near`."""
+    if not isinstance(near, Near):
+        raise misplaced_near()
+
+    def is_within(value: Any) -> bool:
+        return (distance := near.distance(value)) <= near.high and distance != inf
+
+    too_near = Condition(lambda value: near.distance(value) < near.low, spreads=False)
+    return [Condition(is_within, spreads=False, element=is_within), *([Negated([too_near])] if near.low else [])]
 
 
 def _simple(path: str, name: str, value: Any, operators: Mapping[str, Any]) -> Condition:
@@ -108,8 +124,8 @@ def _simple(path: str, name: str, value: Any, operators: Mapping[str, Any]) -> C
         return Condition(modulo(value))
     if name in BIT_TESTS:
         return Condition(bits(path, name, value))
-    if name in _UNSUPPORTED:
-        raise DocumentError(f"{name} is not supported", Code.NotImplemented)
+    if name in REGION_OPERATORS:
+        return Condition(compile_region(operators).holds)
     raise DocumentError(f"unknown operator: {name}")
 
 

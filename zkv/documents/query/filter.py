@@ -27,6 +27,7 @@ _UNSUPPORTED = {"$where", "$sampleRate"}
 _ORDER: Final = (
     *("$elemMatch", "$size", "$eq", "$all", "$lte", "$lt", "$gt", "$gte", "$regex", "$mod", "$exists", "$in"),
     *("$bitsAllSet", "$bitsAllClear", "$bitsAnySet", "$bitsAnyClear", "$type"),
+    *("$geoWithin", "$within", "$geoIntersects", "$near"),
 )
 
 

@@ -39,6 +39,18 @@ def search(path: str, condition: Condition) -> Predicate:
     return _steps(split(path), condition)[0].in_document
 
 
+def values_at(document: Mapping[str, Any], path: str) -> list[Any]:
+    """Return the values that a condition on the path sees. An array at its end is one value."""
+    found: list[Any] = []
+
+    def collect(value: Any) -> bool:
+        found.append(value)
+        return False
+
+    search(path, Condition(collect, spreads=False))(document)
+    return [value for value in found if value is not MISSING]
+
+
 def locate(path: str, condition: Condition) -> Locate:
     """Return a function that finds the place of the element that satisfies the condition.
 

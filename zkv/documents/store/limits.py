@@ -37,6 +37,7 @@ PAGE_BYTES = 16 * 1024 * 1024  # of the documents of one page in memory
 READ_ROWS = limits.BATCH_OPERATIONS_MAX  # keys of one read
 READ_BYTES = 1024 * 1024  # what a read of several documents should return
 RANGES_AT_ONCE = 16  # of an index, in one round trip
+CELL_ROWS = 24  # entries of one scan for `$near`; a cell with more is divided
 RANGES_MAX = 2_000  # of an index, for one query
 MERGED_SCANS_MAX = 200  # that are merged into the order of a query; with more, its documents are sorted
 MERGE_PAGE_ROWS = 20  # of the first page of each of many merged scans

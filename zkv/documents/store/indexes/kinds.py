@@ -5,11 +5,12 @@ from itertools import starmap
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.indexes.geo import FLAT, SPHERE
 from zkv.documents.store.indexes.kind import Kind
 from zkv.documents.store.indexes.text import TEXT
 from zkv.documents.store.indexes.wildcard import WILDCARD
 
-_ALL: Final[tuple[Kind, ...]] = (TEXT, WILDCARD)  # the first that claims a field has it
+_ALL: Final[tuple[Kind, ...]] = (TEXT, WILDCARD, SPHERE, FLAT)  # the first that claims a field has it
 KINDS: Final = {kind.name: kind for kind in _ALL}
 
 

@@ -6,6 +6,7 @@ from typing import Any, Final
 from zkv.documents.collation import Collation
 from zkv.documents.store.collection import Collection, Index
 from zkv.documents.store.reading.bounds import Hint
+from zkv.documents.store.reading.geo_plans import near_plan, offer_region
 from zkv.documents.store.reading.index_ranges import IndexUse
 from zkv.documents.store.reading.plan import Plan
 from zkv.documents.store.reading.text_plans import text_plan
@@ -17,5 +18,5 @@ Offer = Callable[[Index, Spec, Collation | None], IndexUse | None]
 # The plan for a filter and a sort that no other plan can serve; None for other queries. Raises DocumentError.
 OwnPlan = Callable[[Collection, Spec, Spec, Hint, Collation | None], Plan | None]
 
-OFFERS: Final[Mapping[str, Offer]] = {"wildcard": wildcard_offer}
-OWN_PLANS: Final[tuple[OwnPlan, ...]] = (text_plan,)
+OFFERS: Final[Mapping[str, Offer]] = {"wildcard": wildcard_offer, "2dsphere": offer_region, "2d": offer_region}
+OWN_PLANS: Final[tuple[OwnPlan, ...]] = (near_plan, text_plan)

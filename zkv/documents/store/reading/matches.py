@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from zkv.documents.collation import Collation, compile_collated_filter, fold
 from zkv.documents.errors import DocumentError
+from zkv.documents.geo.near import with_near
 from zkv.documents.meter import each
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.projection import Project, compile_projection
@@ -55,9 +56,10 @@ class Query(NamedTuple):
 
     def compile_filter(self) -> Filter:
         """Compile the filter. Raises DocumentError."""
+        spec, _ = with_near(self.filter)
         if self.collation is not None:
-            return compile_collated_filter(self.filter, self.collation)
-        return compile_filter(self.filter, self.variables)
+            return compile_collated_filter(spec, self.collation)
+        return compile_filter(spec, self.variables)
 
     def compile_sort(self) -> SortKey | None:
         """Compile the order; None: any. Raises DocumentError."""

@@ -13,7 +13,7 @@ from itertools import takewhile
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
 from zkv.documents.meter import CURRENT, NotBrief, tick
-from zkv.documents.query import EVERYTHING, compile_filter, is_plain
+from zkv.documents.query import EVERYTHING, is_plain
 from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.keys import DOCUMENT, INDEXES, kind_of
@@ -81,8 +81,8 @@ class Job:
         self, state: StoreState, collection: Collection, bucket: int, stored: Stored | None
     ) -> tuple[Answer, Change | None]:
         """The answer, and the change of the document. Raises DocumentError or NewMultikey."""
-        spec, variables = self.modification.query.filter, self.modification.query.variables
-        matches = EVERYTHING if len(spec) == 1 and is_plain(spec) else compile_filter(spec, variables)
+        query = self.modification.query
+        matches = EVERYTHING if len(query.filter) == 1 and is_plain(query.filter) else query.compile_filter()
         found = stored if stored is not None and matches.matches(stored.seen_by(matches)) else None
         environment = state.environment()
         new_id = environment.new_object_id() if self.modification.is_upsert else None

@@ -3,6 +3,8 @@
 Reads are served as they arrive, from the engine as of the last turn, which contains every acknowledged write.
 """
 
+from struct import Struct
+
 import msgspec
 
 from zkv import limits
@@ -41,6 +43,7 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 _NEXT_TURN_MS = 5
+_VERSION = Struct(">Q").unpack_from  # of a stored row
 
 
 class ReadService:
@@ -330,7 +333,7 @@ def read_page(
     user, prefix, limit = machine.user, group.prefix, group.limit
     rows: list[tuple[bytes, int, StoredValue]] = []
     bytes_read, last = 0, b""
-    more = False
+    more, is_plain = False, view is None or not view.has_old_records
     stop = end if group.reverse else machine.rows.expired.slice_end(start, end)
     for key, stored in scan_past_pieces(stored_rows, machine.spaces, start, stop, reverse=group.reverse):
         if len(rows) == limit or bytes_read > limits.SCAN_PAGE_BYTES_MAX:
@@ -342,15 +345,16 @@ def read_page(
             last = pieces_around(last)[0 if group.reverse else 1]
             continue
         user_key = user(last)
-        if not prefix or user_key.startswith(prefix):
-            row = stored if view is None else view.row(last, stored)
-            if row is None:
-                continue
+        if prefix and not user_key.startswith(prefix):
+            continue
+        if is_plain and not stored[FLAGS_AT]:  # the usual case, for speed
+            rows.append((user_key, _VERSION(stored)[0], stored[ROW_HEADER_BYTES:]))
+        elif (row := stored if view is None else view.row(last, stored)) is not None:
             value: StoredValue = row[ROW_HEADER_BYTES:]
             if row[FLAGS_AT] & LARGE_HEADER:
                 value = decode_header(row[ROW_HEADER_BYTES:])
                 bytes_read += value.size  # a client may load all values of a page
-            rows.append((user_key, int.from_bytes(row[:8], "big"), value))
+            rows.append((user_key, _VERSION(row)[0], value))
     if stop != end and not more:
         return Page(group.id, tuple(rows), True, stop)
     resume = last if group.reverse or not last else last + b"\0"

@@ -18,6 +18,7 @@ _HASH_BYTES = 16
 EXACT_BYTES_MAX = ENCODED_BYTES_MAX - _HASH_BYTES
 
 _END = b"\0"  # of an array or object; less than the rank of every type
+_RANKS = [bytes([rank]) for rank in range(256)]
 _FLIPPED = bytes(255 - byte for byte in range(256))
 _DOUBLE = struct.Struct(">d")
 _LONG = struct.Struct(">Q")
@@ -34,7 +35,8 @@ def encode_key(value: object, *, descending: bool = False) -> bytes:
     No encoded value is the beginning of another, so a sequence of them compares value by value. If a value needs more
     than 1,984 bytes, a hash takes the place of the rest: see `is_exact`.
     """
-    encoded = _encode(sort_key(value))
+    rank, part = sort_key(value)
+    encoded = _RANKS[rank] + _PARTS[rank](part)
     if len(encoded) > EXACT_BYTES_MAX:
         digest = hashlib.blake2b(encoded, digest_size=_HASH_BYTES).digest()
         encoded = encoded[:EXACT_BYTES_MAX] + digest
@@ -51,7 +53,7 @@ def is_exact(encoded: bytes) -> bool:
 
 def _encode(key: SortKey) -> bytes:
     rank, value = key
-    return rank.to_bytes(1, "big") + _PARTS[rank](value)
+    return _RANKS[rank] + _PARTS[rank](value)
 
 
 def _nothing(_: object) -> bytes:
@@ -103,7 +105,7 @@ def _rest(value: int | Decimal, below: float) -> bytes:
 
 
 def _object(fields: tuple[tuple[int, str, Any], ...]) -> bytes:
-    parts = [rank.to_bytes(1, "big") + _string(name) + _PARTS[rank](value) for rank, name, value in each(fields)]
+    parts = [_RANKS[rank] + _string(name) + _PARTS[rank](value) for rank, name, value in each(fields)]
     return b"".join(parts) + _END
 
 

@@ -37,6 +37,11 @@ class ExpiryView:
         self._old = old
         self._keeps_row = keeps_row
 
+    @property
+    def has_old_records(self) -> bool:
+        """Whether a row without flags can have a TTL."""
+        return bool(self._old)
+
     def expiry(self, key: bytes, stored: bytes) -> int | None:
         """The expiry time of a stored row, or None."""
         return expiry_of(stored) if stored[FLAGS_AT] & HAS_EXPIRY else self._old.get(key)

@@ -20,6 +20,7 @@ from zkv.documents.values import encode_key, index_entries, is_exact, lookup
 VALUES_BYTES_MAX: Final = 2_000  # of an entry, so that the encoded `_id` fits into the key, too
 HASH_BYTES: Final = 16
 KEPT_BYTES: Final = VALUES_BYTES_MAX - HASH_BYTES  # of longer values
+_CHANGING_OPTIONS: Final = frozenset(("sparse", "partialFilterExpression", "collation"))  # which entries there are
 
 
 class Entries(NamedTuple):
@@ -50,6 +51,8 @@ def entries_of(index: Index, document: Document) -> Entries:
         require_readable(index)
     if index.partial_filter is not None and not _filter_of(encode(index.partial_filter)).matches(document):
         return NO_ENTRIES
+    if (plain := plain_entry(index, document)) is not None:
+        return Entries(frozenset((plain,)), False)
     found = _values_of_kind(index, document) if index.kind else _ordinary_values(index, document)
     if len(found) > limits.INDEX_ENTRIES_MAX:
         what = f"the document has {len(found)} entries in the index {index.name}"
@@ -65,6 +68,23 @@ def entries_of(index: Index, document: Document) -> Entries:
     columns = zip(*encoded, strict=True) if len(found) > 1 else ()
     array_places = [place for place, column in enumerate(columns) if len(set(column)) > 1]
     return Entries(frozenset(map(shortened, joined)), len(found) > 1 or is_long, array_places)
+
+
+def plain_entry(index: Index, document: Document) -> bytes | None:
+    """The only entry of the document in the usual case, for speed. None: `entries_of` must find the entries."""
+    if index.kind or not _CHANGING_OPTIONS.isdisjoint(index.options):
+        return None
+    values = b""
+    for path, is_descending in index.fields:
+        value: Any = document
+        for name in path.split("."):
+            if type(value) is not dict:
+                return None
+            value = value.get(name)
+        if type(value) is list:
+            return None
+        values += encode_key(value, descending=is_descending)
+    return values if len(values) <= KEPT_BYTES else None
 
 
 def _ordinary_values(index: Index, document: Document) -> Sequence[tuple[Any, ...]]:

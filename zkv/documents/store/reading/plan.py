@@ -13,6 +13,7 @@ from zkv.documents.store.reading.large_documents import CompleteSource
 from zkv.documents.store.reading.merged_entries import MergedEntries
 from zkv.documents.store.reading.open_collection import OpenCollection
 from zkv.documents.store.reading.ordered_source import OrderedSource
+from zkv.documents.store.reading.raw_tests import RawTest
 from zkv.documents.store.reading.sources import (
     BucketSource,
     IdSource,
@@ -48,6 +49,7 @@ class Plan(NamedTuple):
     By the first that is given: `reader`; the union of `parts`; the entries in `scans`; `ids`; the range `of_ids`.
     `is_sorted`: they come in the order of the query; several scans are merged for that. `is_exact`: each matched
     when its entry was read. `needs_filter`: some may not match. `is_bounded`: the query has `min` or `max`.
+    `raw_test`: the documents of `of_ids` that fail it need no decoding.
     """
 
     reader: Reader | None = None
@@ -60,6 +62,7 @@ class Plan(NamedTuple):
     is_exact: bool = False
     needs_filter: bool = True
     is_bounded: bool = False
+    raw_test: RawTest | None = None
 
     @property
     def indexes(self) -> Sequence[Index]:
@@ -90,7 +93,9 @@ class Plan(NamedTuple):
         else:
             buckets = range(len(opened.collection.prefixes))
             sources = [
-                CompleteSource(opened, BucketSource(opened, bucket, self.of_ids, reverse=self.reverse))
+                CompleteSource(
+                    opened, BucketSource(opened, bucket, self.of_ids, reverse=self.reverse, test=self.raw_test)
+                )
                 for bucket in buckets
             ]
         if len(sources) == 1:

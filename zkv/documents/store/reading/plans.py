@@ -14,6 +14,7 @@ from zkv.documents.store.reading.index_ranges import IndexUse, Merge, conjuncts,
 from zkv.documents.store.reading.kinds import OFFERS, OWN_PLANS, Spec
 from zkv.documents.store.reading.natural_order import NATURAL, NaturalOrder, natural_direction
 from zkv.documents.store.reading.plan import Plan
+from zkv.documents.store.reading.raw_tests import raw_test
 from zkv.documents.store.reading.sources import KeyRange, Scan
 from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, is_exact, sort_key
@@ -53,6 +54,13 @@ def make_plan(
     for own_plan in OWN_PLANS:
         if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
             return own
+    plan = _ordinary_plan(collection, spec, sort, hint, collation)
+    if plan.reader is not None or plan.parts or plan.scans or plan.ids is not None:
+        return plan
+    return plan._replace(raw_test=raw_test(spec if collation is None else without_strings(spec)))
+
+
+def _ordinary_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan:
     direction = natural_direction(sort, hint)
     if isinstance(hint, Bounds):
         return _within_bounds(collection, spec, sort, hint)

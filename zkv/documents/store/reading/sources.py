@@ -9,11 +9,14 @@ from typing import Any, NamedTuple, Protocol
 from zkv.core.client.scan import ScanPage
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.collection import Index, index_row_keys
+from zkv.documents.store.headers import is_header
 from zkv.documents.store.keys import BUCKETS, DOCUMENT, INDEXES
 from zkv.documents.store.parallel import RunAll
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
+from zkv.documents.store.reading.raw_tests import RawTest
 from zkv.documents.store.recent_documents import RecentEntries
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.stored_documents import Stored, document_key
@@ -73,9 +76,12 @@ class IdSource:
 
 
 class BucketSource:
-    """The documents of one bucket in the order of `_id`, within a range."""
+    """The documents of one bucket in the order of `_id`, within a range. `test`: leave out small ones that fail it."""
 
-    def __init__(self, opened: OpenCollection, bucket: int, ids: KeyRange, *, reverse: bool) -> None:
+    def __init__(
+        self, opened: OpenCollection, bucket: int, ids: KeyRange, *, reverse: bool, test: RawTest | None = None
+    ) -> None:
+        self._test = test
         self.is_finished = False
         self._opened = opened
         self._bucket = bucket
@@ -103,6 +109,11 @@ class BucketSource:
             raise ChangedCollection
         else:
             yield from self._opened.check([self._bucket])
+        if (test := self._test) is not None:
+            tick()
+            passing = [row for row in rows if test(row[2]) or is_header(row[2])]
+            self._opened.passed += len(rows) - len(passing)
+            rows = tuple(passing)
         skipped = len(self._prefix) + 1
         return [Stored(self._bucket, key[skipped:], Row(version, value)) for key, version, value in rows]
 

@@ -19,7 +19,7 @@ from zkv.core.client.request import (
     Request,
 )
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
-from zkv.core.client.steps import TimeLimited, Together
+from zkv.core.client.steps import Pause, TimeLimited, Together
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
 from zkv.core.client.transactions.snapshot_requests import (
     CloseRequest,
@@ -108,6 +108,8 @@ class MemoryStore:
         if isinstance(request, Together):
             assert not any(isinstance(one, Together) for one in request.requests)
             return [self.answer(one) for one in request.requests]
+        if isinstance(request, Pause):
+            return self.wait(request.pause_s)
         if isinstance(request, TimeLimited):
             batch = self.answer(request.request)
             if isinstance(batch, ChangeBatch) and not batch.changes:

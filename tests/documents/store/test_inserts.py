@@ -154,3 +154,13 @@ def test_new_documents_after_the_table_was_dropped() -> None:
     assert shop.run(shop.client.delete(USERS, [{"q": {"_id": 1}, "limit": 1}]))["n"] == 0
     drop_table()
     assert shop.run(shop.client.update(USERS, [{**update, "upsert": True}]))["n"] == 1
+
+
+@pytest.mark.parametrize("collation", [{"locale": "simple"}, {"locale": "en", "strength": 2}])
+def test_duplicate_names_the_element_of_an_array(collation: dict[str, object]) -> None:
+    shop = Shop()
+    index = {"key": {"tags": -1, "kind": 1}, "unique": True, "collation": collation}
+    shop.run(shop.client.create_indexes(USERS, [index]))
+    shop.insert({"tags": ["b"], "kind": 1})
+    (error,) = shop.insert({"tags": ["a", "b", "c"], "kind": 1})["writeErrors"]
+    assert error["keyValue"] == {"tags": "b", "kind": 1}

@@ -9,6 +9,7 @@ import pytest
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.test_transactions import ORDERS, bank, found, move
+from zkv.core.shard.commands import ConditionError, Failed
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import decode
@@ -188,3 +189,68 @@ def test_transaction_that_only_reads_commits_without_a_table() -> None:
     transaction = shop.client.begin_transaction()
     assert found(shop, transaction) == []
     assert Paused(shop, transaction.commit(RETRY)).finish() is None
+
+
+def teams(monkeypatch: pytest.MonkeyPatch, *, is_sharded: bool = False) -> tuple[Shop, DocumentTransaction]:
+    """A transaction that has searched without an index, in several pages, and has written."""
+    monkeypatch.setattr(limits, "PAGE_ROWS", 3)
+    shop = bank(is_sharded=is_sharded)
+    shop.insert(*({"_id": number, "team": number % 2} for number in range(10, 20)))
+    transaction = shop.client.begin_transaction()
+    assert len(found(shop, transaction, filter={"team": 1})) == 5
+    move(shop, transaction, 0, 1, 5)
+    return shop, transaction
+
+
+def set_team(shop: Shop, user: float, team: int) -> None:
+    shop.run(shop.client.update(USERS, [{"q": {"_id": user}, "u": {"team": team, "new": True}, "upsert": True}]))
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_search_has_no_conflict_with_documents_that_it_does_not_find(
+    is_sharded: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop, transaction = teams(monkeypatch, is_sharded=is_sharded)
+    for user in (10, 10.1, 10.2, 10.3, 30):
+        set_team(shop, user, 2)
+    assert found(shop, transaction, filter={"_id": 30}) == [{"_id": 30, "team": 2, "new": True}]
+    shop.run(shop.client.delete(USERS, [{"q": {"team": 0}, "limit": 0}]))
+    shop.run(transaction.commit())
+    assert shop.find({"_id": 0}) == [{"_id": 0, "money": 5}]
+
+
+@pytest.mark.parametrize("is_searched_again", [False, True])
+@pytest.mark.parametrize(("user", "team"), [(12, 1), (12.5, 1), (99, 1), (13, 0), (13, 1)])
+def test_search_conflicts_with_each_change_of_its_result(
+    user: float, team: int, is_searched_again: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop, transaction = teams(monkeypatch)
+    if is_searched_again:
+        set_team(shop, 12, 2)
+        found(shop, transaction, filter={"_id": 77})
+    set_team(shop, user, team)
+    assert Paused(shop, transaction.commit()).finish().code == Code.WriteConflict
+
+
+def test_scan_of_all_documents_counts_beside_a_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop, transaction = teams(monkeypatch)
+    found(shop, transaction)
+    set_team(shop, 12, 2)
+    assert Paused(shop, transaction.commit()).finish().code == Code.WriteConflict
+
+
+@pytest.mark.parametrize("locks", [3, limits.COMMIT_ATTEMPTS])
+def test_commit_is_repeated_while_it_meets_locks(locks: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    shop = bank()
+    transaction = shop.client.begin_transaction()
+    shop.run(transaction.within(transaction.store.insert(USERS, [{"_id": 9}])))
+    write, attempts = shop.memory.write, count()
+    locked = Failed(ConditionError.LOCKED, 0)
+    monkeypatch.setattr(
+        shop.memory, "write", lambda some: [locked] * len(some) if next(attempts) < locks else write(some)
+    )
+    outcome = Paused(shop, transaction.commit(RETRY)).finish()
+    if locks < limits.COMMIT_ATTEMPTS:
+        assert (outcome, len(shop.find())) == (None, 5)
+    else:
+        assert (outcome.code, len(shop.find())) == (Code.WriteConflict, 4)

@@ -68,7 +68,7 @@ class DocumentStore:
             self._state.sessions.begin(retry)
         store = DocumentStore(self._state.environment)
         store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True)
-        return DocumentTransaction(store, self._state.sessions)
+        return DocumentTransaction(store, self._state.sessions, lambda: self._state.environment().random())
 
     def without_validation(self) -> "DocumentStore":
         """The same store. Its writes are accepted also if the collection has a validator."""
@@ -77,6 +77,10 @@ class DocumentStore:
     def without_disk(self) -> "DocumentStore":
         """The same store. Its sorts and groups fail where they would need temporary files."""
         return self._with(self._state._replace(allows_disk=False))
+
+    def keeping_timestamps(self) -> "DocumentStore":
+        """The same store. Its inserts keep `Timestamp(0, 0)`, as a copy of documents must."""
+        return self._with(self._state._replace(fills_timestamps=False))
 
     def with_collation(self, collation: Mapping[str, Any]) -> "DocumentStore":
         """The same store. Its queries compare strings in this collation. Raises DocumentError."""

@@ -66,6 +66,7 @@ BUILD_PAGE_ROWS = 450  # documents whose index entries are built together
 GARBAGE_PAGE_ROWS = 100  # dropped collections and indexes that are listed at once
 DROP_REQUESTS = 20  # with which a drop deletes rows; garbage collection deletes the others
 LEASE_MS = 30_000  # after so long without its client, others finish an index build or roll back `$out`
+COMMIT_ATTEMPTS = 60  # of a transaction that meets locks, or writes of documents that its searches do not find
 RECHECKED_BYTES = 16 * 1024  # of rows that a transaction checks one by one; above this, it checks their buckets
 
 WILDCARD_PATH_BYTES = 256  # of a path in the entries of a wildcard index; it must not change while a table exists

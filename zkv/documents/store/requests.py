@@ -89,6 +89,11 @@ def write_in_parts(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     if len(operations) <= limits.PART_OPERATIONS_MAX and size <= limits.BATCH_BYTES_MAX:
         return write(operations)
     require_transaction_size(0, size)
+    return commit(operations, size)
+
+
+def commit(operations: Sequence[AtomicOperation], size: int) -> Request[Outcome]:
+    """A transaction with any conditions and writes. `size`: that of all operations."""
     return CommitRequest(tuple([(TABLE, operation) for operation in each(operations)]), _outcome, size)
 
 

@@ -32,6 +32,7 @@ class StoreState(NamedTuple):
     collation: Collation | None = None
     is_in_transaction: bool = False
     allows_disk: bool = True
+    fills_timestamps: bool = True  # an insert stores the time in place of Timestamp(0, 0)
 
     @property
     def disk(self) -> Disk | None:

@@ -187,12 +187,12 @@ def _compile_operators(spec: Mapping[str, Any], filters: ArrayFilters) -> Update
     return _Operators(modifiers, None if any(map(is_dynamic, paths)) else tree, filters)
 
 
-def with_timestamps(document: Mapping[str, Any], environment: Environment) -> dict[str, Any]:
+def with_timestamps(document: Mapping[str, Any], environment: Environment, count: int = 1) -> dict[str, Any]:
     """Return the document with the current time in place of its empty timestamps, as MongoDB stores a new document."""
     result = dict(document)
     for name, value in document.items():
         if type(value) is Timestamp and name != "_id" and value.time == value.inc == 0:
-            result[name] = Timestamp(environment.now_ms // 1000, 1)
+            result[name] = Timestamp(environment.now_ms // 1000, count)
     return result
 
 

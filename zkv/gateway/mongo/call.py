@@ -243,6 +243,8 @@ class Call:
             store = store.without_validation()
         if (allows_disk := self.command.get("allowDiskUse")) is not None and not allows_disk:
             store = store.without_disk()
+        if self.command.get("bypassEmptyTsReplacement"):
+            store = store.keeping_timestamps()
         return store.with_collation(self.document("collation")) if self.command.get("collation") else store
 
     @property

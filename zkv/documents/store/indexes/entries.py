@@ -16,6 +16,7 @@ from zkv.documents.store.collection import Index
 from zkv.documents.store.indexes.kinds import KINDS
 from zkv.documents.store.indexes.libraries import require_readable
 from zkv.documents.values import encode_key, index_entries, is_exact, lookup
+from zkv.documents.values.order import MISSING
 
 VALUES_BYTES_MAX: Final = 2_000  # of an entry, so that the encoded `_id` fits into the key, too
 HASH_BYTES: Final = 16
@@ -129,9 +130,15 @@ def shortened(values: bytes) -> bytes:
     return values[:KEPT_BYTES] + blake2b(values, digest_size=HASH_BYTES).digest()
 
 
-def key_value(index: Index, document: Mapping[str, Any]) -> Document:
-    """The indexed fields of a document, for the message about a duplicate."""
-    return {path: (lookup(document, path) or [None])[0] for path, _ in index.fields}
+def key_value(index: Index, document: Mapping[str, Any], taken: bytes) -> Document:
+    """The values of the document's entry with these encoded values, for the message about a duplicate."""
+    paths, collation = [path for path, _ in index.fields], index.collation
+    for values in each(() if index.kind else index_entries(document, paths)):
+        compared = values if collation is None else fold(list(values), collation)
+        parts = [encode_key(one, descending=is_down) for one, (_, is_down) in zip(compared, index.fields, strict=True)]
+        if shortened(b"".join(parts)) == taken:
+            return {path: None if one is MISSING else one for path, one in zip(paths, values, strict=True)}
+    return {path: (lookup(document, path) or [None])[0] for path in paths}
 
 
 @lru_cache(maxsize=256)

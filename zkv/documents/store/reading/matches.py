@@ -29,6 +29,7 @@ from zkv.documents.store.reading.text_plans import no_text_index, with_scores
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import Stored
+from zkv.documents.store.transactions.searches import searching
 from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
 from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
@@ -250,7 +251,10 @@ class Matches:
             wanted = max(wanted, self._page_rows)
             self._page_rows = min(2 * self._page_rows, limits.PAGE_ROWS)
         assert self._opened is not None
-        found = yield from self._source.next_page(wanted)
+        steps = self._source.next_page(wanted)
+        if self._state.is_in_transaction and self.plan.needs_filter:
+            steps = searching(steps, self._query.filter, self.filter)
+        found = yield from steps
         self.examined += len(found) + self._opened.passed
         self._opened.passed = 0
         if self.plan.needs_filter:

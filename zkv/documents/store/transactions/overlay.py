@@ -4,7 +4,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
+from zkv.core.client.scan import ScanPage, ScanRow
 from zkv.core.client.transactions.transaction import require_transaction_size
 from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import (
@@ -234,12 +234,3 @@ def _size(rows: Rows) -> int:
     return sum([len(key) + len(row.value if row else b"") for key, row in rows.items()]) + ROW_OVERHEAD_BYTES * len(
         rows
     )
-
-
-def range_check(window: ScanWindow, page: ScanPage) -> CheckRange:
-    """The condition that the range of keys which a page covers has not changed."""
-    if window.reverse:
-        low, high = page.position or window.start, window.position or window.end
-    else:
-        low, high = window.position or window.start, page.position or window.end
-    return CheckRange(low, high, len(page.rows), max((version for _, version, _ in page.rows), default=0))

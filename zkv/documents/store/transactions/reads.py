@@ -9,27 +9,35 @@ The versions in a bucket only rise. So a row that is no newer than the markers o
 of that check, and needs no further one.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from typing import Final
 
-from zkv.core.client.transactions.transaction import commit_request
+from zkv.core.client.steps import Pause
+from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.key_layout import Row
+from zkv.documents.meter import each
 from zkv.documents.store import limits, requests
-from zkv.documents.store.keys import COLLECTION_ID_BYTES, INDEXES, MARKERS, SLASH, TABLE, group_of
+from zkv.documents.store.keys import COLLECTION_ID_BYTES, INDEXES, MARKERS, SLASH, group_of
 from zkv.documents.store.requests import Steps
-from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES
+from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES, require_size
+from zkv.documents.store.transactions.searches import Search, scan_again
 from zkv.errors import Conflict, NoSuchTable
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 Versions = dict[bytes, int]  # by key; 0: there is no row
+_PAUSE_S: Final = 0.004  # after the first lock, at most; it doubles each time
+_PAUSE_S_MAX: Final = 0.25
+_SEARCHES_MAX: Final = 16  # of one range; with more, all of its rows count
 
 
 class Reads:
     """The reads of one transaction. A check costs one round trip if nothing has changed in the buckets with gaps."""
 
-    def __init__(self) -> None:
-        self.ranges: dict[CheckRange, None] = {}
+    def __init__(self, random: Callable[[], float]) -> None:
+        self.ranges: dict[CheckRange, tuple[Search, ...]] = {}  # without searches, all rows of the range count
+        self._random = random
         self.size = 0  # the bytes of memory that the ranges need
         self._rows: Versions = {}
         self._markers: Versions = {}  # as they were before the reads that they cover, or before a full check of them
@@ -42,12 +50,10 @@ class Reads:
         if not self._is_marked(start):
             self._markers |= yield from _versions(_markers_of([start]))
 
-    def add_range(self, check: CheckRange) -> None:
-        """A page of a scan."""
+    def add_range(self, check: CheckRange, search: Search | None) -> None:
+        """A page of a scan. `search`: only what it has found counts."""
         self._is_checked = not self._rows and not self.ranges  # one page shows one moment
-        if check not in self.ranges:
-            self.size += len(check.start) + len(check.end) + ROW_OVERHEAD_BYTES
-        self.ranges[check] = None
+        self._add_range(check, () if search is None else (search,))
 
     def add_rows(self, rows: Mapping[bytes, Row | None], *, is_fresh: bool) -> None:
         """Rows that were read by their keys. `is_fresh`: all of them by the last request."""
@@ -80,6 +86,43 @@ class Reads:
             self._checked_up_to[group_of(key)] = max(version, self._checked_up_to.get(group_of(key), 0))
         self._is_checked = True
 
+    def commit(self, batches: Callable[[], Iterable[Sequence[AtomicOperation]]]) -> Steps[None]:
+        """Commit batches that have `ranges` as conditions. Raises Conflict if something that was read has changed.
+
+        A lock is no conflict: transactions without a common document still share counts and descriptions.
+        """
+        pause_s, has_searched = _PAUSE_S, False
+        for _ in range(limits.COMMIT_ATTEMPTS):
+            failed = yield from _first_failure(batches())
+            if failed is None:
+                return
+            if failed == requests.LOCKED:
+                yield Pause(pause_s * self._random())
+                pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+                continue
+            if not isinstance(failed, CheckRange) or not self.ranges.get(failed):
+                break
+            # A commit names only one changed range, and others have often changed too.
+            for check in [failed] if has_searched else [one for one, searches in self.ranges.items() if searches]:
+                yield from self._search_again(check)
+            has_searched = True
+        raise Conflict("a row that the transaction has read was changed")
+
+    def _add_range(self, check: CheckRange, searches: tuple[Search, ...]) -> None:
+        earlier = self.ranges.get(check)
+        if earlier is not None:
+            searches = earlier + searches if earlier and searches else ()
+            self.size -= _size(check, earlier)
+        self.ranges[check] = searches if len(searches) <= _SEARCHES_MAX else ()
+        self.size += _size(check, self.ranges[check])
+
+    def _search_again(self, check: CheckRange) -> Steps[None]:
+        if searches := self.ranges[check]:
+            pages = yield from scan_again(check, searches)
+            self.size -= _size(check, self.ranges.pop(check))
+            for covered, found in pages.items():
+                self._add_range(covered, found)
+
     def _is_older(self, key: bytes, row: Row | None) -> bool:
         return row is not None and row.version <= self._checked_up_to.get(group_of(key), 0)
 
@@ -87,14 +130,33 @@ class Reads:
         """Check the gaps at one moment, and then that the rows have not changed since before it."""
         # An absent name counts as a row: a lock in the catalogue would delay the creation of collections.
         rows = {key: version for key, version in self._rows.items() if version or not _is_in_bucket(key)}
-        gaps: list[AtomicOperation] = [*self.ranges, *(CheckVersion(key, 0) for key in self._rows if key not in rows)]
-        for start in range(0, len(gaps), BATCH_OPERATIONS_MAX):
-            yield commit_request([(TABLE, gap) for gap in gaps[start : start + BATCH_OPERATIONS_MAX]], ())
+        absent = [CheckVersion(key, 0) for key in self._rows if key not in rows]
+
+        def batches() -> list[list[AtomicOperation]]:
+            gaps: list[AtomicOperation] = [*self.ranges, *absent]
+            return [gaps[start : start + BATCH_OPERATIONS_MAX] for start in range(0, len(gaps), BATCH_OPERATIONS_MAX)]
+
+        yield from self.commit(batches)
         if (yield from _versions(list(rows))) != rows:
             raise Conflict("a row that the transaction has read was changed")
 
     def _is_marked(self, key: bytes) -> bool:
         return group_of(key) + SLASH + INDEXES in self._markers
+
+
+def _first_failure(batches: Iterable[Sequence[AtomicOperation]]) -> Steps[AtomicOperation | int | None]:
+    """Commit one batch after the other. The result: the operation that has failed, LOCKED, or None."""
+    for operations in batches:
+        size = sum(map(operation_bytes, each(operations)))
+        require_size(len(operations), size)
+        outcome: requests.Outcome = yield requests.commit(operations, size)
+        if outcome.failed is not None:
+            return outcome.failed if outcome.failed == requests.LOCKED else operations[outcome.failed]
+    return None
+
+
+def _size(check: CheckRange, searches: Sequence[Search]) -> int:
+    return len(check.start) + len(check.end) + ROW_OVERHEAD_BYTES * (1 + len(searches))
 
 
 def _is_in_bucket(key: bytes) -> bool:

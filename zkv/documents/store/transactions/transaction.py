@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from zkv.core.client.request import PIECE, READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.steps import Together, result_of
-from zkv.core.client.transactions.transaction import commit_request, operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Failed, Increment, Put
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.meter import each
+from zkv.documents.query import Filter
 from zkv.documents.store import limits, requests
-from zkv.documents.store.keys import TABLE
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId, Sessions
 from zkv.documents.store.state import attempts
 from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, read_outcome
-from zkv.documents.store.transactions.overlay import Overlay, range_check, require_size
+from zkv.documents.store.transactions.overlay import Overlay
 from zkv.documents.store.transactions.reads import Reads
+from zkv.documents.store.transactions.searches import Searching, range_check, search_of
 from zkv.errors import Conflict, NoSuchTable, Unavailable, ValueReplaced, ZkvError
 from zkv.limits import BATCH_OPERATIONS_MAX
 
@@ -42,14 +42,14 @@ class DocumentTransaction:
     `reserve` is told the bytes of the rows in memory after each request. It ends the operation by a DocumentError.
     """
 
-    def __init__(self, store: "DocumentStore", sessions: Sessions) -> None:
+    def __init__(self, store: "DocumentStore", sessions: Sessions, random: Callable[[], float]) -> None:
         self.store = store
         self.reserve: Callable[[int], object] = int
         self._has_conflict = False  # then all further operations raise WriteConflict
         self._too_large = ""  # an operation has stopped halfway for this reason, so the commit is refused
         self._sessions = sessions
         self._overlay = Overlay()
-        self._reads = Reads()
+        self._reads = Reads(random)
 
     def within(self, steps: Steps[T]) -> Steps[T]:
         """Run an operation. It sees the writes of the transaction, and adds its own."""
@@ -85,26 +85,28 @@ class DocumentTransaction:
             raise _write_conflict()
         if self._too_large:
             raise DocumentTooLarge(self._too_large, Code.TransactionTooLarge)
-        operations = self._overlay.commit_operations(self._reads.ranges)
         try:
             if retry is not None:
-                yield from self._commit_once(operations, retry)
-            elif operations:
-                yield _commit_request(operations)
+                yield from self._commit_once(retry)
+            elif self.has_writes:
+                yield from self._commit_with(())
         except Conflict as error:
             raise _write_conflict() from error
         except NoSuchTable as error:
-            if operations:
+            if self.has_writes:
                 raise _write_conflict() from error
 
-    def _commit_once(self, operations: Sequence[AtomicOperation], retry: RetryId) -> Steps[None]:
+    def _commit_with(self, further: Sequence[AtomicOperation]) -> Steps[None]:
+        return self._reads.commit(lambda: [[*self._overlay.commit_operations(self._reads.ranges), *further]])
+
+    def _commit_once(self, retry: RetryId) -> Steps[None]:
         stored = yield from read_outcome(retry)
         if stored.has_ended:
             if stored.is_committed:
                 return
             raise DocumentError(f"Transaction {retry.number} has been aborted", Code.NoSuchTransaction)
         self._sessions.require_newest(retry)
-        yield _commit_request([*operations, *stored.operations(COMMITTED)])
+        yield from self._commit_with(stored.operations(COMMITTED))
 
     def _run(self, steps: Steps[T]) -> Steps[T]:
         answer: Any = None
@@ -127,18 +129,20 @@ class DocumentTransaction:
         if self._has_conflict:
             raise _write_conflict()
 
-    def _answer_or_error(self, request: Request[Any]) -> Steps[Any]:
+    def _answer_or_error(self, request: Request[Any], filter: Filter | None = None) -> Steps[Any]:
         try:
-            return (yield from self._answer(request))
+            return (yield from self._answer(request, filter))
         except ZkvError as error:
             return error
 
-    def _answer(self, request: Request[Any]) -> Steps[Any]:
-        """The result of a request as the transaction sees it."""
+    def _answer(self, request: Request[Any], filter: Filter | None) -> Steps[Any]:
+        """The result of a request as the transaction sees it. `filter`: see Searching."""
+        if isinstance(request, Searching):
+            return (yield from self._answer(request.request, request.filter))
         if isinstance(request, Together):
             answers = []
             for one in request.requests:
-                answers.append((yield from self._answer_or_error(one)))
+                answers.append((yield from self._answer_or_error(one, filter)))
             return answers
         if isinstance(request, AdminRequest):
             return (yield request)
@@ -152,7 +156,7 @@ class DocumentTransaction:
             yield from self._reads.before_scan(window.start)
             page: ScanPage = yield request
             check = range_check(window, page)
-            self._reads.add_range(check)
+            self._reads.add_range(check, search_of(filter, page.rows) if filter is not None else None)
             return self._overlay.merge(page, check, reverse=window.reverse)
         if request.kind == READ:  # as `requests.read_rows`, the only one that reads
             return (yield from self._read(cast(tuple[bytes, ...], request.items)))
@@ -217,9 +221,3 @@ def commit_again(retry: RetryId, *, aborts: bool = True) -> Steps[bool]:
 def _write_conflict() -> DocumentError:
     what = "WriteConflict: another write has changed what the transaction has read; repeat it"
     return DocumentError(what, Code.WriteConflict)
-
-
-def _commit_request(operations: Sequence[AtomicOperation]) -> Request[None]:
-    size = sum(map(operation_bytes, each(operations)))
-    require_size(len(operations), size)
-    return commit_request([(TABLE, operation) for operation in each(operations)], (), size=size)

@@ -13,7 +13,7 @@ from zkv.documents.store.change_streams.records import DocumentChange, describe,
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value, sorted_entries
 from zkv.documents.store.indexes.libraries import OtherLibrary
-from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, UNIQUE_ENTRY, index_number_of, kind_of
+from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, SLASH, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.large_values import piece_keys
 from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
 from zkv.documents.store.validation import keeps_before, require_valid
@@ -138,7 +138,8 @@ def duplicate(collection: Collection, key: bytes, document: Document) -> Documen
         return _duplicate_key(collection, ID_INDEX, {"_id": 1}, {"_id": document["_id"]})
     number = index_number_of(key)
     index = next(index for index in collection.indexes if index.number == number)
-    return _duplicate_key(collection, index.name, index.key_pattern, key_value(index, document))
+    taken = key[key.index(SLASH) + 1 + len(index.prefix) :]
+    return _duplicate_key(collection, index.name, index.key_pattern, key_value(index, document, taken))
 
 
 def _stored_entries(index: Index, document: Document) -> frozenset[bytes]:

@@ -5,12 +5,16 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from bson import Timestamp
+
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import ANY_VERSION, CheckVersion
 from zkv.core.shard.commands import OPERATION_BYTES
+from zkv.documents.environment import Environment
 from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
+from zkv.documents.store.bson_codec import decode, encode_exactly
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, RetryId
@@ -27,6 +31,7 @@ from zkv.documents.store.writing.commits import (
     until_done,
 )
 from zkv.documents.store.writing.effects import Effect
+from zkv.documents.updates.update import with_timestamps
 
 Errors = dict[int, DocumentError]  # by the place of the document
 _INSERTED: Answer = {"n": 1}
@@ -70,7 +75,9 @@ def _insert(
         if place:
             tick()
         try:
-            prepared.append(new_document(place, given, new_id))
+            new = new_document(place, given, new_id)
+            has_timestamp = state.fills_timestamps and Timestamp in map(type, new.document.values())
+            prepared.append(_with_time(new, state.environment()) if has_timestamp else new)
         except DocumentError as error:
             errors[place] = error
             if ordered:
@@ -91,6 +98,12 @@ def _insert(
             errors |= entry.errors
             del batch.pending[: entry.done]
     return inserted, errors
+
+
+def _with_time(new: NewDocument, environment: Environment) -> NewDocument:
+    """The document with the time in place of its empty timestamps. It rises within one command."""
+    content = encode_exactly(with_timestamps(new.exact, environment, new.place + 1))
+    return new._replace(document=decode(content), content=content)
 
 
 def _id_in_bucket(new_id: Callable[[], object], collection: Collection, bucket: int) -> object:

@@ -201,4 +201,32 @@ FAULTS = (
         tests=("tests/core/client/test_leases.py",),
         why="the simulator has no load of leases",
     ),
+    Mutant(
+        "transaction accepts another result of a search",
+        "41",
+        "a transaction misses a new document that matches its filter",
+        (
+            Edit(
+                _STORE + "transactions/searches.py",
+                "for found in pages.values()) != search.found:",
+                "for found in ()):",
+            ),
+        ),
+        seeds=0,
+        tests=("tests/documents/store/test_isolation.py",),
+        why="the transactions of the simulator read by key",
+    ),
+    Mutant(
+        "import forgets the documents that a unique index has refused",
+        "62",
+        "an import is complete without some documents",
+        (
+            Edit(
+                "zkv/moving/mongo/mongo_move.py", "if refused != copy.refused:", "if len(refused) < len(copy.refused):"
+            ),
+        ),
+        seeds=0,
+        tests=("tests/moving/test_mongo_move.py",),
+        why="the simulator has no other database",
+    ),
 )

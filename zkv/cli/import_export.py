@@ -14,6 +14,7 @@ from zkv import limits
 from zkv.cli import options as o
 from zkv.cli.file_progress import counted, progress, writing
 from zkv.cli.import_documents import import_documents
+from zkv.cli.import_server import import_from
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import data_input, data_output, note, print_json
 from zkv.client.callback_client import CallbackClient
@@ -24,6 +25,7 @@ from zkv.files.documents import read_documents
 from zkv.files.formats import Format, Reading, format_of, read_lines, write_long_row, write_row, write_tsv
 from zkv.files.loader import Loader
 from zkv.files.polled_input import polled
+from zkv.moving.move import Options
 
 _ERRORS_SHOWN = 100
 _DRY_RUN_ROWS = 10
@@ -60,18 +62,61 @@ def import_rows(
         str | None,
         typer.Option(help="Store each row as a document of this collection.", metavar="DATABASE.COLLECTION"),
     ] = None,
+    server: Annotated[
+        str | None,
+        typer.Option(
+            "--from",
+            metavar="URI",
+            help="Copy from MongoDB: the database of the URI, or all. The password can be in ZKV_SOURCE_PASSWORD.",
+        ),
+    ] = None,
+    follow: Annotated[bool, typer.Option("--follow", help="Apply the changes of the source until Ctrl-C.")] = False,
+    verify: Annotated[
+        bool, typer.Option("--verify", help="Only compare the source with zkv; with --follow, at the end.")
+    ] = False,
+    replace: Annotated[bool, typer.Option("--replace", help="Overwrite data in zkv that the source has too.")] = False,
+    skip_unsupported: Annotated[
+        bool, typer.Option("--skip-unsupported", help="Leave out the parts of the source that zkv does not support.")
+    ] = False,
 ) -> None:
-    """Write the rows of a file to a table, or to a collection of documents.
+    """Write the rows of a file to a table or a collection, or copy the data of another database.
 
     The exit code is 1 if a line was rejected, and 2 if an option must say how to read the file. After Ctrl-C, the
     reported number of rows is the number of rows written from the start of the file.
 
+    With --from, the same command continues an interrupted import, and --dry-run only lists what is in its way. The exit
+    code is 1 if something was refused or differs.
+
     Example: zkv import names.tsv --table names
     Example (csv from Excel): zkv import users.csv --key email --dry-run
     Example (documents): zkv import people.csv --documents shop.people
+    Example (MongoDB): zkv import --from mongodb://127.0.0.1:27018/shop --follow --verify
     """
-    form = format_of(path) if form is None else form
     reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key)
+    moving = Options(follow, verify, replace, skip_unsupported, dry_run)
+    if server is not None:
+        if (path, form, table, reading, documents) != ("-", None, o.TABLE, Reading(), None):
+            raise InvalidRequest("--from excludes a file, its options and --table", advice="leave them out")
+        import_from(server, moving, address, timeout, as_json=as_json)
+        return
+    if moving != Options(is_dry_run=dry_run):
+        raise InvalidRequest("--follow, --verify, --replace and --skip-unsupported need --from", advice="add it")
+    _import_file(path, form, reading, table, documents, address, timeout, as_json=as_json, dry_run=dry_run)
+
+
+def _import_file(
+    path: str,
+    form: Format | None,
+    reading: Reading,
+    table: str,
+    documents: str | None,
+    address: str,
+    timeout: float,
+    *,
+    as_json: bool,
+    dry_run: bool,
+) -> None:
+    form = format_of(path) if form is None else form
     _check_options(form, reading)
     if documents is not None:
         if table != o.TABLE:

@@ -143,6 +143,14 @@ def with_id_first(content: bytes, decoded: Document) -> bytes:
     return enclosed(own + b"".join(others))
 
 
+def only_id(content: bytes) -> bytes:
+    """Return valid BSON without other fields than its `_id`."""
+    for kind, name, value in _elements(content):
+        if name == "_id":
+            return enclosed(b"%c_id\0%b" % (kind, value))
+    raise DocumentError("the document has no _id")
+
+
 def _literals(spec: Any) -> Any:
     """Return a part of an exact pipeline as stages take it: without repeated names, and with decoded filters."""
     if isinstance(spec, list):

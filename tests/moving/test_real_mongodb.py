@@ -1,0 +1,78 @@
+"""`zkv import --from` with a real cluster, and a real MongoDB if there is one."""
+
+import json
+from collections.abc import Iterator
+from datetime import datetime
+
+import pymongo
+import pytest
+from bson import Decimal128, MinKey, ObjectId, Timestamp
+
+from tests.differential import real_servers
+from zkv.cli.main import run
+from zkv.moving.mongo import server
+from zkv.moving.saved_state import TABLE
+from zkv.testing import Cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.release]
+
+
+@pytest.fixture(scope="module")
+def port() -> Iterator[int]:
+    if real_servers.find("mongod") is None:
+        pytest.skip(real_servers.missing("mongod"))
+    with real_servers.mongod() as port:
+        yield port
+
+
+def test_server_is_copied_followed_and_compared(
+    port: int, zkv_cluster: Cluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server, "_PAGE_DOCUMENTS", 2)
+
+    def imported(*words: str, password: str = "secret") -> tuple[int, dict]:
+        uri = f"mongodb://mover:{password}@127.0.0.1:{port}"
+        code = run(["import", "--from", uri, "--address", zkv_cluster.address, "--json", *words])
+        output = capsys.readouterr()
+        assert "secret" not in output.out + output.err
+        return code, json.loads(output.out) | {"errors": output.err}
+
+    with pymongo.MongoClient("127.0.0.1", port) as source:
+        source.admin.command("createUser", "mover", pwd="secret", roles=["readAnyDatabase"])
+        shop, ids = source.shop, [MinKey(), None, 1, 2.5, Decimal128("3"), "a", {"b": 1}, b"c", ObjectId(), True]
+        shop.users.insert_many(
+            [{"_id": one, "seat": seat, "t": {"t": Timestamp(0, 0)}} for seat, one in enumerate(ids)]
+        )
+        shop.users.create_index("seat", unique=True)
+        shop.users.create_index("born", expireAfterSeconds=10**9, partialFilterExpression={"seat": {"$gt": 1}})
+        shop.users.create_index("name", collation={"locale": "en", "strength": 2})
+        shop.command("collMod", "users", validator={"$jsonSchema": {"required": ["name"]}}, validationLevel="moderate")
+        source.other.large.insert_one({"content": bytes(3_000_000), "at": datetime(2020, 1, 1)})
+        shop.create_collection("readings", timeseries={"timeField": "at"})
+        assert "Authentication failed" in imported(password="secret2")[1]["errors"]
+        code, report = imported()
+        assert (code, [line.partition(":")[0] for line in report["unsupported"]]) == (1, ["shop.readings"])
+        code, report = imported("--skip-unsupported")
+        assert (code, report["copied"]) == (0, len(ids) + 1), report
+        assert imported("--verify")[1]["differences"] == ["shop.readings: only in the source"]
+
+        shop.readings.drop()
+        for user, seat in [(1, -1), ("a", 2), (1, 5)]:
+            shop.users.update_one({"_id": user}, {"$set": {"seat": seat}})
+        shop.users.delete_one({"_id": {"b": 1}})
+        shop.users.drop_index("name_1")
+        shop.users.rename("people")
+        shop.people.aggregate([{"$out": "users"}])
+        source.drop_database("other")
+        monkeypatch.setattr("zkv.moving.move._follow", lambda move, run: None)  # as Ctrl-C does
+        code, report = imported("--follow", "--verify")
+        assert (code, report["compared"], report["differences"]) == (0, 2 * len(ids) - 2, []), report
+    with zkv_cluster.client() as client:
+        assert client.documents("other").large.count_documents({}) == 0
+        assert not any(b"secret" in key + value for key, value in client.scan(table=TABLE))
+
+
+@pytest.mark.parametrize("uri", ["mongodb://u:12/secret@127.0.0.1", "mongodb://u:sec:ret@@127.0.0.1", "x://u:secret@h"])
+def test_invalid_uri_is_not_quoted(uri: str, zkv_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["import", "--from", uri, "--address", zkv_cluster.address]) == 2
+    assert "sec" not in "".join(capsys.readouterr())

@@ -1,0 +1,88 @@
+"""`zkv import --from`: the progress, the report and the exit code of an import from another database."""
+
+import os
+import sys
+import time
+from contextlib import nullcontext
+from dataclasses import asdict
+from typing import Final
+
+import typer
+
+from zkv.cli import options as o
+from zkv.cli.interrupts import InterruptFlag
+from zkv.cli.render import is_terminal, note, print_json
+from zkv.errors import InvalidRequest
+from zkv.moving.move import Options, Report, Run, run_move
+from zkv.moving.sources import PASSWORD_VARIABLE, opened
+
+_TERMINAL_S: Final = 2.0  # between two lines of progress
+_LOG_S: Final = 10.0
+
+
+class _Lines:
+    """The Display on stderr. It repeats no line, so an idle import is quiet."""
+
+    def __init__(self, report: Report) -> None:
+        self._report = report
+        self._pause_s = _TERMINAL_S if is_terminal(sys.stderr) else _LOG_S
+        self._next_s = 0.0
+        self._last = ""
+
+    def say(self, line: str) -> None:
+        """See Display."""
+        note(line)
+
+    def progress(self) -> None:
+        """See Display."""
+        if time.monotonic() >= self._next_s and (line := _progress(self._report)) != self._last:
+            self._next_s, self._last = time.monotonic() + self._pause_s, line
+            note(line)
+
+
+def import_from(source: str, options: Options, address: str, timeout_s: float, *, as_json: bool) -> None:
+    """Run the import, and print its report."""
+    if options.is_dry_run and (options.follows or options.verifies):
+        raise InvalidRequest("--dry-run excludes --follow and --verify", advice="leave it out")
+    if options.only_verifies and options.replaces:
+        raise InvalidRequest("--verify alone imports nothing", advice="import with --replace first, or add --follow")
+    report, interruption = Report(), InterruptFlag()
+    run = Run(options, report, _Lines(report), lambda: interruption.is_set, time.monotonic)
+    try:
+        with (
+            o.connected(address, timeout_s) as client,
+            opened(source, os.environ.get(PASSWORD_VARIABLE), client, run, timeout_s) as move,
+            interruption if options.writes else nullcontext(),
+        ):
+            run_move(move, run)
+    finally:
+        if as_json:
+            print_json(asdict(report))
+    for line in _summary(report, imports=options.writes):
+        note(line)
+    if options.writes and not report.is_complete:
+        raise typer.Exit(o.INTERRUPTED if interruption.is_set and not report.refused else o.FAILED)
+    if report.different:
+        raise typer.Exit(o.FAILED)
+
+
+def _progress(report: Report) -> str:
+    if report.compared is not None:
+        return f"verifying: {report.compared:,} of about {report.total:,} {report.unit}"
+    if report.stage == "copying":
+        return f"copying: {report.copied:,} of about {max(report.total, report.copied):,} {report.unit}"
+    lag = "" if report.lag_s is None else f", lag {report.lag_s:.0f} s"
+    waiting = f", waiting for {report.refused[0]}" if report.refused else ""
+    return f"following: {report.changes:,} changes applied{lag}{waiting}"
+
+
+def _summary(report: Report, *, imports: bool) -> list[str]:
+    lines = [f"refused: {one}" for one in report.refused]
+    if imports:
+        left_out = f", {len(report.unsupported):,} unsupported parts left out" if report.unsupported else ""
+        end = "the import is complete" if report.is_complete else "not complete; run the command again to continue"
+        lines.append(f"{report.copied:,} {report.unit} copied, {report.changes:,} changes applied{left_out}: {end}")
+    lines += [f"difference: {one}" for one in report.differences]
+    if report.compared is not None:
+        lines.append(f"{report.compared:,} {report.unit} compared, {report.different:,} differences")
+    return lines

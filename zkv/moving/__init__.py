@@ -1,0 +1,1 @@
+"""Imports the data of another database server while it is in use: `zkv import --from`."""

@@ -1,0 +1,89 @@
+"""Compares the definitions and the bytes of all documents of both sides, with one page in memory."""
+
+from collections.abc import Iterator, Sequence
+from hashlib import blake2b
+from typing import Any, Final
+
+from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.exact_bson import only_id
+from zkv.moving.mongo.copies import MODIFIABLE
+from zkv.moving.mongo.source import VIEW, CollectionGone, Definition, Source
+from zkv.moving.mongo.target import Target, described, digest
+from zkv.moving.move import Run
+
+_VERSIONS: Final = ("textIndexVersion", "2dsphereIndexVersion")  # of MongoDB's stored form
+_FLAGS: Final = ("unique", "sparse", "hidden", "capped")
+
+
+def compare(source: Source, target: Target, wanted: Sequence[Definition], run: Run) -> None:
+    """Report each difference. Databases that only zkv has are none."""
+    report = run.report
+    listed = {name: one for database in source.databases() for name, one in target.listed(database).items()}
+    report.total = sum(source.count(one) for one in wanted if one.kind != VIEW)
+    for one in wanted:
+        if one.namespace not in listed:
+            report.add_difference(f"{one.namespace}: only in the source")
+            continue
+        copy = target.definition(one.namespace, listed.pop(one.namespace))
+        for text in _of_definitions(one, copy):
+            report.add_difference(f"{one.namespace}: {text}")
+        try:
+            for text in () if VIEW in (one.kind, copy.kind) else _of_documents(source, target, one, run):
+                report.add_difference(text)
+        except CollectionGone:
+            report.add_difference(f"{one.namespace}: dropped or renamed in the source during the comparison")
+    for name in listed:
+        report.add_difference(f"{name}: only in zkv")
+
+
+def _of_definitions(original: Definition, copy: Definition) -> Iterator[str]:
+    ours, theirs = _meaning(copy.options), _meaning(original.options)
+    yield from (f"the option {name} differs" for name in {**theirs, **ours} if ours.get(name) != theirs.get(name))
+    for name in {**original.indexes, **copy.indexes}:
+        if name not in copy.indexes or name not in original.indexes:
+            yield f"the index {name} is only in {'zkv' if name in copy.indexes else 'the source'}"
+        elif _meaning(original.indexes[name]) != _meaning(copy.indexes[name]):
+            yield f"the index {name} differs"
+
+
+def _meaning(options: Document) -> dict[str, Any]:
+    """Options of a collection or an index, without defaults and versions. The fields of a key have an order."""
+    meant = {name: value for name, value in options.items() if name not in _VERSIONS and name not in _FLAGS}
+    meant = {name: value for name, value in meant.items() if name not in MODIFIABLE or value != MODIFIABLE[name]}
+    meant |= {name: True for name in _FLAGS if options.get(name)}
+    if "key" in meant:
+        meant["key"] = list(meant["key"].items())
+    if "collation" in meant:
+        meant["collation"] = {name: value for name, value in meant["collation"].items() if name != "version"}
+    return meant
+
+
+def _of_documents(source: Source, target: Target, collection: Definition, run: Run) -> Iterator[str]:
+    namespace, shared, is_equal, order = collection.namespace, 0, True, blake2b()
+    for page in source.pages(collection):
+        wanted = {only_id(one): digest(one) for one in page}
+        found = target.digests(namespace, wanted)
+        shared += len(wanted.keys() & found.keys())
+        order.update(b"".join(wanted.values()))
+        for identity in [identity for identity in wanted if found.get(identity) != wanted[identity]]:
+            is_equal = False
+            yield f"{described(namespace, identity)}: {'differs' if identity in found else 'only in the source'}"
+        run.report.compared = (run.report.compared or 0) + len(page)
+        run.display.progress()
+    stored, own_order = 0, blake2b()
+    for page in target.pages(namespace):
+        stored += len(page)
+        own_order.update(b"".join(map(digest, page)) if collection.is_capped else b"")
+    if stored != shared:
+        yield from _only_in_target(source, target, collection)
+        if stored < shared:
+            yield f"{namespace}: a scan in zkv finds {stored:,} of {shared:,} documents"
+    elif collection.is_capped and is_equal and order.digest() != own_order.digest():
+        yield f"{namespace}: the documents have another order"
+
+
+def _only_in_target(source: Source, target: Target, collection: Definition) -> Iterator[str]:
+    for page in target.pages(collection.namespace):
+        ids = list(map(only_id, page))
+        found = {only_id(one) for some in source.pages(collection, ids) for one in some}
+        yield from (f"{described(collection.namespace, one)}: only in zkv" for one in ids if one not in found)

@@ -1,0 +1,230 @@
+"""Copies the documents of MongoDB, and follows its change stream.
+
+An event only names a document, which is then read from the source. Each read shows all events that were taken before,
+and is written before the next one. So any step can be repeated, and a later event repairs each state that is outdated.
+Documents of different ages can collide in a unique index; the refused one is read again later.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from zkv.documents.store.bson_codec import Document, decode, encode
+from zkv.documents.store.exact_bson import only_id
+from zkv.errors import HistoryGone, NotPossible
+from zkv.moving.mongo.comparison import compare
+from zkv.moving.mongo.copies import Copies, Copy
+from zkv.moving.mongo.source import VIEW, CollectionGone, Definition, Id, Source
+from zkv.moving.mongo.support import Support
+from zkv.moving.mongo.target import Target, described
+from zkv.moving.move import LISTED_MAX, Run
+from zkv.moving.saved_state import SavedState
+
+REFUSED_MAX = 1_000  # documents of a collection that wait for another attempt
+_HEAD: Final = b"head"
+_PAGES_PER_POLL: Final = 10  # the stream is also read while copying, so the oplog need not hold all of that time
+_NO_STREAM: Final = "the source has no change stream: that needs a replica set or sharded cluster of MongoDB 6.0"
+
+
+class MongoMove:
+    """The Move for MongoDB."""
+
+    def __init__(self, source: Source, target: Target, state: SavedState, run: Run) -> None:
+        self._source, self._target, self._state, self._run = source, target, state, run
+        self._support = Support(target, state.name if run.options.writes else f"{state.name}.reader")
+        rows = state.load()
+        head = decode(rows[_HEAD]) if _HEAD in rows else {}
+        self._position: Document | None = head.get("position")
+        self._was_finished = bool(head.get("is_finished"))
+        self._continues = bool(head)
+        self._copies = Copies(target, state, rows, run)
+        self._pages = 0  # since the stream was drained
+        self._is_outdated = True  # whether the definitions must be read again
+        run.report.unit = "documents"
+
+    def check(self) -> None:
+        """See Move."""
+        run, present = self._run, self._source.present_position()
+        if self._continues:
+            self._continues = self._can_continue()
+        if not self._continues:
+            self._position = present
+        if run.options.follows and self._position is None:
+            what = _NO_STREAM if present is None else "the import began without a change stream"
+            raise NotPossible(what, advice="stop the writes, and import without --follow")
+        run.report.notes = self._source.notes()
+        if self._position is None:
+            run.report.notes.append(f"{_NO_STREAM}; writes during the import can be missed")
+        for note in run.report.notes:
+            run.display.say(f"note: {note}")
+        wanted = self._wanted()
+        self._copies.locate()
+        run.report.total = sum(self._source.count(one) for one in wanted if one.kind != VIEW)
+        run.display.say(f"the source has {len(wanted):,} collections and views, about {run.report.total:,} documents")
+        earlier = [] if self._continues else [copy.namespace for copy in self._copies.by_key.values()]
+        run.add_existing(list(map(str, earlier + self._copies.foreign(wanted))))
+
+    def begin(self) -> None:
+        """See Move."""
+        self._copies.forget_lost()
+        if self._continues:
+            self._run.display.say("continuing the earlier import")
+        else:
+            self._state.save(_HEAD, None)
+        for copy in list(self._copies.by_key.values()):
+            if not self._continues or (copy.applied.is_capped and not copy.is_copied):
+                self._copies.drop(copy)
+        self._save(is_finished=False)
+
+    def set_goal(self) -> None:
+        """See Move."""
+        self._source.set_goal()
+
+    def advance(self) -> bool:
+        """See Move."""
+        try:
+            if self._is_outdated:
+                self._follow_definitions()
+            copy = self._uncopied()
+            self._run.report.stage = "copying" if copy is not None else "following"
+            if copy is not None and (self._position is None or self._pages < _PAGES_PER_POLL):
+                self._pages += 1
+                self._copy_some(copy)
+                return False
+            return self._apply_changes() and self._uncopied() is None
+        except CollectionGone:
+            self._is_outdated = True
+            return False
+        finally:
+            self._run.report.copied = sum(copy.copied for copy in self._copies.by_key.values())
+
+    def settle(self) -> bool:
+        """See Move."""
+        self._is_outdated = True
+        with suppress(CollectionGone):
+            for copy in self._copies.by_key.values():
+                self._retry(copy)
+                copy.blocked.clear()
+            self._follow_definitions()
+        refused = self._run.report.refused = []
+        for copy in self._copies.by_key.values():
+            refused += [f"{copy.namespace}, index {name}: {reason}" for name, reason in copy.blocked.items()]
+            refused += [f"{described(copy.namespace, one)}: {reason}" for one, reason in copy.refused.items()]
+        del refused[LISTED_MAX:]
+        return not refused and not self._is_outdated and self._uncopied() is None
+
+    def finish(self) -> None:
+        """See Move."""
+        self._save(is_finished=True)
+
+    def verify(self) -> None:
+        """See Move."""
+        self._source.set_goal()
+        wanted = self._wanted() if self._run.options.skips_unsupported else self._source.definitions()
+        compare(self._source, self._target, wanted, self._run)
+
+    def _can_continue(self) -> bool:
+        """Whether the stored import continues. If not, it starts again, which needs `--replace`."""
+        options = self._run.options
+        if self._was_finished and not options.replaces and not (options.follows and self._position is not None):
+            advice = "--verify compares, --follow applies the changes since then, --replace imports everything again"
+            raise NotPossible("this source is already imported", advice=advice)
+        if self._was_finished and options.replaces:
+            return False
+        try:
+            if self._position is not None:
+                self._source.changes(self._position)
+        except HistoryGone:
+            if not options.replaces:
+                raise
+            return False
+        return True
+
+    def _save(self, *, is_finished: bool) -> None:
+        self._state.save(_HEAD, encode({"position": self._position, "is_finished": is_finished}))
+
+    def _wanted(self) -> list[Definition]:
+        wanted, findings = self._support.divide(self._source.definitions())
+        self._run.add_unsupported(findings)
+        return wanted
+
+    def _follow_definitions(self) -> None:
+        self._copies.follow(self._wanted())
+        self._is_outdated = False
+
+    def _uncopied(self) -> Copy | None:
+        return next((copy for copy in self._copies.by_key.values() if not copy.is_copied), None)
+
+    def _copy_some(self, copy: Copy) -> None:
+        """Copy one page. A capped collection is copied at once, because only a cursor has its order."""
+        if copy.applied.is_capped:
+            copy.copied = 0
+            for page in self._source.pages(copy.applied):
+                self._add(copy, page)
+                self._run.display.progress()
+            copy.is_copied = True
+        elif page := self._source.page(copy.applied, copy.last):
+            self._add(copy, page)
+            copy.last = only_id(page[-1])
+        else:
+            copy.is_copied = True
+        self._limit_refused(copy)
+        self._copies.save(copy)
+
+    def _add(self, copy: Copy, page: Sequence[bytes]) -> None:
+        if refused := self._target.insert(copy.namespace, page):  # mostly because they are there already
+            copy.refused |= self._target.put(copy.namespace, [one for one in page if only_id(one) in refused])
+        copy.copied += len(page)
+
+    def _apply_changes(self) -> bool:
+        """Apply one part of the stream. Returns whether that has reached the goal."""
+        if self._position is None:
+            return True
+        changes = self._source.changes(self._position)
+        if changes.changes_catalogue:
+            self._follow_definitions()
+        changed: dict[bytes, dict[Id, None]] = {}
+        for key, identity in changes.documents:
+            changed.setdefault(key, {})[identity] = None
+        for key, ids in changed.items():
+            copy = self._copies.by_key.get(key)
+            if copy is not None and (copy.is_copied or not copy.applied.is_capped):
+                self._refresh(copy, list(ids))
+                self._limit_refused(copy)
+        self._run.report.changes += len(changes.documents)
+        if changes.position != self._position:
+            self._position = changes.position
+            self._save(is_finished=False)
+        self._pages = 0 if changes.has_reached_goal else _PAGES_PER_POLL - 1
+        if self._uncopied() is not None and changes.has_reached_goal:
+            self._source.set_goal()
+        return changes.has_reached_goal
+
+    def _refresh(self, copy: Copy, ids: Sequence[Id]) -> None:
+        """Give these documents their present state."""
+        places = {identity: place for place, identity in enumerate(ids)}
+        refused = {identity: reason for identity, reason in copy.refused.items() if identity not in places}
+        found: set[Id] = set()
+        for page in self._source.pages(copy.applied, ids):
+            found.update(map(only_id, page))
+            refused |= self._target.put(copy.namespace, sorted(page, key=lambda one: places.get(only_id(one), 0)))
+        if absent := [identity for identity in ids if identity not in found]:
+            stored = self._target.digests(copy.namespace, absent)
+            self._target.delete(copy.namespace, [identity for identity in stored if identity not in found])
+        if refused != copy.refused:
+            copy.refused = refused
+            self._copies.save(copy)
+
+    def _retry(self, copy: Copy) -> None:
+        if copy.refused:
+            self._refresh(copy, list(copy.refused))
+
+    def _limit_refused(self, copy: Copy) -> None:
+        """Raises NotPossible if too many documents are refused also without unique indexes."""
+        if len(copy.refused) > REFUSED_MAX:
+            self._copies.suspend_unique_indexes(copy)
+            self._retry(copy)
+        if len(copy.refused) > REFUSED_MAX:
+            identity, reason = next(iter(copy.refused.items()))
+            what = f"zkv refuses more than {REFUSED_MAX:,} documents, such as {described(copy.namespace, identity)}"
+            raise NotPossible(f"{what}: {reason}", advice="change them in the source, and run the command again")

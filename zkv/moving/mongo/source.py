@@ -1,0 +1,90 @@
+"""What an import needs from MongoDB."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple, Protocol
+
+from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.collection import ID_INDEX, Namespace
+
+Id = bytes  # the BSON of a document that has only the `_id`
+VIEW: Final = "view"
+
+
+class Definition(NamedTuple):
+    """A collection or a view. `key` survives a rename: it is the UUID, if there is one.
+
+    `kind`: the `type` of `listCollections`. `indexes`: by name, without that of `_id`.
+    """
+
+    key: bytes
+    namespace: Namespace
+    kind: str
+    options: Document
+    indexes: dict[str, Document]
+
+    @property
+    def is_capped(self) -> bool:
+        """Whether the order of insertion matters."""
+        return bool(self.options.get("capped"))
+
+
+class Changes(NamedTuple):
+    """A part of the change stream. It says only what has changed; the import then reads the present state.
+
+    `documents`: the keys of collections with ids, in order. `position`: where the stream continues.
+    """
+
+    documents: list[tuple[bytes, Id]]
+    changes_catalogue: bool
+    position: Document
+    has_reached_goal: bool
+
+
+class CollectionGone(Exception):
+    """The collection was dropped or renamed since it was listed."""
+
+
+class Source(Protocol):
+    """A server. Each read shows at least the changes that were returned before. The methods raise ZkvError."""
+
+    def notes(self) -> list[str]:
+        """What the source can have, and no import copies."""
+
+    def databases(self) -> list[str]:
+        """The databases to import."""
+
+    def definitions(self) -> list[Definition]:
+        """All collections and views of these databases."""
+
+    def count(self, collection: Definition) -> int:
+        """An estimate of the number of documents."""
+
+    def page(self, collection: Definition, after: Id | None) -> list[bytes]:
+        """The next documents in the order of `_id`; none at the end. Raises CollectionGone."""
+
+    def pages(self, collection: Definition, ids: Sequence[Id] | None = None) -> Iterator[list[bytes]]:
+        """The documents with these ids, or all in their natural order. Raises CollectionGone."""
+
+    def present_position(self) -> Document | None:
+        """The position before all future changes. None: there is no change stream."""
+
+    def set_goal(self) -> None:
+        """Let the present moment be the goal of `changes`."""
+
+    def changes(self, position: Document) -> Changes:
+        """The next changes; it waits briefly for one. Raises HistoryGone if the source has dropped them."""
+
+
+def definition_of(database: str, listed: Mapping[str, Any], indexes: Sequence[Document]) -> Definition:
+    """The definition from the replies to `listCollections` and `listIndexes`."""
+    namespace, options = Namespace(database, listed["name"]), dict(listed.get("options", {}))
+    kind, uuid = listed.get("type", "collection"), listed.get("info", {}).get("uuid")
+    # Without a collation, a new index would get that of the collection.
+    simple = {"collation": {"locale": "simple"}} if "collation" in options else {}
+    specs = {
+        index["name"]: simple | {name: value for name, value in index.items() if name not in ("v", "ns", "background")}
+        for index in indexes
+        if index["name"] != ID_INDEX and not index.get("clustered")
+    }
+    key = bytes(uuid) if uuid is not None and kind != VIEW else b"name " + str(namespace).encode()
+    return Definition(key, namespace, kind, options, specs)

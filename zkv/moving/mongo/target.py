@@ -1,0 +1,135 @@
+"""Writes exact copies of documents to zkv, and reads what it has."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from hashlib import blake2b
+from typing import Any, Final, Protocol, TypeVar
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.scalars.types import shown
+from zkv.documents.store.bson_codec import OBJECT_TYPE, Document, decode, enclosed
+from zkv.documents.store.collection import Namespace
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.exact_bson import only_id, with_bytes
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.stored_documents import encoded_id
+from zkv.moving.mongo.source import VIEW, Definition, Id, definition_of
+
+T = TypeVar("T")
+Refusals = dict[Id, str]  # with the reason
+_PAGE_DOCUMENTS: Final = 1_000
+
+
+class RunSteps(Protocol):
+    """Runs an operation of the store."""
+
+    def __call__(self, steps: Steps[T], /) -> T: ...
+
+
+class Target:
+    """The documents of zkv. Validators do not apply: the source can have older documents that they refuse."""
+
+    def __init__(self, store: DocumentStore, run: RunSteps) -> None:
+        self.store = store.without_validation().keeping_timestamps()
+        self.run = run
+
+    def listed(self, database: str) -> dict[Namespace, Document]:
+        """The reply to `listCollections`. A database with a name that zkv refuses is empty."""
+        try:
+            found = self.run(self.store.list_collections(database))
+        except DocumentError as error:
+            if error.code != Code.InvalidNamespace:
+                raise
+            return {}
+        return {Namespace(database, one["name"]): one for one in found if one["name"] != "system.views"}
+
+    def keys(self, databases: Iterable[str]) -> dict[Namespace, bytes]:
+        """The `key` of each collection and view."""
+        listed = [one for database in dict.fromkeys(databases) for one in self.listed(database).items()]
+        return {name: definition_of(name.database, one, ()).key for name, one in listed}
+
+    def definition(self, namespace: Namespace, listed: Document) -> Definition:
+        """The definition for an entry of `listed`."""
+        indexes = [] if listed["type"] == VIEW else self.run(self.store.list_indexes(namespace))
+        return definition_of(namespace.database, listed, indexes)
+
+    def drop(self, namespace: Namespace) -> None:
+        """Drop a collection or view, if there is one."""
+        self.run(self.store.drop_collection(namespace))
+
+    def drop_index(self, namespace: Namespace, name: str) -> None:
+        """Drop an index, if there is one."""
+        try:
+            self.run(self.store.drop_indexes(namespace, name))
+        except DocumentError as error:
+            if error.code != Code.IndexNotFound:
+                raise
+
+    def pages(self, namespace: Namespace, ids: Iterable[Id] | None = None) -> Iterator[list[bytes]]:
+        """The documents with these ids, or all in their natural order."""
+        filter = {} if ids is None else {"_id": {"$in": _storable(ids)}}
+        cursor = self.run(self.store.find(namespace, filter=filter))
+        while not cursor.is_exhausted:
+            yield self.run(cursor.next_batch(_PAGE_DOCUMENTS))
+
+    def digests(self, namespace: Namespace, ids: Iterable[Id]) -> dict[Id, bytes]:
+        """The digests of the documents with these ids. An id can differ from an equal one, as 1.0 does from 1."""
+        return {only_id(one): digest(one) for page in self.pages(namespace, ids) for one in page}
+
+    def insert(self, namespace: Namespace, documents: Sequence[bytes]) -> Refusals:
+        """Insert documents in their order."""
+        if not documents:
+            return {}
+        answer = self.run(self.store.insert(namespace, documents, ordered=False))
+        return {only_id(documents[one["index"]]): one["errmsg"] for one in answer.get("writeErrors", ())}
+
+    def put(self, namespace: Namespace, documents: Sequence[bytes]) -> Refusals:
+        """Store documents in place of those with equal ids. Afterwards, zkv has no version of a refused one.
+
+        So a refused document keeps no value of a unique index from another one.
+        """
+        wanted = {only_id(one): one for one in documents}
+        found = self.digests(namespace, wanted)
+        changed = [identity for identity in found if identity in wanted and found[identity] != digest(wanted[identity])]
+        if changed:
+            self.run(self.store.update(namespace, [_replacement(one, wanted[one]) for one in changed], ordered=False))
+            found |= self.digests(namespace, changed)
+        exact = {identity for identity in found if identity in wanted and found[identity] == digest(wanted[identity])}
+        self.delete(namespace, [identity for identity in found if identity not in exact])
+        return self.insert(namespace, [one for identity, one in wanted.items() if identity not in exact])
+
+    def delete(self, namespace: Namespace, ids: Sequence[Id]) -> None:
+        """Delete stored documents. Raises DocumentError."""
+        if ids:
+            answer = self.run(self.store.delete(namespace, [{"q": decode(one), "limit": 1} for one in ids]))
+            for error in answer.get("writeErrors", ()):
+                raise DocumentError(f"{namespace}: {error['errmsg']}", error["code"])
+
+
+def digest(content: bytes) -> bytes:
+    """Equal only for the same bytes."""
+    return blake2b(content, digest_size=16).digest()
+
+
+def described(namespace: Namespace, identity: Id) -> str:
+    """A document in a report."""
+    return f"{namespace}, _id {shown(decode(identity)['_id'])[:200]}"
+
+
+def _storable(ids: Iterable[Id]) -> list[Any]:
+    """The values of those ids that a document of zkv can have."""
+    values = []
+    for identity in ids:
+        with suppress(DocumentError):
+            value = decode(identity)["_id"]
+            encoded_id(value)
+            values.append(value)
+    return values
+
+
+def _replacement(identity: Id, content: bytes) -> Document:
+    statement = enclosed(b"%cq\0%b%cu\0%b" % (OBJECT_TYPE, identity, OBJECT_TYPE, content))
+    try:
+        return with_bytes(decode(statement), statement)
+    except DocumentError:  # the statement is refused, and the insert then tells why
+        return {}

@@ -1,0 +1,179 @@
+"""What all sources of `zkv import --from` share: the options, the report and the order of the steps."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple, Protocol
+
+from zkv.errors import NotPossible
+
+LISTED_MAX: Final = 100  # differences and refused items that a report names
+_CAUGHT_UP_S: Final = 5.0  # with a lower lag, the import has caught up
+_SETTLE_S: Final = 5.0  # between two calls of `Move.settle`, at least
+_SETTLE_FACTOR: Final = 10  # the same, in durations of the last call
+_LAST_ROUNDS: Final = 3  # before what is left counts as refused
+
+
+class Options(NamedTuple):
+    """The flags of the command."""
+
+    follows: bool = False
+    verifies: bool = False
+    replaces: bool = False
+    skips_unsupported: bool = False
+    is_dry_run: bool = False
+
+    @property
+    def only_verifies(self) -> bool:
+        """Whether nothing is imported."""
+        return self.verifies and not self.follows
+
+    @property
+    def writes(self) -> bool:
+        """Whether data is imported."""
+        return not self.only_verifies and not self.is_dry_run
+
+
+@dataclass
+class Report:
+    """What an import has done so far. The numbers count items of one `unit`, such as documents.
+
+    `total` is an estimate. `lag_s`: the age of the newest state of the source that is completely applied. `refused`:
+    what the source has and zkv did not take. `notes`: what is never imported.
+    """
+
+    unit: str = "items"
+    stage: str = "checking"
+    total: int = 0
+    copied: int = 0
+    changes: int = 0
+    lag_s: float | None = None
+    is_complete: bool = False
+    notes: list[str] = field(default_factory=list)
+    unsupported: list[str] = field(default_factory=list)
+    existing: list[str] = field(default_factory=list)
+    refused: list[str] = field(default_factory=list)
+    compared: int | None = None
+    different: int = 0
+    differences: list[str] = field(default_factory=list)
+
+    def add_difference(self, text: str) -> None:
+        """Count a difference between the source and zkv."""
+        self.different += 1
+        if len(self.differences) < LISTED_MAX:
+            self.differences.append(text)
+
+
+class Display(Protocol):
+    """Shows an import to the user."""
+
+    def say(self, line: str) -> None:
+        """Show a message."""
+
+    def progress(self) -> None:
+        """The numbers of the report have changed."""
+
+
+class Run(NamedTuple):
+    """One run of the command. `is_stopped`: the user has pressed Ctrl-C."""
+
+    options: Options
+    report: Report
+    display: Display
+    is_stopped: Callable[[], bool]
+    clock: Callable[[], float]
+
+    def add_unsupported(self, findings: list[str]) -> None:
+        """List what zkv does not support. Raises NotPossible unless the user has agreed to leave it out."""
+        for finding in findings:
+            if finding not in self.report.unsupported:
+                self.report.unsupported.append(finding)
+                self.display.say(f"not supported: {finding}")
+        if findings and not self.options.skips_unsupported:
+            advice = "remove it from the source, or add --skip-unsupported to import the rest"
+            raise NotPossible("the source has something that zkv does not support", advice=advice)
+
+    def add_existing(self, names: list[str]) -> None:
+        """List what the import would overwrite. Raises NotPossible unless the user has agreed to that."""
+        self.report.existing += names
+        for name in names:
+            self.display.say(f"exists in zkv{' and is replaced' if self.options.replaces else ''}: {name}")
+        if names and not self.options.replaces:
+            raise NotPossible("the import would overwrite data in zkv", advice="add --replace to overwrite it")
+
+
+class Move(Protocol):
+    """The import from one source. It stores its progress, so the process can be killed at any time."""
+
+    def check(self) -> None:
+        """Report notes, and call `add_unsupported` and `add_existing`. This changes no data."""
+
+    def begin(self) -> None:
+        """Begin, or continue the stored import."""
+
+    def set_goal(self) -> None:
+        """Let the present state of the source be the goal of `advance`."""
+
+    def advance(self) -> bool:
+        """Do a short piece of work. Returns whether all is copied, and all changes up to the goal are applied."""
+
+    def settle(self) -> bool:
+        """Try again what zkv has refused, and set `refused` of the report. Returns whether nothing is left to do."""
+
+    def finish(self) -> None:
+        """Store that the import is complete."""
+
+    def verify(self) -> None:
+        """Compare both sides, and report the differences."""
+
+
+def run_move(move: Move, run: Run) -> None:
+    """Do what the options ask for. The report has the result, also after a ZkvError."""
+    if not run.options.only_verifies:
+        move.check()
+        if run.options.is_dry_run:
+            return
+        move.begin()
+        if not _catch_up(move, run, run.is_stopped):
+            return
+        if run.options.follows:
+            _follow(move, run)
+        _finish(move, run)
+    if run.options.verifies:
+        run.report.stage, run.report.compared = "verifying", 0
+        move.verify()
+
+
+def _catch_up(move: Move, run: Run, is_stopped: Callable[[], bool]) -> bool:
+    """Reach the present state of the source. Returns False if it was stopped before."""
+    began_s = run.clock()
+    move.set_goal()
+    while not is_stopped():
+        is_reached = move.advance()
+        if is_reached or run.report.lag_s is not None:
+            run.report.lag_s = run.clock() - began_s
+        run.display.progress()
+        if is_reached:
+            return True
+    return False
+
+
+def _follow(move: Move, run: Run) -> None:
+    settle_s, has_caught_up = 0.0, False
+    while _catch_up(move, run, run.is_stopped):
+        if (began_s := run.clock()) >= settle_s:
+            is_settled = move.settle()
+            settle_s = run.clock() + max(_SETTLE_S, _SETTLE_FACTOR * (run.clock() - began_s))
+            if is_settled and not has_caught_up and (run.report.lag_s or 0) + run.clock() - began_s < _CAUGHT_UP_S:
+                has_caught_up = True
+                run.display.say("caught up. To switch: stop all writes to the source, then press Ctrl-C here")
+    run.display.say("applying the last changes; press Ctrl-C again to stop immediately")
+
+
+def _finish(move: Move, run: Run) -> None:
+    is_settled = False
+    for _ in range(_LAST_ROUNDS):
+        _catch_up(move, run, lambda: False)
+        if is_settled := move.settle():
+            move.finish()
+            break
+    run.report.is_complete = is_settled

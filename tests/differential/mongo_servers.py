@@ -13,6 +13,8 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 from tests.differential.links import Link, MemoryLink, SocketLink, close_loop
 from tests.documents.store.memory import MemoryStore
 from zkv.client.cache import NO_CACHE
+from zkv.core.access.rules import AccessRules
+from zkv.core.shardmap.messages import ClusterSettings
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
@@ -86,7 +88,10 @@ class _MemoryClient:
         return self._rows.ask(request)
 
     async def shard_map(self) -> Any:
-        return SimpleNamespace(nodes=(), tables=())
+        return SimpleNamespace(nodes=(), tables=(), shards=(), tuning=ClusterSettings())
+
+    async def access_rules(self) -> AccessRules:
+        return AccessRules()
 
 
 class InMemory:

@@ -47,6 +47,8 @@ _TITLES = {  # by module
     "sessions": "Sessions",
     "handshake": "Handshake",
     "logins": "Logins",
+    "users": "Users",
+    "operations": "Operations",
     "diagnostics": "Diagnostics",
 }
 

@@ -11,7 +11,7 @@ _ADMIN = {"$db": "admin"}
 _END = {"lsid": SESSION, "txnNumber": Int64(1), "autocommit": False, **_ADMIN}
 _UPDATE = {"q": {}, "u": {"$set": {"a": 1}}}
 _ON_PEOPLE = ("find", "count", "listIndexes", "collStats", "collstats", "create", "collMod", "drop", "validate")
-_FOR_ADMIN = ("getCmdLineOpts", "hostInfo", "listShards", "replSetGetStatus", "listDatabases")
+_FOR_ADMIN = ("getCmdLineOpts", "hostInfo", "listShards", "replSetGetStatus", "listDatabases", "top", "currentOp")
 _OF_SESSIONS = ("refreshSessions", "endSessions", "killSessions")
 
 
@@ -41,6 +41,12 @@ _COMMANDS: list[dict[str, Any]] = [
     {"enableSharding": "shop", **_ADMIN},
     {"getParameter": "*", **_ADMIN},
     {"getLog": "*", **_ADMIN},
+    {"balancerStatus": 1, **_ADMIN},
+    {"killOp": 1, "op": 1, **_ADMIN},
+    {"createUser": "new", "pwd": "secret", "roles": []},
+    {"updateUser": "missing", "roles": []},
+    {"dropUser": "missing"},
+    *({name: "missing", "roles": ["read"]} for name in ("grantRolesToUser", "revokeRolesFromUser")),
     {"configureFailPoint": "failCommand", "mode": "off", **_ADMIN},
     {"saslStart": 1, "mechanism": "PLAIN", "payload": b""},
     {"saslContinue": 1, "conversationId": 1, "payload": b""},
@@ -62,5 +68,10 @@ EXAMPLES: dict[str, dict[str, Any]] = {
     "aggregate $changeStream of shop": pipeline({"$changeStream": {}}, on=1) | {"cursor": {"batchSize": 0}},
     "aggregate $changeStream of all": pipeline({"$changeStream": {"allChangesForCluster": True}}, on=1)
     | {"cursor": {"batchSize": 0}, **_ADMIN},
+    "aggregate $currentOp": pipeline({"$currentOp": {}}, on=1) | _ADMIN,
+    "aggregate $currentOp of all": pipeline({"$currentOp": {"allUsers": True}}, on=1) | _ADMIN,
+    "find system.profile": {"find": "system.profile"},
+    "drop system.profile": {"drop": "system.profile"},
+    "profile slowms": {"profile": 1, "slowms": 5},
     "explain update": {"explain": {"update": "people", "updates": [_UPDATE]}},
 }

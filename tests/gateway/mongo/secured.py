@@ -7,11 +7,16 @@ from typing import Any
 
 import bson
 from bson import Binary
+from msgspec.structs import replace
 
 from tests.documents.store.memory import MemoryStore
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from zkv.client.cache import NO_CACHE
 from zkv.core.access.rules import AccessPolicy, AccessRules, Grant, Right, Role, User
+from zkv.core.client.request import AdminRequest
+from zkv.core.coordinator.admin.users import changed_policy
+from zkv.core.protocol.access_messages import PolicyChange
+from zkv.core.shardmap.messages import ClusterSettings
 from zkv.documents.store.bson_codec import encode
 from zkv.gateway.mongo.call import Gateway, Peer
 from zkv.gateway.mongo.dispatch import reply_to
@@ -57,6 +62,7 @@ class Secured:
         self._users = {name: User(name, (name,), _VERIFIER) for name in GRANTS}
         self._grants = dict(GRANTS)
         self._version = 0
+        self._locks: dict[tuple[str, bytes], asyncio.Lock] = {}
         self.access = access_of(self._rules())
         self.gateways = [
             Gateway(self, ReplicaSet(self, ["a:1"]), access=self.access, fail_points=FailPoints()) for _ in range(2)
@@ -65,10 +71,21 @@ class Secured:
     async def ask(self, request: Any, **_: object) -> Any:
         """Answer a request of a gateway."""
         await asyncio.sleep(0)
+        message = request.command if isinstance(request, AdminRequest) else None
+        if isinstance(message, PolicyChange):
+            self._version += 1
+            policy = changed_policy(self.access.rules.policy, message)
+            return self.access.use(AccessRules(replace(policy, version=self._version)))
         return self.memory.ask(request)
 
+    async def access_rules(self) -> AccessRules:
+        return self.access.rules
+
+    def lock(self, name: bytes, *, table: str) -> asyncio.Lock:
+        return self._locks.setdefault((table, name), asyncio.Lock())
+
     async def shard_map(self) -> Any:
-        return SimpleNamespace(nodes=(), tables=())
+        return SimpleNamespace(nodes=(), tables=(), shards=(), tuning=ClusterSettings())
 
     def grant(self, user: str, *grants: tuple[Right, str]) -> None:
         """Replace the grants of a user."""

@@ -8,10 +8,10 @@ from zkv.core.access.rules import Right
 from zkv.documents.aggregation.pipeline import Pipeline, check_collated_stages, compile_pipeline
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
-from zkv.documents.store.administration import list_indexes
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.counts import collection_stats, count
+from zkv.documents.store.indexes.statistics import index_stats
 from zkv.documents.store.outputs import merge, replace_collection
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.documents.store.reading.foreign import Foreign
@@ -69,6 +69,5 @@ def _source(state: StoreState, namespace: Namespace, name: str) -> Steps[Iterabl
         stats = yield from collection_stats(state, namespace)
         return [{"ns": str(namespace), "count": stats["count"], "storageStats": stats}]
     if name == "$indexStats":
-        indexes = yield from list_indexes(state, namespace)
-        return [{"name": index["name"], "key": index["key"], "spec": index} for index in indexes]
+        return (yield from index_stats(state, namespace))
     raise DocumentError(f"the stage {name} is not supported", Code.NotImplemented)

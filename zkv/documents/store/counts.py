@@ -7,6 +7,7 @@ from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.headers import size_of
+from zkv.documents.store.indexes.statistics import index_sizes
 from zkv.documents.store.keys import COUNT, DOCUMENT, INDEXES
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.moments import at_one_moment
@@ -40,6 +41,7 @@ def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]
     collection = yield from state.catalogue.current(namespace)
     average = (yield from _average_size(collection)) if collection is not None and documents else 0
     indexes = collection.ready_indexes if collection is not None else ()
+    sizes = (yield from index_sizes(state, collection, documents)) if collection is not None else {}
     return {
         "ns": str(namespace),
         "count": documents,
@@ -47,6 +49,9 @@ def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]
         "avgObjSize": average,
         "storageSize": documents * average,
         "nindexes": len(indexes) + (collection is not None),
+        "indexSizes": sizes,
+        "totalIndexSize": sum(sizes.values()),
+        "totalSize": documents * average + sum(sizes.values()),
         "indexNames": ["_id_", *(index.name for index in indexes)] if collection is not None else [],
         "sharded": collection is not None and collection.is_sharded,
     }

@@ -21,7 +21,7 @@ from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.change_streams.options import parse_options
 from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.explanations import query_of
 from zkv.documents.store.indexes import builds, integrity
 from zkv.documents.store.parallel import RunAll, one_by_one, together
@@ -36,6 +36,7 @@ from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId, Sessions
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.transactions.transaction import DocumentTransaction
+from zkv.documents.store.usage import Reads
 from zkv.documents.store.writing import statements
 from zkv.documents.store.writing.insert import insert
 
@@ -69,6 +70,10 @@ class DocumentStore:
         store = DocumentStore(self._state.environment)
         store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True)
         return DocumentTransaction(store, self._state.sessions, lambda: self._state.environment().random())
+
+    def reporting_to(self, reads: Reads) -> "DocumentStore":
+        """The same store. Its queries report their indexes and the documents that they read."""
+        return self._with(self._state._replace(reads=reads))
 
     def without_validation(self) -> "DocumentStore":
         """The same store. Its writes are accepted also if the collection has a validator."""
@@ -174,7 +179,11 @@ class DocumentStore:
         """The cursor of `find` with only this filter. None: the filter is more than one plain `_id`."""
         is_by_id = len(filter) == 1 and "_id" in filter and is_plain(filter) and self._state.collation is None
         encoded = single_id(filter) if is_by_id else None
-        return None if encoded is None else IdCursor(self._state, namespace, encoded)
+        if encoded is None:
+            return None
+        if (reads := self._state.reads) is not None and not reads.plan:  # one command can ask twice
+            reads.add_id(namespace)
+        return IdCursor(self._state, namespace, encoded)
 
     def count(
         self,
@@ -245,6 +254,10 @@ class DocumentStore:
     def list_collections(self, database: str) -> Steps[list[Document]]:
         """The collections of a database, as `listCollections` returns them."""
         return (yield from administration.list_collections(self._state, database))
+
+    def collections(self, database: str | None = None) -> Steps[list[Collection]]:
+        """The readable collections, or those of a database, without their indexes."""
+        return (yield from self._state.catalogue.all_names(database))
 
     def list_databases(self) -> Steps[list[str]]:
         """The names of all databases that have a collection."""

@@ -13,6 +13,7 @@ from zkv.documents.store.collection import Namespace
 from zkv.documents.store.parallel import RunAll
 from zkv.documents.store.recent_documents import RecentDocuments, RecentEntries
 from zkv.documents.store.sessions import Sessions
+from zkv.documents.store.usage import Reads
 
 
 class StoreState(NamedTuple):
@@ -31,6 +32,7 @@ class StoreState(NamedTuple):
     validates: bool = True
     collation: Collation | None = None
     is_in_transaction: bool = False
+    reads: Reads | None = None  # gets what the queries of the command read
     allows_disk: bool = True
     fills_timestamps: bool = True  # an insert stores the time in place of Timestamp(0, 0)
 

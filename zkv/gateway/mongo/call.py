@@ -25,11 +25,13 @@ from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
+from zkv.documents.store.usage import IndexUses, Reads
 from zkv.errors import AccessDeniedError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
 from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.activity import Activity
 from zkv.gateway.mongo.cursors import Cursors
 from zkv.gateway.mongo.declarations import Command, Needs, check_request, find_command
 from zkv.gateway.mongo.declarations import Reply as Reply
@@ -85,6 +87,8 @@ class Gateway:
     transactions: Transactions = field(init=False)
     cursors: Cursors[Cursor] = field(init=False)
     running: dict["Call", None] = field(init=False, default_factory=dict)
+    peers: dict[int, "Peer"] = field(init=False, default_factory=dict)
+    activity: Activity = field(init=False, default_factory=Activity)
 
     def __post_init__(self) -> None:
         self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
@@ -133,11 +137,12 @@ class Call:
 
     `transaction`: the one that the command is part of. `deadline`: the end of `maxTimeMS` on the event loop's clock.
     `rights`: what it may open; None: the cluster has no users. `cursor_id`: the cursor that it opens or continues.
+    `operation_id`: for `killOp`; 0: `currentOp` has not shown the command yet.
     """
 
     __slots__ = (
         *("command", "cursor_id", "deadline", "declared", "gateway", "is_killed", "name", "peer", "request"),
-        *("rights", "session", "transaction"),
+        *("began_s", "operation_id", "reads", "rights", "session", "transaction"),
     )
 
     def __init__(self, gateway: Gateway, peer: Peer, request: Request, declared: Command) -> None:
@@ -149,7 +154,9 @@ class Call:
         self.command: Mapping[str, Any] = request.body
         self.transaction: DocumentTransaction | None = None
         self.deadline = inf
-        self.cursor_id = 0
+        self.cursor_id = self.operation_id = 0
+        self.began_s = machine.monotonic_s()
+        self.reads = Reads(gateway.activity.index_uses)
         self.is_killed = False
         self.rights = self._admit() if gateway.access.has_users else None
         check_request(declared, request)
@@ -182,7 +189,7 @@ class Call:
         elif self.gateway.access.has_users and not self.caller.is_admitted:  # the first user was created meanwhile
             raise AccessDeniedError(f"Command {self.name} requires authentication")
         if self.is_killed:
-            raise Killed("the command was interrupted: its session or cursor was killed")
+            raise Killed("the command was interrupted: it, its session or its cursor was killed")
 
     @property
     def allowance(self) -> Allowance:
@@ -239,6 +246,7 @@ class Call:
             store = self.gateway.store.acting_for(self.rights)
         else:
             store = self.gateway.store_without_users
+        store = store.reporting_to(self.reads)
         if self.command.get("bypassDocumentValidation"):
             store = store.without_validation()
         if (allows_disk := self.command.get("allowDiskUse")) is not None and not allows_disk:
@@ -323,6 +331,7 @@ class Call:
         request = self.request._replace(name=name, body={**command, "$db": self.database})
         inner = Call(self.gateway, self.peer, request, declared)
         inner.deadline = self.deadline = min(self.deadline, inner.deadline)
+        inner.reads = Reads(IndexUses(machine.wall_s))  # an explained query does not count as a use of its index
         self.rights = inner.rights
         return inner
 

@@ -68,12 +68,14 @@ class Connection(AnyConnection):
         counters.connections_created += 1
         self._peer.id = counters.connections_created
         self._peer.remote = f"{self.host}:{self.port}"
+        self._gateway.peers[self._peer.id] = self._peer
 
     def _input_ended(self) -> None:
         """Commands that have arrived are still run: they can be writes without a reply. See `Call.allowance`."""
         if self._peer.closed_s is None:
             self._peer.closed_s = machine.monotonic_s()
             self._gateway.counters.connections -= 1
+            self._gateway.peers.pop(self._peer.id, None)
         if self._hello is not None:
             self._hello.cancel()
 

@@ -54,6 +54,10 @@ class Cursors(Generic[C]):
     def __len__(self) -> int:
         return len(self._open)
 
+    def idle(self) -> list[tuple[int, OpenCursor[C]]]:
+        """The cursors that no command reads, with their ids."""
+        return [(cursor_id, cursor) for cursor_id, cursor in self._open.items() if not cursor.is_in_use]
+
     def add(self, cursor: OpenCursor[C]) -> int:
         """Return the id of a new cursor, which is never 0. It is in use until `put_back`. Raises DocumentError."""
         self.delete_idle()

@@ -45,6 +45,7 @@ class Command(NamedTuple):
     run: Handler
     help: str
     right: Needs
+    is_on_data: bool
     on_data: Right
     on_cluster: Right | None
     fields: Fields
@@ -83,6 +84,7 @@ def command(
                 run,
                 (run.__doc__ or "").partition("\n")[0],
                 right,
+                right is Needs.READ or right in _ON_DATA,
                 _ON_DATA.get(right, Right.READ),
                 _ON_CLUSTER.get(right),
                 {**GENERIC_FIELDS, **(fields or {}), name: value},

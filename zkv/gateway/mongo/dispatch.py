@@ -17,9 +17,11 @@ from zkv.gateway.mongo.commands import (  # noqa: F401 - each module declares it
     diagnostics,
     handshake,
     logins,
+    operations,
     reads,
     sessions,
     sharding,
+    users,
     writes,
 )
 from zkv.gateway.mongo.commands.transactions import run_in_transaction
@@ -28,6 +30,7 @@ from zkv.gateway.mongo.declarations import find_command
 from zkv.gateway.mongo.error_replies import Repetition, error_reply
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
+from zkv.gateway.mongo.reports import handler_of
 from zkv.gateway.mongo.splicing import RawDocument
 from zkv.gateway.mongo.write_concern import concern_error
 from zkv.net import machine
@@ -75,14 +78,18 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         call = Call(gateway, peer, request, command)
         gateway.running[call] = None
         try:
-            reply = await (run_in_transaction(call) if _is_in_transaction(request) else command.run(call))
+            reply = await (run_in_transaction(call) if _is_in_transaction(request) else handler_of(call)(call))
         finally:
             del gateway.running[call]
         if gateway.access.has_users and call.is_read:  # a write that has taken effect is reported as such
             call.confirm()
-        return reply | await concern_error(call) if "writeConcern" in request.body else reply
+        if "writeConcern" in request.body:
+            reply = reply | await concern_error(call)
     except ZkvError as error:
-        return error_reply(error, _repetition(request), has_time_limit=call is not None and call.allowance.is_expired)
+        reply = error_reply(error, _repetition(request), has_time_limit=call is not None and call.allowance.is_expired)
+    if call is not None:
+        gateway.activity.add(call, reply)
+    return reply
 
 
 def _is_in_transaction(request: Request) -> bool:

@@ -34,6 +34,16 @@ FIRST_AWAIT_MS: Final = 50  # the same for the first request, after which a driv
 # The time that a change stream waits for an event, whatever its maxAwaitTimeMS. Then it returns an empty batch.
 AWAIT_MS_MAX: Final = 60_000
 
+SLOW_MS: Final = 100  # from this time on, a command is slow, until `profile` sets another
+# The slow commands, and the profiled ones, that a gateway keeps. Above it, the oldest are dropped.
+RECORDED_COMMANDS_MAX = 1_024
+# One command in `currentOp`, `system.profile` and `getLog`. Above it, the rest is left out.
+DESCRIBED_BYTES_MAX = 1_024
+# The databases that one gateway profiles. Above it, `profile` fails.
+PROFILED_DATABASES_MAX = 1_000
+# The pairs of a collection and a command that `top` counts. Above it, the oldest are dropped.
+TOP_ROWS_MAX = 10_000
+
 REQUEST_S = 20.0  # of one request to the cluster; a failover of a shard takes 2 s
 ORPHANED_WRITE_S = 600.0  # how long a command that writes goes on after its connection has closed
 HOUSEKEEPING_S = 10.0  # between two rounds of expiry, of index builds and of garbage collection

@@ -103,6 +103,10 @@ class Transactions:
         for transaction in [one for one in self._open.values() if is_chosen(one.owner, one.retry.session)]:
             self._remove(transaction)
 
+    def idle(self) -> list[OpenTransaction]:
+        """The transactions without a command in progress."""
+        return [one for one in self._open.values() if not one.running.locked()]
+
     def has_failed(self, retry: RetryId) -> bool:
         """Whether an error is known to have ended the transaction before any commit."""
         return retry in self._aborted

@@ -16,8 +16,9 @@ from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.indexes.kind import Definition, ordered_field
 from zkv.documents.store.indexes.kinds import kind_of_key
 from zkv.documents.store.indexes.libraries import own_library
+from zkv.documents.values import encode_key
 
-_IGNORED: Final = frozenset(("background", "v", "ns", "comment"))
+_IGNORED: Final = frozenset(("background", "v", "ns", "comment", "dropDups"))
 _KEPT: Final = frozenset(("unique", "sparse", "partialFilterExpression", "expireAfterSeconds", "hidden"))
 _PARTIAL_OPERATORS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in", "$all", "$exists", "$type"))
 _UNKNOWN_OPTION: Final = 197
@@ -136,18 +137,41 @@ def _unsupported(spec: Mapping[str, Any]) -> Iterator[str]:
 
 def _identity(index: Index) -> tuple[object, ...]:
     """What two indexes of a collection cannot have in common."""
-    filter, collation = index.partial_filter, index.collation
+    filter, collation = index.partial_filter and _conditions(index.partial_filter), index.collation
     if index.kind == "text":
         return (index.kind,)  # a collection has at most one
     key = *index.key_pattern.items(), index.options.get("wildcardProjection")
     return key, filter, index.is_unique, index.is_sparse, collation
 
 
+def _meaning(index: Index) -> tuple[object, ...]:
+    """What is equal in two statements of one index."""
+    flags = ("unique", "sparse", "hidden")
+    others = {name: value for name, value in index.options.items() if name not in flags and value is not None}
+    if index.partial_filter is not None:
+        others["partialFilterExpression"] = _conditions(index.partial_filter)
+    return index.fields, index.is_unique, index.is_sparse, bool(index.options.get("hidden")), others
+
+
+def _conditions(spec: Mapping[str, Any]) -> frozenset[tuple[str, str, object]]:
+    """The conditions of a partial filter that must all hold: path, operator and value."""
+    found: set[tuple[str, str, object]] = set()
+    for name, value in spec.items():
+        if name == "$and":
+            found.update(*map(_conditions, value))
+        elif name == "$or":
+            found.add(("", name, frozenset(map(_conditions, value))))
+        elif name != "$comment":
+            operators = value if is_operators(value) else {"$eq": value}
+            found.update((name, operator, encode_key(operand)) for operator, operand in operators.items())
+    return frozenset(found)
+
+
 def _exists(index: Index, others: Sequence[Index]) -> bool:
     """Whether there is an equal index. Raises DocumentError if there is one with the same name or fields."""
-    for other in others:
+    for other in sorted(others, key=lambda other: other.name != index.name):
         if index.name == other.name:
-            if (index.fields, index.options) == (other.fields, other.options):
+            if _meaning(index) == _meaning(other):
                 return True
             what = f"An existing index has the same name as the requested index: {index.name}"
             is_equivalent = _identity(index) == _identity(other)

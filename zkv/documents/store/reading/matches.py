@@ -87,6 +87,7 @@ class Matches:
         self._namespace = namespace
         self._query = query
         self._is_repeatable = False  # within `at_one_moment`
+        self._is_reported = False
         self._found = 0
         self._sort_key = query.compile_sort()
         self._skip = query.skip
@@ -111,7 +112,11 @@ class Matches:
     def plan_for(self, collection: Collection) -> Plan:
         """How to read the documents. It needs a valid filter, as the constructor has checked. Raises DocumentError."""
         query = self._query
-        return make_plan(collection, query.filter, query.sort, query.hint, query.collation)
+        plan = make_plan(collection, query.filter, query.sort, query.hint, query.collation)
+        if self._state.reads is not None and not self._is_reported:
+            self._is_reported = True
+            self._state.reads.add_query(collection, plan.indexes, is_by_id=plan.is_by_id)
+        return plan
 
     def require_source(self, collection: Collection) -> Steps[None]:
         """For a writer of the documents: raise unless `collection` is the one that they were read from.
@@ -255,8 +260,10 @@ class Matches:
         if self._state.is_in_transaction and self.plan.needs_filter:
             steps = searching(steps, self._query.filter, self.filter)
         found = yield from steps
-        self.examined += len(found) + self._opened.passed
-        self._opened.passed = 0
+        read, self._opened.passed = len(found) + self._opened.passed, 0
+        self.examined += read
+        if self._state.reads is not None:
+            self._state.reads.documents += read
         if self.plan.needs_filter:
             test = self.filter
             found = [one for one in each(found) if test.matches(one.seen_by(test))]

@@ -77,6 +77,11 @@ class Plan(NamedTuple):
         """Whether the entries alone tell which documents match."""
         return bool(self.scans) and self.is_exact
 
+    @property
+    def is_by_id(self) -> bool:
+        """Whether the plan reads only the documents with some values of `_id`."""
+        return bool(self.ids) or self.of_ids != KeyRange()
+
     def source(
         self, opened: OpenCollection, sort_key: SortKey | None, run_all: RunAll, recent: RecentEntries | None
     ) -> Source:

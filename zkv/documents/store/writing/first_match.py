@@ -35,6 +35,8 @@ def modify(
     """Do a modification once, whatever other clients write meanwhile. The result is its answer."""
     encoded = modification.query.only_id
     if encoded is not None:
+        if state.reads is not None:
+            state.reads.add_id(namespace)
         return modify_by_id(state, namespace, Job(encoded, modification, retry, statement, validates=state.validates))
     return _search_and_modify(state, namespace, modification, retry, statement)
 

@@ -62,6 +62,8 @@ def run_statements(
             if group is None or not group.left:
                 jobs = _group(state, parse, statements, place, retry) if place < len(statements) - 1 else []
                 group = JobGroup(state, namespace, jobs, ordered=ordered) if len(jobs) > 1 else None
+            if group is not None and state.reads is not None:
+                state.reads.add_id(namespace)
             steps = group.next_answer() if group is not None else _run(state, namespace, parse(given), retry, place)
             answers.append((place, (yield from steps)))
         except FAILURES as error:

@@ -29,6 +29,7 @@ from zkv.gateway.mongo.fields import (
     document_of,
     either,
 )
+from zkv.gateway.mongo.repeated_statements import same_options, without_unknown_options
 from zkv.gateway.mongo.splicing import cursor_reply
 
 _OPTIONS: Final[Fields] = {
@@ -48,6 +49,7 @@ _CREATE_FIELDS: Final[Fields] = {
     "viewOn": TEXT,
     "pipeline": ARRAY,
 }
+_SIZES: Final = ("size", "dataSize", "storageSize", "indexSize", "totalIndexSize", "totalSize")
 _LIST_FIELDS: Final[Fields] = {"filter": DOCUMENT, "nameOnly": FLAG}
 
 
@@ -56,8 +58,19 @@ async def create(call: Call) -> Reply:
     """Create a collection."""
     # Tools that restore a collection name the index of `_id`, which each collection has.
     options = {name: value for name, value in call.options.items() if name != "idIndex"}
-    await call.run(call.store.create_collection(call.namespace, options))
+    try:
+        await call.run(call.store.create_collection(call.namespace, options))
+    except DocumentError as error:
+        if error.code != Code.NamespaceExists or call.transaction is not None or not await _exists(call, options):
+            raise
     return {"ok": 1.0}
+
+
+async def _exists(call: Call, options: Mapping[str, Any]) -> bool:
+    """Whether the collection exists with options that mean the same."""
+    listed = await call.run(call.store.list_collections(call.database))
+    found = [one["options"] for one in listed if one["name"] == call.namespace.collection]
+    return any(same_options(options, stored) for stored in found)
 
 
 @command("collMod", right=Needs.WRITE, fields={**_OPTIONS, "index": DOCUMENT})
@@ -139,6 +152,8 @@ async def list_databases(call: Call) -> Reply:
 async def create_indexes(call: Call) -> Reply:
     """Create indexes while other clients write."""
     specs = call.array("indexes")
+    if call.command.get("ignoreUnknownIndexOptions"):
+        specs = list(map(without_unknown_options, specs))
     for spec in specs:
         if "name" not in spec:
             raise DocumentError("The 'name' field is a required property of an index specification", Code.FailedToParse)
@@ -176,14 +191,23 @@ async def validate(call: Call) -> Reply:
 @command("collStats", "collstats", right=Needs.READ, fields={"scale": NUMBER, "verbose": FLAG})
 async def collection_stats(call: Call) -> Reply:
     """Number and size of the documents of a collection."""
-    return {**await call.run(call.store.collection_stats(call.namespace)), "ok": 1.0}
+    return {**_scaled(call, await call.run(call.store.collection_stats(call.namespace))), "ok": 1.0}
+
+
+def _scaled(call: Call, stats: Mapping[str, Any]) -> dict[str, Any]:
+    """The sizes in the unit of the command's `scale`."""
+    scale = call.number("scale", 1, least=1)
+    scaled = {name: value // scale if name in _SIZES else value for name, value in stats.items()}
+    if "indexSizes" in stats:
+        scaled["indexSizes"] = {name: size // scale for name, size in stats["indexSizes"].items()}
+    return scaled | {"scaleFactor": scale}
 
 
 @command("dbStats", "dbstats", right=Needs.READ, fields={"scale": NUMBER, "freeStorage": FLAG})
 async def database_stats(call: Call) -> Reply:
     """Number and size of the documents of the database."""
     call.authority.require(Right.READ, Namespace(call.database, ALL))  # else they would be those of a part of it
-    return {"db": call.database, **await _database_stats(call, call.database), "scaleFactor": 1, "ok": 1.0}
+    return {"db": call.database, **_scaled(call, await _database_stats(call, call.database)), "ok": 1.0}
 
 
 async def _database_stats(call: Call, database: str) -> dict[str, Any]:
@@ -201,7 +225,7 @@ async def _database_stats(call: Call, database: str) -> dict[str, Any]:
         "dataSize": size,
         "storageSize": sum(one["storageSize"] for one in found),
         "indexes": sum(one["nindexes"] for one in found),
-        "indexSize": 0,
+        "indexSize": sum(one["totalIndexSize"] for one in found),
     }
 
 

@@ -17,7 +17,6 @@ from zkv.gateway import limits as gateway_limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.logins import MECHANISM
 from zkv.gateway.mongo.declarations import COMMANDS, Needs, command
-from zkv.gateway.mongo.fields import TEXT
 from zkv.net import machine
 
 VERSION: Final = "7.0.0"  # of the MongoDB whose commands and errors the gateway has
@@ -72,14 +71,6 @@ async def get_command_line(call: Call) -> Reply:
     """How the gateway was started, in the form of MongoDB's options."""
     parameters = {"enableTestCommands": "1"} if call.gateway.fail_points is not None else {}
     return {"argv": ["zkv", "gateway"], "parsed": {"setParameter": parameters}, "ok": 1.0}
-
-
-@command("getLog", right=Needs.READ_CLUSTER, value=TEXT, is_for_admin=True)
-async def get_log(call: Call) -> Reply:
-    """An empty log: the gateway writes its lines to stderr and keeps none."""
-    if call.command["getLog"] == "*":
-        return {"names": ["global", "startupWarnings"], "ok": 1.0}
-    return {"totalLinesWritten": 0, "log": [], "ok": 1.0}
 
 
 @command("serverStatus", right=Needs.READ_CLUSTER, takes_other_fields=True)

@@ -1,14 +1,15 @@
-"""Logins with SCRAM-SHA-256, and commands about users."""
+"""Logins with SCRAM-SHA-256."""
 
 from collections.abc import Mapping
 from typing import Any, Final
 
 from bson import Binary
 
-from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.access.changes import find_user
 from zkv.core.access.scram import LoginRefused
 from zkv.documents.errors import Code, DocumentError
 from zkv.gateway.access.logins import LoginPostponed
+from zkv.gateway.mongo import roles
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, INTEGER, TEXT
@@ -17,7 +18,6 @@ from zkv.gateway.mongo.owners import USERS_DATABASE
 MECHANISM: Final = "SCRAM-SHA-256"
 _MECHANISM_UNAVAILABLE: Final = 334
 _CONVERSATION: Final = 1  # a connection has one at a time
-_SHOWN: Final = ("showCredentials", "showCustomData", "showPrivileges", "showAuthenticationRestrictions")
 
 
 @command(
@@ -117,31 +117,12 @@ async def connection_status(call: Call) -> Reply:
     """The user of the connection and its roles."""
     caller, rules = call.caller, call.gateway.access.rules
     name = caller.login.user if caller.login is not None and caller.login.is_valid(rules) else ""
-    found = [_described(user.name, user.roles) for user in rules.policy.users if user.name == name]
-    info: dict[str, list[object]] = {
-        "authenticatedUsers": [{"user": one["user"], "db": one["db"]} for one in found],
-        "authenticatedUserRoles": [role for one in found for role in one["roles"]],
+    user = find_user(rules.policy, name)
+    own = user.roles if user is not None else ()
+    info: dict[str, object] = {
+        "authenticatedUsers": [{"user": name, "db": USERS_DATABASE}] if user is not None else [],
+        "authenticatedUserRoles": list(map(roles.described, own)),
     }
     if call.command.get("showPrivileges"):
-        info["authenticatedUserPrivileges"] = []
+        info["authenticatedUserPrivileges"] = roles.privileges(rules.policy, own)
     return {"authInfo": info, "ok": 1.0}
-
-
-@command("usersInfo", right=Needs.LOGIN, fields={**dict.fromkeys(_SHOWN, FLAG), "filter": DOCUMENT})
-async def users(call: Call) -> Reply:
-    """The users of the cluster for an administrator, and for others only their own."""
-    caller, rules = call.caller, call.gateway.access.rules
-    sees_all, own = caller.may(Right.ADMIN, CLUSTER), caller.login.user if caller.login is not None else ""
-    found = [_described(user.name, user.roles) for user in rules.policy.users if sees_all or user.name == own]
-    return {"users": found, "ok": 1.0}
-
-
-def _described(name: str, roles: tuple[str, ...]) -> dict[str, Any]:
-    described = [{"role": role, "db": USERS_DATABASE} for role in roles]
-    return {
-        "_id": f"{USERS_DATABASE}.{name}",
-        "user": name,
-        "db": USERS_DATABASE,
-        "roles": described,
-        "mechanisms": [MECHANISM],
-    }

@@ -3,12 +3,12 @@
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from zkv.core.shardmap.messages import NodeAdminState, NodeState
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.collection import Namespace
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import DOCUMENT, FLAG, INTEGER, TEXT, Fields
+from zkv.gateway.mongo.placement import nodes_as_shards
 from zkv.gateway.mongo.replica_set import NAME
 from zkv.net import machine
 
@@ -20,17 +20,15 @@ _SHARD_FIELDS: Final[Fields] = {"key": DOCUMENT, "unique": FLAG, "collation": DO
 @command("listShards", right=Needs.READ_CLUSTER, is_for_admin=True)
 async def list_shards(call: Call) -> Reply:
     """The nodes of the cluster. Each has replicas of many shards."""
+    return {"shards": nodes_as_shards(await call.gateway.client.shard_map()), "ok": 1.0}
+
+
+@command("balancerStatus", right=Needs.READ_CLUSTER, is_for_admin=True)
+async def balancer_status(call: Call) -> Reply:
+    """Whether the coordinator balances the nodes, and whether a replica is being copied to another node."""
     cluster = await call.gateway.client.shard_map()
-    shards = [
-        {
-            "_id": str(node.node),
-            "host": node.address,
-            "state": int(node.state == NodeState.UP),
-            "draining": node.admin_state == NodeAdminState.DRAINING,
-        }
-        for node in cluster.nodes
-    ]
-    return {"shards": shards, "ok": 1.0}
+    is_moving = any(shard.membership.learners for shard in cluster.shards)
+    return {"mode": "full" if cluster.tuning.balance else "off", "inBalancerRound": is_moving, "ok": 1.0}
 
 
 @command(

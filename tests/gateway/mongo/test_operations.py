@@ -1,0 +1,101 @@
+"""What tools see of the commands of a gateway, and who may see and kill them."""
+
+import asyncio
+import json
+
+import pytest
+from bson import Code as JavaScript
+from bson import Regex, encode
+
+from tests.gateway.mongo.secured import Secured, frame
+from zkv.documents.errors import Code
+from zkv.gateway.mongo import limits
+
+ADMIN = {"$db": "admin"}
+
+
+@pytest.mark.parametrize(
+    ("user", "sees", "kills"),
+    [("writer", True, True), ("admin", True, True), ("guest", True, False), ("table", False, False)],
+)
+def test_a_command_is_seen_and_killed_only_with_the_rights(
+    secured: Secured, user: str, sees: bool, kills: bool
+) -> None:
+    secured.insert("shop.people", {"_id": 1, "n": 0})
+    ask, held, released = secured.ask, asyncio.Event(), asyncio.Event()
+
+    async def hold(request: object, **options: object) -> object:
+        held.set()
+        await released.wait()
+        return await ask(request, **options)
+
+    secured.ask = hold
+    update = {"update": "people", "updates": [{"q": {"n": 0}, "u": {"$inc": {"n": 1}}}], "$db": "shop"}
+    running = secured.loop.create_task(secured.send("writer", frame(update)))
+    secured.loop.run_until_complete(held.wait())
+    [shown] = secured.ok("admin", {"currentOp": 1, "ns": "shop.people", **ADMIN})["inprog"]
+    assert (shown["op"], shown["effectiveUsers"][0]["user"]) == ("update", "writer")
+    asked = {"currentOp": 1, "$ownOps": user not in ("admin", "guest"), "op": "update", **ADMIN}
+    assert len(secured.ok(user, asked)["inprog"]) == sees
+    secured.ok("admin", {"killOp": 1, "op": shown["opid"], **ADMIN}, gateway=1)
+    assert secured.run(user, {"killOp": 1, "op": shown["opid"], **ADMIN})["ok"] == kills
+    released.set()
+    assert secured.loop.run_until_complete(running).get("code") == (Code.Interrupted if kills else None)
+    assert secured.documents("shop.people") == [{"_id": 1, "n": 0 if kills else 1}]
+
+
+def test_idle_cursors_are_shown_to_their_user(secured: Secured) -> None:
+    secured.insert("shop.people", {}, {})
+    cursor = secured.ok("reader", {"find": "people", "batchSize": 1})["cursor"]["id"]
+    stages = [{"$currentOp": {"idleCursors": True}}, {"$match": {"type": "idleCursor"}}]
+    for user, wanted in (("reader", [cursor]), ("writer", [])):
+        found = secured.ok(user, {"aggregate": 1, "pipeline": stages, "cursor": {}, **ADMIN})["cursor"]["firstBatch"]
+        assert [one["cursor"]["cursorId"] for one in found] == wanted
+
+
+def test_records_have_the_plan_and_no_password(secured: Secured) -> None:
+    secured.insert("shop.people", {"a": 1}, {"a": 2})
+    secured.ok("admin", {"createIndexes": "people", "indexes": [{"key": {"a": -1}, "name": "a"}]})
+    secured.ok("admin", {"profile": 1, "slowms": 0})
+    secured.ok("reader", {"find": "people", "filter": {"a": 1}})
+    secured.ok("admin", {"createUser": "ada", "pwd": "hunter2", "roles": []})
+    secured.run("admin", {"explain": {"createUser": "ada", "pwd": "hunter2", "roles": []}})
+    secured.run("", {"saslStart": 1, "mechanism": "PLAIN", "payload": "hunter2"})
+    lines = secured.ok("guest", {"getLog": "global", **ADMIN})["log"]
+    records = secured.documents("shop.system.profile")
+    assert "createUser" in str(lines)
+    assert "hunter2" not in str([lines, records])
+    [logged] = [one for one in (json.loads(line)["attr"] for line in lines) if one["op"] == "query"]
+    [profiled] = [one for one in records if one["op"] == "query"]
+    for one in (logged, profiled):
+        assert (one["planSummary"], one["docsExamined"], one["user"]) == ("IXSCAN { a: -1 }", 1, "reader")
+    assert secured.documents("crm.system.profile") == []
+
+
+@pytest.mark.parametrize(
+    "value",
+    ["x" * 9_999, b"x" * 9_999, [[]] * 9_999, {"x" * 9_999: 1}, Regex("x" * 9_999), JavaScript("", {"a": "x" * 9_999})],
+    ids=lambda value: type(value).__name__,
+)
+def test_a_record_is_small(secured: Secured, value: object) -> None:
+    secured.ok("admin", {"profile": 2})
+    secured.ok("admin", {"ping": 1, "comment": value})
+    assert len(encode(secured.documents("shop.system.profile")[-1])) < 2 * limits.DESCRIBED_BYTES_MAX
+
+
+def test_top_and_the_sizes_and_accesses_of_indexes(secured: Secured) -> None:
+    secured.insert("shop.people", *[{"_id": n, "short": n, "long": "x" * 500} for n in range(200)])
+    secured.ok("admin", {"createIndexes": "people", "indexes": [{"key": {n: 1}, "name": n} for n in ("short", "long")]})
+    secured.ok("reader", {"find": "people", "filter": {"_id": 1}})
+    secured.ok("reader", {"find": "people", "filter": {"short": 1}})
+    secured.ok("writer", {"delete": "people", "deletes": [{"q": {"_id": -n}, "limit": 1} for n in (1, 2)]})
+    totals = secured.ok("guest", {"top": 1, **ADMIN})["totals"]["shop.people"]
+    assert [totals[kind]["count"] for kind in ("queries", "insert", "remove", "total")] == [2, 1, 1, 5]
+    stats = secured.ok("reader", {"collStats": "people", "scale": 200})
+    assert stats["indexSizes"]["short"] < 100 < 500 < stats["indexSizes"]["long"] < 600
+    found = secured.ok("reader", {"aggregate": "people", "pipeline": [{"$indexStats": {}}], "cursor": {}})
+    assert {one["name"]: one["accesses"]["ops"] for one in found["cursor"]["firstBatch"]} == {
+        "_id_": 3,
+        "short": 1,
+        "long": 0,
+    }

@@ -1,0 +1,79 @@
+"""What a gateway keeps of finished commands: their time for each collection, the slow ones, and the profiled ones."""
+
+from collections import deque
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final
+
+from zkv.documents.store.usage import IndexUses
+from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.descriptions import describe, namespace_of
+from zkv.net import machine
+
+if TYPE_CHECKING:
+    from zkv.gateway.mongo.call import Call
+
+PROFILE_SLOW: Final = 1
+PROFILE_ALL: Final = 2
+_RESULTS: Final = {"n": "n", "nModified": "nModified", "code": "errCode", "codeName": "errName"}
+
+
+class Activity:
+    """The records of one gateway, in memory. `levels`: of the databases that are profiled.
+
+    `times`: for each namespace and command, [count, seconds]. `logged`: the number of all slow commands so far.
+    """
+
+    def __init__(self) -> None:
+        self.slow_ms = limits.SLOW_MS
+        self.sample_rate = 1.0
+        self.levels: dict[str, int] = {}
+        self.times: dict[tuple[str, str], list[float]] = {}
+        self.slow: deque[dict[str, Any]] = deque(maxlen=limits.RECORDED_COMMANDS_MAX)
+        self.logged = 0
+        self.profiled: deque[tuple[str, dict[str, Any]]] = deque(maxlen=limits.RECORDED_COMMANDS_MAX)
+        self.index_uses = IndexUses(lambda: machine.wall_s())
+
+    def add(self, call: "Call", reply: Mapping[str, Any]) -> None:
+        """Count a command that has ended with this reply."""
+        seconds = machine.monotonic_s() - call.began_s
+        if call.declared.is_on_data and reply["ok"]:
+            self._add_time((namespace_of(call), call.name), seconds)
+        is_slow = seconds * 1_000 >= self.slow_ms and not _waits(call) and self._is_sampled()
+        if is_slow or self.levels:
+            self._record(call, reply, seconds, is_slow=is_slow)
+
+    def forget_profile(self, database: str) -> None:
+        """Delete the profiled commands of a database."""
+        self.profiled = deque((one for one in self.profiled if one[0] != database), self.profiled.maxlen)
+
+    def _add_time(self, key: tuple[str, str], seconds: float) -> None:
+        total = self.times.get(key)
+        if total is None:
+            if len(self.times) >= limits.TOP_ROWS_MAX:
+                del self.times[next(iter(self.times))]
+            total = self.times[key] = [0, 0.0]
+        total[0] += 1
+        total[1] += seconds
+
+    def _is_sampled(self) -> bool:
+        return self.sample_rate >= 1 or machine.random() < self.sample_rate
+
+    def _record(self, call: "Call", reply: Mapping[str, Any], seconds: float, *, is_slow: bool) -> None:
+        is_profiled = self.levels.get(call.database, 0) >= (PROFILE_SLOW if is_slow else PROFILE_ALL)
+        if not is_slow and not is_profiled:
+            return
+        record = describe(call) | {name: reply[field] for field, name in _RESULTS.items() if field in reply}
+        record |= {"millis": int(seconds * 1_000), "ts": datetime.fromtimestamp(machine.wall_s(), UTC)}
+        if call.peer.login is not None:
+            record["user"] = call.peer.login.user
+        if is_slow:
+            self.slow.append(record)
+            self.logged += 1
+        if is_profiled:
+            self.profiled.append((call.database, record))
+
+
+def _waits(call: "Call") -> bool:
+    """Whether the command is meant to wait for a change."""
+    return "maxAwaitTimeMS" in call.command or (call.name == "getMore" and "maxTimeMS" in call.command)

@@ -1,0 +1,213 @@
+"""Commands about users and roles. They are those of the cluster, so a name is the same user in each database."""
+
+import asyncio
+from collections.abc import Callable, Set
+from contextlib import suppress
+from typing import Any, Final
+
+from zkv.core.access.changes import find_user, grants_of
+from zkv.core.access.rules import CLUSTER, AccessPolicy, Right, User
+from zkv.core.access.scram import SALT_BYTES, Verifier, make_verifier
+from zkv.core.client.request import AdminRequest
+from zkv.core.client.users import requests
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.query import compile_filter
+from zkv.documents.store.keys import TABLE
+from zkv.documents.store.parallel import at_once
+from zkv.errors import ZkvError
+from zkv.gateway.access.access import READ_S
+from zkv.gateway.mongo import roles
+from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.commands.logins import MECHANISM
+from zkv.gateway.mongo.declarations import Needs, command
+from zkv.gateway.mongo.fields import ARRAY, BOOLEAN, DOCUMENT, FLAG, TEXT, Fields, array_of
+from zkv.gateway.mongo.owners import USERS_DATABASE
+from zkv.net import machine
+from zkv.server.exposure import is_loopback
+
+_USER_NOT_FOUND: Final = 11
+_USER_EXISTS: Final = 51003
+_LOCK: Final = b"users/lock"  # roles are read and then replaced, so two gateways could undo each other's change
+_LOOKS: Final = 20  # for the changed rules, which the gateway reads by itself
+_SHOWN: Final[Fields] = dict.fromkeys(("showPrivileges", "showAuthenticationRestrictions"), FLAG)
+_USER_FIELDS: Final[Fields] = {
+    "pwd": TEXT,
+    "digestPassword": BOOLEAN,
+    "mechanisms": array_of(TEXT),
+    "customData": DOCUMENT,
+    **dict.fromkeys(("roles", "authenticationRestrictions"), ARRAY),
+}
+
+RolesChange = Callable[[Set[str], Set[str]], Set[str]]  # from the roles of the user and those of the command
+
+
+@command("createUser", right=Needs.ADMIN_CLUSTER, value=TEXT, fields=_USER_FIELDS)
+async def create_user(call: Call) -> Reply:
+    """Add a user of the cluster. From the first one on, all gateways require a login."""
+    name, policy = call.text(call.name), await _policy(call)
+    if call.command.get("pwd") is None or call.command.get("roles") is None:
+        raise DocumentError("createUser needs the fields pwd and roles", Code.BadValue)
+    if find_user(policy, name) is not None:
+        raise DocumentError(f'User "{name}" already exists; zkv has the same users in all databases', _USER_EXISTS)
+    given = _given_roles(call, policy)
+    request = requests.add_user(name, await _verifier(call), given)
+    await _add_roles(call, policy, given, given)
+    return await _change(call, request)
+
+
+@command("updateUser", right=Needs.ADMIN_CLUSTER, value=TEXT, fields=_USER_FIELDS)
+async def update_user(call: Call) -> Reply:
+    """Replace the password or the roles of a user."""
+    verifier = await _verifier(call) if call.command.get("pwd") is not None else None
+    if call.command.get("roles") is not None:
+        return await _change_roles(call, lambda _, given: given, verifier)
+    _check_options(call)
+    if verifier is None:
+        raise DocumentError("Must specify at least one field to update in updateUser", Code.BadValue)
+    return await _change(call, requests.change_user(_user(call, await _policy(call)).name, verifier))
+
+
+@command("grantRolesToUser", right=Needs.ADMIN_CLUSTER, value=TEXT, fields={"roles": ARRAY})
+async def grant_roles(call: Call) -> Reply:
+    """Give a user further roles."""
+    return await _change_roles(call, lambda own, given: own | given)
+
+
+@command("revokeRolesFromUser", right=Needs.ADMIN_CLUSTER, value=TEXT, fields={"roles": ARRAY})
+async def revoke_roles(call: Call) -> Reply:
+    """Take roles from a user."""
+    return await _change_roles(call, lambda own, given: own - given)
+
+
+@command("dropUser", right=Needs.ADMIN_CLUSTER, value=TEXT)
+async def drop_user(call: Call) -> Reply:
+    """Remove a user."""
+    return await _change(call, requests.remove_user(_user(call, await _policy(call)).name))
+
+
+async def _policy(call: Call) -> AccessPolicy:
+    """The current users, for a client that may change them. Without a login, only a local one may add the first."""
+    policy = (await call.gateway.client.access_rules()).policy
+    if call.peer.login is None and (policy.had_users or not is_loopback(call.peer.remote)):
+        what = f"{call.name} requires a login; the first user can be added on the gateway's host, or by `zkv user add`"
+        raise DocumentError(what, Code.Unauthorized)
+    return policy
+
+
+def _user(call: Call, policy: AccessPolicy) -> User:
+    name = call.text(call.name)
+    user = find_user(policy, name)
+    if user is None:
+        raise DocumentError(f"User '{name[:100]}@{call.database}' not found", _USER_NOT_FOUND)
+    return user
+
+
+def _given_roles(call: Call, policy: AccessPolicy) -> Set[str]:
+    _check_options(call)
+    return {roles.existing(policy, one, call.database) for one in call.array("roles")}
+
+
+def _check_options(call: Call) -> None:
+    call.refuse("customData", "authenticationRestrictions")
+    if call.command.get("digestPassword") is False or set(call.command.get("mechanisms") or ()) - {MECHANISM}:
+        raise DocumentError(f"the only mechanism is {MECHANISM}, which needs digestPassword: true", Code.BadValue)
+
+
+async def _verifier(call: Call) -> Verifier:
+    return await asyncio.to_thread(make_verifier, call.text("pwd"), machine.token_bytes(SALT_BYTES))
+
+
+async def _change_roles(call: Call, change: RolesChange, verifier: Verifier | None = None) -> Reply:
+    _user(call, await _policy(call))
+    async with call.gateway.client.lock(_LOCK, table=TABLE):
+        policy = await _policy(call)
+        user = _user(call, policy)
+        own = {name for name in user.roles if grants_of(policy, name)}  # a removed role permits nothing
+        wanted = change(own, _given_roles(call, policy))
+        await _add_roles(call, policy, wanted, wanted - own)
+        return await _change(call, requests.change_user(user.name, verifier, wanted))
+
+
+async def _add_roles(call: Call, policy: AccessPolicy, wanted: Set[str], added: Set[str]) -> None:
+    """Create the roles of zkv for built-in roles that are used for the first time."""
+    roles.require_no_excess(policy, wanted, added)
+    for name in sorted(added):
+        if (grant := roles.built_in(name)) is not None and not grants_of(policy, name):
+            await _send(call, requests.grant(name, grant.right, grant.tables))
+
+
+async def _send(call: Call, request: AdminRequest[None]) -> None:
+    """The client may have lost its right during a wait."""
+    call.confirm()
+    call.caller.require(Right.ADMIN, CLUSTER)
+    await call.gateway.client.ask(request)
+
+
+async def _change(call: Call, request: AdminRequest[None]) -> Reply:
+    """Reply when this gateway decides by the changed rules, so that a new user can log in at once."""
+    await _send(call, request)
+    with suppress(ZkvError):  # the change has taken effect
+        version = (await call.gateway.client.access_rules()).version
+        for _ in range(_LOOKS):
+            if call.gateway.access.rules.version < version:
+                await asyncio.sleep(READ_S / 4)
+    return {"ok": 1.0}
+
+
+@command(
+    "usersInfo",
+    right=Needs.LOGIN,
+    fields={**_SHOWN, "showCredentials": FLAG, "showCustomData": FLAG, "filter": DOCUMENT},
+)
+async def users_info(call: Call) -> Reply:
+    """The named users or all, without credentials. Without admin on the cluster, a user sees only itself."""
+    policy, own = call.gateway.access.rules.policy, call.peer.login.user if call.peer.login is not None else ""
+    sees_all, names = call.caller.may(Right.ADMIN, CLUSTER), _asked(call)
+    wanted = None if names is None else {roles.named(one, "user", "")[0] for one in names}
+    users = [
+        user for user in policy.users if (sees_all or user.name == own) and (wanted is None or user.name in wanted)
+    ]
+    found = [_described_user(call, policy, user) for user in users]
+    spec = call.document("filter")
+    return {"users": await call.run(at_once(lambda: list(filter(compile_filter(spec).matches, found)))), "ok": 1.0}
+
+
+def _described_user(call: Call, policy: AccessPolicy, user: User) -> dict[str, Any]:
+    own = list(map(roles.described, user.roles))
+    found: dict[str, Any] = {"_id": f"{USERS_DATABASE}.{user.name}", "user": user.name, "db": USERS_DATABASE}
+    found |= {"roles": own, "mechanisms": [MECHANISM]}
+    if call.command.get("showPrivileges"):
+        found |= {"inheritedRoles": own, "inheritedPrivileges": roles.privileges(policy, user.roles)}
+    return found
+
+
+@command("rolesInfo", right=Needs.LOGIN, fields={**_SHOWN, "showBuiltinRoles": FLAG})
+async def roles_info(call: Call) -> Reply:
+    """The named roles, or those of the database. Without admin on the cluster, a user sees only its own."""
+    policy, login, asked = call.gateway.access.rules.policy, call.peer.login, _asked(call)
+    if asked is None:
+        names = [one.name for one in policy.roles if call.database == USERS_DATABASE and not roles.built_in(one.name)]
+        names += roles.built_in_names(call.database) if call.command.get("showBuiltinRoles") else []
+    else:
+        names = [roles.name_of(one, call.database) for one in asked]
+    if not call.caller.may(Right.ADMIN, CLUSTER):
+        user = find_user(policy, login.user) if login is not None else None
+        names = [name for name in names if user is not None and name in user.roles]
+    known = [name for name in dict.fromkeys(names) if roles.built_in(name) or grants_of(policy, name)]
+    return {"roles": [_described_role(call, policy, name) for name in known], "ok": 1.0}
+
+
+def _described_role(call: Call, policy: AccessPolicy, name: str) -> dict[str, Any]:
+    found: dict[str, Any] = {**roles.described(name), "isBuiltin": roles.built_in(name) is not None}
+    found |= {"roles": [], "inheritedRoles": []}
+    if call.command.get("showPrivileges"):
+        found |= dict.fromkeys(("privileges", "inheritedPrivileges"), roles.privileges(policy, [name]))
+    return found
+
+
+def _asked(call: Call) -> list[object] | None:
+    """The users or roles that the command names; None: all."""
+    given = call.command[call.name]
+    if isinstance(given, int | float) or given == {"forAllDBs": True}:
+        return None
+    return given if isinstance(given, list) else [given]

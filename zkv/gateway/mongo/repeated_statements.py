@@ -1,0 +1,33 @@
+"""What the statements mean that applications repeat at each start."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from zkv.documents.collation import parse_collation
+from zkv.documents.store.validation import IMAGES
+
+_DEFAULTS: Final = {IMAGES: {"enabled": False}}
+# MongoDB knows these. So one that zkv does not support is refused, not ignored.
+_INDEX_OPTIONS: Final = frozenset(
+    (
+        *("key", "name", "v", "ns", "background", "dropDups", "unique", "prepareUnique", "sparse", "hidden"),
+        *("partialFilterExpression", "expireAfterSeconds", "collation", "storageEngine", "clustered"),
+        *("weights", "default_language", "language_override", "textIndexVersion", "wildcardProjection"),
+        *("2dsphereIndexVersion", "bits", "min", "max", "bucketSize", "coarsestIndexedLevel", "finestIndexedLevel"),
+    )
+)
+
+
+def without_unknown_options(spec: Mapping[str, Any]) -> dict[str, Any]:
+    """The specification of an index, as `ignoreUnknownIndexOptions` takes it."""
+    return {name: value for name, value in spec.items() if name in _INDEX_OPTIONS}
+
+
+def same_options(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
+    """Whether the options of two collections mean the same."""
+    return _meaning(one) == _meaning(other)
+
+
+def _meaning(options: Mapping[str, Any]) -> dict[str, Any]:
+    parsed = {**options, "collation": parse_collation(options.get("collation"))}
+    return {name: value for name, value in parsed.items() if value and value != _DEFAULTS.get(name)}

@@ -1,0 +1,121 @@
+"""Collections and first stages whose documents the gateway computes for each command.
+
+These are `system.profile`, `$currentOp`, and at a `mongos` the collections of `config` and the stages about shards.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Any, Final
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.query import compile_filter, compile_projection, compile_sort
+from zkv.documents.store.aggregates import NO_COLLECTION
+from zkv.documents.store.bson_codec import Document, decode, encode
+from zkv.documents.store.collection import Namespace
+from zkv.documents.store.parallel import at_once
+from zkv.documents.store.reading.cursors import Cursor, ResultCursor
+from zkv.gateway.mongo import placement
+from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.commands.operations import operations, require_profile
+from zkv.gateway.mongo.commands.reads import first_batch
+from zkv.gateway.mongo.declarations import Handler
+
+Source = Callable[[Call], Awaitable[list[Document]]]
+_PROFILE: Final = "system.profile"
+_UNSUPPORTED: Final = ("collation", "hint", "min", "max", "tailable", "returnKey", "showRecordId", "explain")
+
+
+def handler_of(call: Call) -> Handler:
+    """What runs a command outside a transaction: its own handler, unless it is about computed documents."""
+    name = call.command[call.name]
+    if type(name) is str and call.declared.is_on_data:
+        if name == _PROFILE:
+            return _drop_profile if call.name == "drop" else partial(_on_collection, _profile)
+        if call.peer.is_mongos and name in placement.CONFIG and call.database == "config":
+            return partial(_on_collection, partial(placement.config_documents, name))
+    return _with_first_stage(call) if call.name == "aggregate" else call.declared.run
+
+
+def _with_first_stage(call: Call) -> Handler:
+    stages = call.command.get("pipeline")
+    first = stages[0] if stages and isinstance(stages[0], Mapping) and len(stages[0]) == 1 else {}
+    sources: dict[str, Source] = {"$currentOp": _operations}
+    if call.peer.is_mongos:
+        sources |= {"$collStats": placement.collection_stats, "$shardedDataDistribution": _distribution}
+    source = sources.get(next(iter(first), ""))
+    return call.declared.run if source is None else partial(_aggregate, source, 1)
+
+
+async def _operations(call: Call) -> list[Document]:
+    return operations(call, _options_on_admin(call, "$currentOp"))
+
+
+async def _distribution(call: Call) -> list[Document]:
+    if _options_on_admin(call, "$shardedDataDistribution"):
+        raise DocumentError("$shardedDataDistribution has no options", Code.FailedToParse)
+    return await placement.data_distribution(call)
+
+
+def _options_on_admin(call: Call, stage: str) -> Mapping[str, Any]:
+    options = call.array("pipeline")[0][stage]
+    if call.database != "admin" or call.command["aggregate"] != 1:
+        what = f"{stage} must be run against the 'admin' database with {{aggregate: 1}}"
+        raise DocumentError(what, Code.InvalidNamespace)
+    if not isinstance(options, Mapping):
+        raise DocumentError(f"{stage} options must be specified in an object", Code.FailedToParse)
+    return options
+
+
+async def _profile(call: Call) -> list[Document]:
+    require_profile(call)
+    return [record for database, record in call.gateway.activity.profiled if database == call.database]
+
+
+async def _drop_profile(call: Call) -> Reply:
+    require_profile(call)
+    call.gateway.activity.forget_profile(call.database)
+    return {"ok": 1.0}
+
+
+async def _on_collection(source: Source, call: Call) -> Reply:
+    if call.name == "aggregate":
+        return await _aggregate(source, 0, call)
+    if call.name not in ("find", "count"):
+        what = f"the gateway computes {call.namespace}: it has only find, count and aggregate"
+        raise DocumentError(what, Code.IllegalOperation)
+    found = await _documents(source, call)
+    if call.name == "count":
+        return {"n": len(await call.run(at_once(partial(_chosen, call, found, "query")))), "ok": 1.0}
+    return await first_batch(call, at_once(partial(_cursor, call, found)), call.command, call.namespace)
+
+
+async def _documents(source: Source, call: Call) -> list[Document]:
+    """The documents with the types that stored ones have."""
+    call.refuse(*_UNSUPPORTED)
+    return [decode(encode(document)) for document in await source(call)]
+
+
+def _chosen(call: Call, documents: list[Document], field: str) -> list[Document]:
+    found = list(filter(compile_filter(call.document(field)).matches, documents))
+    sort = call.document("sort")
+    if list(sort) == ["$natural"]:
+        found = found[::-1] if sort["$natural"] == -1 else found
+    elif sort:
+        found.sort(key=compile_sort(sort))
+    return found[call.number("skip", 0) :][: call.number("limit", 0) or None]
+
+
+def _cursor(call: Call, documents: list[Document]) -> Cursor:
+    found, projection = _chosen(call, documents, "filter"), call.document("projection")
+    if projection:
+        found = list(map(compile_projection(projection, compile_filter(call.document("filter"))), found))
+    return ResultCursor(iter(found))
+
+
+async def _aggregate(source: Source, skipped: int, call: Call) -> Reply:
+    """Run the pipeline on the documents of the source, which replaces `skipped` stages."""
+    stages = [{"$documents": {"$literal": await _documents(source, call)}}, *call.array("pipeline")[skipped:]]
+    database = Namespace(call.database, NO_COLLECTION)
+    found = call.store.aggregate(database, stages, let=call.document("let"))
+    namespace = database if call.command["aggregate"] == 1 else call.namespace
+    return await first_batch(call, found, call.document("cursor"), namespace)

@@ -1,0 +1,111 @@
+"""MongoDB's roles as roles of zkv. A role is refused if the nearest right of zkv would permit more.
+
+The built-in role `read` of the database `shop` is the role `read@shop`. Other roles of zkv are of the database `admin`.
+"""
+
+import re
+from collections.abc import Collection, Mapping
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from zkv.core.access.changes import grants_of
+from zkv.core.access.rules import ALL_TABLES, AccessPolicy, Grant, Right
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.keys import TABLE
+from zkv.gateway.mongo.owners import USERS_DATABASE
+from zkv.limits import USER_NAME_CHARACTERS_MAX
+
+_ROLE_NOT_FOUND: Final = 31
+_OF_DATABASE: Final = {"read": Right.READ, "readWrite": Right.WRITE, "dbAdmin": Right.ADMIN, "dbOwner": Right.ADMIN}
+_OF_ADMIN: Final = {
+    "readAnyDatabase": Grant(Right.READ, f"{TABLE}.*"),
+    "readWriteAnyDatabase": Grant(Right.WRITE, f"{TABLE}.*"),
+    "dbAdminAnyDatabase": Grant(Right.ADMIN, f"{TABLE}.*"),
+    "root": Grant(Right.ADMIN, ALL_TABLES),
+}
+# The right admin includes writes. So a user can have one of these roles only beside one that permits them.
+_WITHOUT_WRITES: Final = ("dbAdmin", "dbAdminAnyDatabase")
+_DATABASE: Final = re.compile(r"[A-Za-z0-9_\-]+")  # a part of a grant's pattern, where . and * have a meaning
+_READ: Final = ("find", "changeStream", "collStats", "dbStats", "indexStats", "listCollections", "listIndexes")
+_WRITE: Final = ("insert", "update", "remove", "createCollection", "dropCollection", "createIndex", "dropIndex")
+_ACTIONS: Final = {
+    Right.READ: _READ,
+    Right.WRITE: (*_READ, *_WRITE, "collMod"),
+    Right.ADMIN: (*_READ, *_WRITE, "collMod", "dropDatabase", "enableProfiler", "enableSharding", "validate"),
+}
+
+
+def built_in(name: str) -> Grant | None:
+    """The grant that a role of zkv with this name stands for; None: it is not one of MongoDB's."""
+    role, _, database = name.partition("@")
+    if role in _OF_DATABASE and _DATABASE.fullmatch(database) and len(name) <= USER_NAME_CHARACTERS_MAX:
+        return Grant(_OF_DATABASE[role], f"{TABLE}.{database}.*")
+    return _OF_ADMIN.get(role) if database == USERS_DATABASE else None
+
+
+def built_in_names(database: str) -> list[str]:
+    """The names in zkv of the built-in roles of a database."""
+    return [name for role in (*_OF_DATABASE, *_OF_ADMIN) if built_in(name := f"{role}@{database}")]
+
+
+def name_of(given: object, database: str) -> str:
+    """The name in zkv of a role of a command; "": there can be none. Raises DocumentError."""
+    role, database = named(given, "role", database)
+    if built_in(f"{role}@{database}") and "@" not in role:
+        return f"{role}@{database}"
+    return role if database == USERS_DATABASE and not built_in(role) else ""
+
+
+def named(given: object, field: str, database: str) -> tuple[str, str]:
+    """The name and database of a user or role: NAME or {`field`: NAME, db: DATABASE}. Raises DocumentError."""
+    if isinstance(given, str):
+        return given, database
+    if isinstance(given, Mapping) and given.keys() == {field, "db"} and {type(one) for one in given.values()} == {str}:
+        return given[field], given["db"]
+    raise DocumentError(f"a {field} is given as NAME or {{{field}: NAME, db: DATABASE}}", Code.BadValue)
+
+
+def existing(policy: AccessPolicy, given: object, database: str) -> str:
+    """As `name_of`, for a role that users can get. Raises DocumentError."""
+    name = name_of(given, database)
+    if built_in(name) is None and not grants_of(policy, name):
+        role, database = named(given, "role", database)
+        known = ", ".join([*_OF_DATABASE, *_OF_ADMIN])
+        what = f"Could not find role: {role[:100]}@{database[:100]}; zkv has {known}, and those of `zkv role list`"
+        raise DocumentError(what, _ROLE_NOT_FOUND)
+    return name
+
+
+def require_no_excess(policy: AccessPolicy, roles: Collection[str], added: Collection[str]) -> None:
+    """Raise DocumentError if a user with these roles would have more rights than in MongoDB."""
+    for name in added:
+        if (grant := built_in(name)) is not None and grants_of(policy, name) not in ((), (grant,)):
+            raise DocumentError(f"`zkv role` has given the role {name} other grants", Code.IllegalOperation)
+    writing = [built_in(name) for name in roles if name.partition("@")[0] not in _WITHOUT_WRITES]
+    patterns = [grant.tables for grant in writing if grant is not None and grant.right is not Right.READ]
+    for name in roles:
+        grant = built_in(name) if name.partition("@")[0] in _WITHOUT_WRITES else None
+        if grant is not None and not any(grant.tables.startswith(pattern[:-1]) for pattern in patterns):
+            what = f"in zkv, {name} permits reads and writes, too: a user can have it only together with readWrite"
+            raise DocumentError(what, Code.IllegalOperation)
+
+
+def described(name: str) -> dict[str, str]:
+    """A role of zkv as MongoDB names it."""
+    role, _, database = name.partition("@") if built_in(name) else (name, "", USERS_DATABASE)
+    return {"role": role, "db": database}
+
+
+def privileges(policy: AccessPolicy, names: Collection[str]) -> list[dict[str, Any]]:
+    """What the roles permit on documents. In the names, "" stands for all, and * for any text."""
+    grants = [grant for name in names for grant in grants_of(policy, name) or filter(None, [built_in(name)])]
+    found = [(_resource(grant.tables), list(_ACTIONS[grant.right])) for grant in dict.fromkeys(grants)]
+    return [{"resource": resource, "actions": actions} for resource, actions in found if resource]
+
+
+def _resource(pattern: str) -> dict[str, str]:
+    table, _, rest = pattern.partition(".")
+    if not fnmatchcase(TABLE, table):
+        return {}
+    database, _, collection = rest.partition(".")
+    return {"db": "" if database == "*" else database, "collection": "" if collection == "*" else collection}

@@ -13,6 +13,7 @@ from zkv.core.shard.atomic_batch import RaiseVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.recovery import COUNTER_STEP
+from zkv.core.shardmap.key_groups import group_start
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.slots import key_at
 
@@ -37,18 +38,22 @@ def archived_table(info: TableInfo, pins: Sequence[ShardPin]) -> ArchivedTable:
 
 
 def create_table(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> None:
-    """Create the table with its options."""
+    """Create the table with its options. Split points inside key groups become cuts, if the cluster allows those."""
+    cuts = [key for key in table.splits if table.delimiter and group_start(key, table.delimiter) != key]
     request = admin.create_table(
         table.name,
         randbits(62),
         partitioner="range" if table.partitioner == Partitioner.RANGE else "hash",
         replicas=table.replicas or None,
         shards=table.shards or None,
-        splits=table.splits,
+        splits=sorted(set(table.splits).difference(cuts)),
         delimiter=table.delimiter or None,
         is_restored=True,
     )
     client.ask(request, timeout_s=timeout_s).result()
+    if cuts and client.ask(admin.spreading(), timeout_s=timeout_s).result().is_on:
+        for key in cuts:
+            client.ask(admin.cut_group(table.name, key), timeout_s=timeout_s).result()
 
 
 def restored_version_floor(header: Header, now_s: int) -> int:

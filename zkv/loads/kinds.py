@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
-from zkv.loads import mongo_documents, mongo_indexes, mongo_model, redis_keys, redis_messages, redis_model
+from zkv.loads import mongo_documents, mongo_growth, mongo_indexes, mongo_model, redis_keys, redis_messages, redis_model
 from zkv.loads.load import Load, persist
 from zkv.loads.resharding import Resharding
 
@@ -12,6 +12,7 @@ _CLASSES: Final[Sequence[type[Load]]] = (
     *(redis_keys.Appends, redis_keys.Registers, redis_keys.Pipelines, redis_keys.Bank, redis_keys.HotKeys),
     *(redis_messages.Queue, redis_messages.Flushes, redis_messages.Channel, redis_model.Model),
     *(mongo_documents.Appends, mongo_documents.Bank, mongo_documents.Queue, mongo_indexes.Indexes, mongo_model.Model),
+    mongo_growth.Growth,
     Resharding,
 )
 LOADS: Final = {load.name: load for load in _CLASSES}

@@ -39,13 +39,14 @@ class Scale:
     """`pause_s`: the usual time between two steps of a client. `padding`: the most characters added to a value.
 
     `key_uses`: writes after which a load continues with new keys. `may_restore`: no other load uses the table
-    `documents`.
+    `documents`. `split_bytes`: the size above which resharding lets shards split; 0: the cluster's.
     """
 
     pause_s: float
     padding: int
     key_uses: int
     may_restore: bool = False
+    split_bytes: int = 0
 
 
 class Load:

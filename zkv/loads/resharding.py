@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from zkv.core.client import admin
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.documents.store.keys import TABLE
 from zkv.errors import ZkvError
@@ -18,6 +19,11 @@ class Resharding(Load):
 
     name = "resharding"
 
+    async def prepare(self) -> None:
+        """With small shards, the gateways cut collections and Redis keys."""
+        if self.scale.split_bytes:
+            await self.driver.client.ask(admin.set_split_size(self.scale.split_bytes))
+
     def steps(self) -> Sequence[Step]:
         """See Load.steps."""
         return [self._step]
@@ -30,6 +36,8 @@ class Resharding(Load):
         try:
             shard_map = await self.driver.client.shard_map()
             tables = [info for info in shard_map.tables if info.name == TABLE or info.name.startswith("redis-")]
+            starts = [info.start for info in shard_map.shards]
+            self.counts["most cuts"] = max(self.counts["most cuts"], sum(b"/" in start[:-1] for start in starts))
             if tables:
                 [table] = self.rng.choices(tables, [4 if info.name in (TABLE, "redis-0") else 1 for info in tables])
                 shards = [info for info in shard_map.shards if info.table == table.table]

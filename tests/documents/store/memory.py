@@ -132,6 +132,8 @@ class MemoryStore:
         """The coordinator's answer."""
         if isinstance(command, SpreadRequest):
             return SpreadAnswer(0, self.spreads)
+        if command is None:
+            return SimpleNamespace(nodes=(), tables=[SimpleNamespace(table=1, name=TABLE)], shards=())
         self.has_table = True
         return None
 

@@ -29,7 +29,11 @@ class Shop:
 
     def new_client(self) -> DocumentStore:
         """A client that knows nothing yet, as after a change of the gateway."""
-        return DocumentStore(lambda: Environment(self.now_ms, ObjectId, self.random.random), runs_together=True)
+        return DocumentStore(self.environment, runs_together=True)
+
+    def environment(self) -> Environment:
+        """The time and the random numbers of all clients."""
+        return Environment(self.now_ms, ObjectId, self.random.random)
 
     def wait(self, seconds: float) -> None:
         """Let time pass."""

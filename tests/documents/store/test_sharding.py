@@ -1,5 +1,7 @@
 """Collections that are sharded after their creation."""
 
+from typing import Any
+
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
@@ -33,12 +35,25 @@ def test_a_collection_that_does_not_exist_is_created() -> None:
     assert is_sharded(shop)
 
 
-def test_what_cannot_be_sharded_stays_as_it_is() -> None:
+@pytest.mark.parametrize(
+    ("key", "options", "code"),
+    [
+        ({}, {}, Code.BadValue),
+        ({"mail": -1}, {}, Code.BadValue),
+        ({"$mail": 1}, {}, Code.BadValue),
+        ({"mail": "hashed", "name": "hashed"}, {}, Code.BadValue),
+        ({"mail": 1}, {"collation": {"locale": "fr"}}, Code.BadValue),
+        ({"mail": "hashed"}, {"is_unique": True}, Code.InvalidOptions),
+        ({"mail": "hashed"}, {}, Code.InvalidOptions),  # it has no index
+        (KEY, {}, Code.InvalidOptions),  # it is no prefix of the unique index
+    ],
+)
+def test_what_mongodb_refuses_stays_as_it_is(key: dict[str, Any], options: dict[str, Any], code: int) -> None:
     shop = Shop()
     shop.insert({"_id": 1})
-    for key, code in ((KEY, Code.IllegalOperation), ({"name": 1}, Code.InvalidOptions)):
-        with pytest.raises(DocumentError) as refused:
-            shop.run(shop.client.shard_collection(USERS, key))
-        assert refused.value.code == code
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"mail": 1}, "unique": True}]))
+    with pytest.raises(DocumentError) as refused:
+        shop.run(shop.client.shard_collection(USERS, key, **options))
+    assert refused.value.code == code
     assert shop.run(shop.client.count(USERS)) == 1
     assert not is_sharded(shop)

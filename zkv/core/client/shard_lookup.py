@@ -196,7 +196,7 @@ class ShardRouting:
         what = f"the keys of the transaction lie in several shards of table {table.name}"
         advice = "read the keys to check, and repeat the transaction"
         restart(part)
-        self._results.part_done(part, Unavailable(what, effect=effect_of(part), advice=advice))
+        self._results.part_done(part, SeveralShards(what, effect=effect_of(part), advice=advice))
 
     def _split_numbered(self, part: SubRequest, owners: list[ShardDescriptor | None]) -> None:
         """Cut a part with sequence numbers where the shard changes. Each operation keeps its number."""
@@ -223,6 +223,10 @@ class ShardRouting:
             self._results.part_done(part, HistoryGone(f"table {table.name} was dropped and created again"))
             return
         self._enqueue(part, shard_map.locate(table.table, needed_keys(window, table.partitioner)[0]))
+
+
+class SeveralShards(Unavailable):
+    """The keys of an atomic batch are not in one shard. A transaction can write them."""
 
 
 def restart(part: SubRequest) -> None:

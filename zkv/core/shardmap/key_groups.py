@@ -1,6 +1,7 @@
 """Key groups of a range table with a delimiter: the keys that are equal up to and including the first delimiter.
 
-No shard begins inside a group, so a group is always in one shard. A key without a delimiter is a group of its own.
+A shard begins inside a group only on request, which the gateways make for their own tables. Such a group is cut, and
+splits as other keys do. Each other group is in one shard. A key without a delimiter is a group of its own.
 """
 
 from zkv.core.shardmap.partitioner import after_prefix
@@ -17,13 +18,24 @@ def group_end(key: bytes, delimiter: bytes) -> bytes:
     return after_prefix(group_start(key, delimiter)) if delimiter in key else key + b"\0"
 
 
+def cut_groups(start: bytes, end: bytes, delimiter: bytes) -> tuple[bytes, ...]:
+    """Return the beginnings of the groups that have a border of the shard [start, end) inside."""
+    borders = (start, end) if delimiter else ()
+    return tuple([group for border in borders if (group := group_start(border, delimiter)) != border])
+
+
+def unit_start(key: bytes, delimiter: bytes, cut: tuple[bytes, ...]) -> bytes:
+    """Return the lowest key that no split separates from this one. `cut`: see `cut_groups`."""
+    return key if not delimiter or key.startswith(cut) else group_start(key, delimiter)
+
+
 def split_key_between_groups(at: bytes, start: bytes, end: bytes, delimiter: bytes) -> bytes:
     """Return the key nearest to `at` at which the shard [start, end) can be split. b"": the shard is one group.
 
-    It is the beginning of the group of `at`, or of the next group if the shard begins there. Without a delimiter, it is
-    `at`. Nodes choose the beginning of a group already, except while they do not know the table.
+    It is the beginning of the group of `at`, or of the next group if the shard begins there. Without a delimiter, and
+    in a cut group, it is `at`. Nodes choose the beginning of a group already, if they know the table.
     """
-    if not delimiter or not at:
+    if not delimiter or not at or at.startswith(cut_groups(start, end, delimiter)):
         return at
     first = group_start(at, delimiter)
     if first > start:

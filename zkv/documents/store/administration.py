@@ -49,16 +49,6 @@ def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[
     return reply
 
 
-def shard_collection(state: StoreState, namespace: Namespace, key: Mapping[str, Any]) -> Steps[None]:
-    """Spread a collection over all buckets, and create it if there is none. Raises DocumentError."""
-    if dict(key) != {"_id": "hashed"}:
-        what = "a collection can only be sharded by {_id: 'hashed'}"
-        raise DocumentError(what, Code.InvalidOptions)
-    if not (yield from state.catalogue.shard(namespace)):
-        what = f"{namespace} has documents; only an empty collection can be sharded"
-        raise DocumentError(what, Code.IllegalOperation)
-
-
 def drop_collection(state: StoreState, namespace: Namespace) -> Steps[Document]:
     """Drop a collection. Returns `ns` and `nIndexesWas`, or nothing if there was none."""
     dropped = yield from state.catalogue.drop(namespace)

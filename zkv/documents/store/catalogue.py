@@ -44,6 +44,7 @@ from zkv.documents.store.keys import (
     CATALOGUE_NAMES,
     COUNT,
     DESCRIPTION,
+    HAS_HEAD,
     INDEXES,
     RENAMED,
     SESSION_TTL_MS,
@@ -58,7 +59,7 @@ from zkv.limits import KEEP_CHANGES_MS_MAX
 
 TEMPORARY: Final = "tmp.out."  # and 24 hexadecimal digits: the results of `$out`, until they get the name of its target
 _TEMPORARY_NAME: Final = re.compile(re.escape(TEMPORARY) + "[0-9a-f]{24}")
-_EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any change is kept
+EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any change is kept
 _COPIED_MAX: Final = 1_000  # cached collections that each transaction begins with
 _DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
 
@@ -124,7 +125,7 @@ class Catalogue:
         self.authority.require(Right.READ, namespace)
         known = self._collections.get(namespace)
         if known is not None:
-            keys = index_row_keys(known.prefixes)
+            keys = index_row_keys(known.heads)
             rows = yield from read_rows(keys)
             if all(is_current(known, bucket, rows[key]) for bucket, key in enumerate(keys)):
                 return known
@@ -144,7 +145,7 @@ class Catalogue:
             found = yield from self.current(namespace)
             if found is not None and found.id == collection.id:
                 return found
-            if (yield from _read_row(collection.prefixes[0] + INDEXES)) is None:
+            if not (yield from _has_index_row(collection)):
                 break
             namespace = next((one.namespace for one in (yield from self.all_names()) if one.id == collection.id), None)
         return None
@@ -169,37 +170,50 @@ class Catalogue:
         return (yield from self._create(self._new(namespace, options or {}, (), is_sharded=is_sharded)))
 
     def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
-        """Create a temporary collection with the options and the ready indexes of another one."""
+        """Create a temporary collection with the options, the ready indexes and the shard key of another one."""
         check_name(namespace)
-        options, indexes = (like.options, like.ready_indexes) if like is not None else ({}, [])
-        yield from self._create(self._new(namespace, options, indexes, is_sharded=False))
+        new = self._new(namespace, {}, (), is_sharded=False) if like is None else self._new_like(namespace, like)
+        yield from self._create(new)
 
-    def shard(self, namespace: Namespace) -> Steps[bool]:
-        """Spread a collection without documents over all buckets. The result is False if it has documents."""
-        while True:
-            collection = yield from self.current(namespace)
-            if collection is None:
-                yield from self.create(namespace, is_sharded=True)
-                continue
-            if collection.is_sharded:
-                return True
-            if any(index.is_unique for index in collection.indexes):
-                what = "a collection with a unique index cannot be sharded: only _id is unique there"
-                raise DocumentError(what, Code.InvalidOptions)
-            count_key = collection.prefixes[0] + COUNT
-            count = yield from _read_row(count_key)
-            if count is not None and int(count.value):
-                return False
-            sharded = self._new(namespace, collection.options, collection.ready_indexes, is_sharded=True)
-            operations: list[AtomicOperation] = [
-                PutIf(name_key(*namespace), encode_name_row(sharded), collection.name_versions[-1]),
-                CheckVersion(count_key, count.version if count is not None else 0),
-                Put(collection.prefixes[0] + DESCRIPTION, describe_sharding()),
-                *_removal(collection),
-                *index_rows(sharded),
-            ]
-            if (yield from self._change(collection, operations)):
-                return True
+    def empty_count(self, collection: Collection) -> Steps[CheckVersion | None]:
+        """The condition that the collection stays without documents; None: it has some."""
+        keys = [prefix + COUNT for prefix in collection.heads]
+        rows = yield from read_rows(keys)
+        if collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None):
+            return None
+        return CheckVersion(keys[0], (rows[keys[0]] or (0, b""))[0])
+
+    def add_buckets(self, collection: Collection, empty: CheckVersion) -> Steps[bool]:
+        """Replace a collection of one bucket by one with all. `empty`: its `empty_count`. See `change_indexes`."""
+        sharded = self._new_like(collection.namespace, collection)
+        operations: list[AtomicOperation] = [
+            PutIf(name_key(*collection.namespace), encode_name_row(sharded), collection.name_versions[-1]),
+            empty,
+            Put(collection.heads[0] + DESCRIPTION, describe_sharding()),
+            *_removal(collection),
+            *_head_marks(sharded),
+            *index_rows(sharded),
+        ]
+        return (yield from self._change(collection, operations))
+
+    def add_heads(self, collection: Collection) -> Steps[bool]:
+        """Store the shard key, and give each bucket a head unless it has one. See `change_indexes`.
+
+        Clients that know no heads miss the old index rows. Sessions are found as those of a former collection.
+        """
+        new = collection.with_heads()
+        put = PutIf(name_key(*collection.namespace), encode_name_row(new), collection.name_versions[-1])
+        if collection.has_heads:
+            return (yield from self.change_indexes(collection, collection.indexes, also=[put]))
+        operations: list[AtomicOperation] = [
+            put,
+            *_loss_of_name(collection),
+            *_head_marks(new),  # before the other changes of the buckets, which change streams must leave out
+            *map(Delete, index_row_keys(collection.prefixes), collection.versions),
+            *index_rows(new._replace(versions=(0,) * len(new.heads))),
+            *[Put(prefix + COUNT, b"0") for prefix in new.heads],
+        ]
+        return (yield from self._change(collection, operations, renames=True))
 
     def drop(self, namespace: Namespace) -> Steps[Collection | None]:
         """Remove the collection from the catalogue. Its rows become garbage. The result: what was dropped, or None."""
@@ -235,7 +249,7 @@ class Catalogue:
                 *_loss_of_name(collection),
                 # The new versions show other clients that the collection has another name.
                 *index_rows(collection),
-                Put(collection.prefixes[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
+                Put(collection.heads[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
                 *(_removal(other) if other is not None else ()),
             ]
             if (yield from self._change(collection, operations, renames=True)):
@@ -290,7 +304,7 @@ class Catalogue:
         self.authority.require(Right.WRITE, collection.namespace)
         self.forget(collection.namespace)
         put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
-        return (yield from self.write([put, *index_rows(collection)]))
+        return (yield from self.write([put, *_head_marks(collection), *index_rows(collection)]))
 
     def _change(
         self, collection: Collection, operations: Sequence[AtomicOperation], *, renames: bool = False
@@ -315,6 +329,12 @@ class Catalogue:
                 yield requests.create_table(self._environment().random)
             outcome = yield requests.write(operations)
         return outcome
+
+    def _new_like(self, namespace: Namespace, like: Collection) -> Collection:
+        """A collection without rows. With a shard key it has all buckets, and heads if an index spans them."""
+        new = self._new(namespace, like.options, like.ready_indexes, is_sharded=like.shard_key is not None)
+        new = new._replace(declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique)
+        return new.with_heads() if new.is_sharded and any(index.is_unique for index in new.indexes) else new
 
     def _new(
         self, namespace: Namespace, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
@@ -370,13 +390,17 @@ def rows_with_prefix(prefix: bytes, page_rows: int = 0) -> Steps[list[ScanRow]]:
 def index_rows(collection: Collection) -> list[AtomicOperation]:
     """Write the index row of each bucket, on condition that it has the version in `collection`."""
     value = encode_indexes(collection.indexes, collection.next_index, collection.validation)
-    keys = index_row_keys(collection.prefixes)
+    keys = index_row_keys(collection.heads)
     return [PutIf(key, value, version) for key, version in zip(keys, collection.versions, strict=True)]
+
+
+def _head_marks(collection: Collection) -> list[AtomicOperation]:
+    return [Put(prefix + HAS_HEAD, b"") for prefix in collection.prefixes if collection.has_heads]
 
 
 def _removal(collection: Collection) -> list[AtomicOperation]:
     """Make the rows of a collection garbage. Writes of clients that still know it fail."""
-    keys = index_row_keys(collection.prefixes)
+    keys = index_row_keys(collection.heads)
     removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
     name = "\0".join(collection.namespace).encode()
     marks = [Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
@@ -396,8 +420,8 @@ def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOp
         return []
     name = "\0".join(collection.namespace).encode()
     return [
-        PutWithTtl(prefix + RENAMED + version.to_bytes(8, "big"), name, _EARLIER_NAME_TTL_MS)
-        for prefix, version in zip(collection.prefixes, collection.versions, strict=True)
+        PutWithTtl(prefix + RENAMED + version.to_bytes(8, "big"), name, EARLIER_NAME_TTL_MS)
+        for prefix, version in zip(collection.heads, collection.versions, strict=True)
     ]
 
 
@@ -430,6 +454,14 @@ def _read_row(key: bytes) -> Steps[Row | None]:
     return (yield from read_rows([key]))[key]
 
 
+def _has_index_row(collection: Collection) -> Steps[bool]:
+    """Whether the collection was not dropped. The row can move from the bucket to its head, but not back."""
+    for prefix in (collection.prefixes[0], collection.with_heads().heads[0]):
+        if (yield from _read_row(prefix + INDEXES)) is not None:
+            return True
+    return False
+
+
 def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
     """Read the name, the index rows and the name again: after a rename, the index rows belong to another name."""
     key = name_key(*namespace)
@@ -438,7 +470,9 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
         if name_row is None:
             return None
         collection = decode_name_row(namespace, name_row.value, name_row.version)
-        rows = [row for row in (yield from read_rows(index_row_keys(collection.prefixes))).values() if row is not None]
+        rows = [row for row in (yield from read_rows(index_row_keys(collection.heads))).values() if row is not None]
+        counts = [prefix + COUNT for prefix in collection.prefixes]
+        earlier = (yield from read_rows(counts)) if collection.has_heads else {}
         again = yield from read_rows([key, former_key(*namespace)])
         before, name_row, former = name_row, again[key], again[former_key(*namespace)]
         if name_row != before:
@@ -446,7 +480,8 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
         if len(rows) < len(collection.prefixes):
             raise incomplete(namespace)
         if len({row.value for row in rows}) == 1:
-            collection = collection._replace(former=former.value if former is not None else None)
+            count = sum(int(row.value) for row in earlier.values() if row is not None)
+            collection = collection._replace(former=former.value if former is not None else None, earlier_count=count)
             return with_indexes(collection, rows[0].value, [row.version for row in rows])
     raise DocumentError(f"other clients changed the collection {namespace} too often", Code.WriteConflict)
 
@@ -464,7 +499,7 @@ def is_current(collection: Collection, bucket: int, row: Row | None) -> bool:
 
 def check(collection: Collection, bucket: int) -> CheckVersion:
     """The condition of each write: the collection has these indexes."""
-    return CheckVersion(collection.prefixes[bucket] + INDEXES, collection.versions[bucket])
+    return CheckVersion(collection.heads[bucket] + INDEXES, collection.versions[bucket])
 
 
 def is_temporary(namespace: Namespace) -> bool:

@@ -7,9 +7,10 @@ from bson.binary import UUID_SUBTYPE, Binary
 
 from zkv.documents.collation import Collation, parse_collation
 from zkv.documents.store.bson_codec import Document, decode, encode
-from zkv.documents.store.keys import INDEXES, bucket_of, bucket_prefixes, index_prefix
+from zkv.documents.store.keys import HEAD, INDEXES, bucket_of, bucket_prefixes, index_prefix
 
 ID_INDEX = "_id_"
+HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
 _EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
 _FORMER_MAX = 100  # a retryable write survives so many drops or replacements between two of its attempts
 
@@ -93,12 +94,15 @@ class Index(NamedTuple):
 
 
 class Collection(NamedTuple):
-    """A collection as of the versions of its index rows: one row for each of `prefixes`.
+    """A collection as of the versions of its index rows: one row for each of `heads`.
 
     A write requires these versions, so it keeps exactly the indexes that the collection has. `next_index` is the number
     of the next new index. `validation`: see `validation_of`. `name_versions`: the versions that its row of the
     catalogue had before changes of the options, then the present one. `former`: the collections that had its name
     lately, for `former_prefixes`; None: no attempt of a retryable write can have ended elsewhere.
+
+    `head_prefixes`: none, unless its buckets can be cut. `earlier_count`: its documents when it got heads.
+    `declared_key`: the one that `shardCollection` was given.
     """
 
     namespace: Namespace
@@ -112,6 +116,33 @@ class Collection(NamedTuple):
     validation: bytes = b""
     name_versions: tuple[int, ...] = ()
     former: bytes | None = None
+    head_prefixes: tuple[bytes, ...] = ()
+    earlier_count: int = 0
+    declared_key: Mapping[str, Any] | None = None
+    is_shard_key_unique: bool = False
+
+    @property
+    def heads(self) -> tuple[bytes, ...]:
+        """For each bucket, the prefix of its index row, count, descriptions and sessions."""
+        return self.head_prefixes or self.prefixes
+
+    @property
+    def has_heads(self) -> bool:
+        """Whether the rows of a bucket can be in several shards, so that their versions do not compare."""
+        return bool(self.head_prefixes)
+
+    def with_heads(self) -> "Collection":
+        """The same collection with a head for each bucket."""
+        return self._replace(head_prefixes=bucket_prefixes(self.id + HEAD, is_sharded=self.is_sharded))
+
+    @property
+    def shard_key(self) -> Mapping[str, Any] | None:
+        """The key that clients see; None: they see an unsharded collection. It does not place documents."""
+        return self.declared_key or (HASHED_ID if self.is_sharded else None)
+
+    def entry_prefix(self, bucket: int, index: Index) -> bytes:
+        """The prefix of the entries of a bucket's documents. The first bucket has all of a unique index."""
+        return self.prefixes[0 if index.is_unique else bucket] + index.prefix
 
     @property
     def ready_indexes(self) -> list[Index]:
@@ -143,7 +174,11 @@ class Collection(NamedTuple):
 
 def encode_name_row(collection: Collection) -> bytes:
     """The value of a collection's row in the catalogue."""
-    row = {"id": collection.id, "uuid": collection.uuid, "sharded": collection.is_sharded}
+    row: Document = {"id": collection.id, "uuid": collection.uuid, "sharded": collection.is_sharded}
+    if collection.has_heads:
+        row["heads"] = True
+    if collection.declared_key is not None:
+        row |= {"key": dict(collection.declared_key), "unique": collection.is_shard_key_unique}
     return encode({**row, "options": dict(collection.options), "earlier": collection.name_versions[-_EARLIER_MAX:]})
 
 
@@ -152,17 +187,19 @@ def decode_name_row(namespace: Namespace, value: bytes, version: int) -> Collect
     row = decode(value)
     prefixes = bucket_prefixes(row["id"], is_sharded=row["sharded"])
     versions = (*map(int, row.get("earlier", ())), version)
-    return Collection(namespace, row["id"], bytes(row["uuid"]), row["options"], prefixes, name_versions=versions)
+    found = Collection(namespace, row["id"], bytes(row["uuid"]), row["options"], prefixes, name_versions=versions)
+    found = found._replace(declared_key=row.get("key"), is_shard_key_unique=row.get("unique", False))
+    return found.with_heads() if row.get("heads") else found
 
 
 def encode_former(collection: Collection) -> bytes:
     """The former collections of the name, after this one has lost it. A `*` follows the id of a sharded one."""
-    own = collection.id + (b"*" if collection.is_sharded else b"")
+    own = collection.id + (HEAD if collection.has_heads else b"") + (b"*" if collection.is_sharded else b"")
     return b" ".join([own, *(one for one in (collection.former or b"").split() if one != own)][:_FORMER_MAX])
 
 
 def former_prefixes(former: bytes) -> list[bytes]:
-    """The prefixes of all buckets of the former collections."""
+    """The `heads` of the former collections."""
     return [one for old in former.split() for one in bucket_prefixes(old.rstrip(b"*"), is_sharded=old.endswith(b"*"))]
 
 

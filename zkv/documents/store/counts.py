@@ -11,7 +11,7 @@ from zkv.documents.store.indexes.statistics import index_sizes
 from zkv.documents.store.keys import COUNT, DOCUMENT, INDEXES
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.moments import at_one_moment
-from zkv.documents.store.reading.open_collection import OpenCollection, read_checked
+from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection, read_checked
 from zkv.documents.store.reading.plan import Plan
 from zkv.documents.store.reading.plans import is_id_hint
 from zkv.documents.store.requests import Steps
@@ -53,7 +53,7 @@ def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]
         "totalIndexSize": sum(sizes.values()),
         "totalSize": documents * average + sum(sizes.values()),
         "indexNames": ["_id_", *(index.name for index in indexes)] if collection is not None else [],
-        "sharded": collection is not None and collection.is_sharded,
+        "sharded": collection is not None and collection.shard_key is not None,
     }
 
 
@@ -89,12 +89,15 @@ def _total(state: StoreState, namespace: Namespace) -> Steps[int]:
 
 
 def _sum_of_counts(state: StoreState, opened: OpenCollection) -> Steps[int]:
-    buckets = range(len(opened.collection.prefixes))
-    return sum((yield from state.run_all([_count_of(opened, bucket) for bucket in buckets])))
+    collection = opened.collection
+    counts = yield from state.run_all([_count_of(opened, bucket) for bucket in range(len(collection.heads))])
+    if opened.collection.heads != collection.heads:
+        raise ChangedCollection
+    return collection.earlier_count + sum(counts)
 
 
 def _count_of(opened: OpenCollection, bucket: int) -> Steps[int]:
-    prefix = opened.collection.prefixes[bucket]
+    prefix = opened.collection.heads[bucket]
     rows = yield requests.read_rows([prefix + INDEXES, prefix + COUNT])
     yield from opened.confirm(bucket, rows[prefix + INDEXES])
     row = rows[prefix + COUNT]
@@ -104,7 +107,7 @@ def _count_of(opened: OpenCollection, bucket: int) -> Steps[int]:
 def _average_size(collection: Collection) -> Steps[int]:
     for prefix in collection.prefixes:
         start = prefix + DOCUMENT
-        page = yield requests.scan_page(start, after_prefix(start), limit=limits.SAMPLE_ROWS)
+        page = yield from requests.first_page(start, after_prefix(start), limit=limits.SAMPLE_ROWS)
         if page.rows:
             return sum(size_of(value) for _, _, value in page.rows) // len(page.rows)
     return 0

@@ -31,7 +31,7 @@ _NONCE_BYTES: Final = 8
 
 def drop_database(state: StoreState, database: str) -> Steps[Document]:
     """Drop all collections of a database."""
-    prefixes = [collection.prefixes[0] for collection in (yield from state.catalogue.all_names(database))]
+    prefixes = [collection.heads[0] for collection in (yield from state.catalogue.all_names(database))]
     if not prefixes:
         return {}
     key = CATALOGUE_DATABASE_DROPS + random_bytes(state.environment(), _NONCE_BYTES) + database.encode()
@@ -50,8 +50,8 @@ def _finish(state: StoreState, key: bytes) -> Steps[None]:
     database = key[len(CATALOGUE_DATABASE_DROPS) + _NONCE_BYTES :].decode()
     while (row := (yield from read_rows([key]))[key]) is not None:
         prefixes = row.value.split()
-        wanted = frozenset(prefixes)
-        left = [one for one in (yield from state.catalogue.all_names(database)) if one.prefixes[0] in wanted]
+        wanted = {prefix[:COLLECTION_ID_BYTES] for prefix in prefixes}
+        left = [one for one in (yield from state.catalogue.all_names(database)) if one.id in wanted]
         for listed in left:
             collection = yield from state.catalogue.current(listed.namespace)
             if collection is not None and collection.id == listed.id:

@@ -34,6 +34,8 @@ from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.recent_documents import RecentDocuments, RecentEntries
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId, Sessions
+from zkv.documents.store.spreading import cuts, shard_keys
+from zkv.documents.store.spreading.distribution import ShardPart, distribution
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.documents.store.usage import Reads
@@ -238,10 +240,25 @@ class DocumentStore:
         """Change the validation or an index, as `collMod` does."""
         return (yield from administration.modify_collection(self._writing(namespace), namespace, command))
 
-    def shard_collection(self, namespace: Namespace, key: Mapping[str, Any]) -> Steps[None]:
-        """Spread a collection without documents over 16 buckets, as `create_collection` with `is_sharded` does."""
+    def shard_collection(
+        self,
+        namespace: Namespace,
+        key: Mapping[str, Any],
+        *,
+        is_unique: bool = False,
+        collation: Mapping[str, Any] | None = None,
+    ) -> Steps[None]:
+        """Record a shard key, and spread the collection over the nodes at once."""
         self._state.catalogue.authority.require(Right.ADMIN, namespace)
-        yield from administration.shard_collection(self._state, namespace, key)
+        yield from shard_keys.shard_collection(self._state, namespace, shard_keys.ShardKey(key, is_unique, collation))
+
+    def distribution(self, namespace: Namespace) -> Steps[list[ShardPart]]:
+        """The shards of a collection, with their documents. It reads all of them."""
+        return (yield from distribution(self._state, namespace))
+
+    def cut_oversized(self) -> Steps[None]:
+        """Cut the collections that have outgrown a shard."""
+        yield from cuts.cut_oversized(self._state)
 
     def drop_collection(self, namespace: Namespace) -> Steps[Document]:
         """Drop a collection. Returns `ns` and `nIndexesWas`, or nothing if there was none."""

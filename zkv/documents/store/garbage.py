@@ -9,10 +9,11 @@ from zkv.core.client.range_delete import RangeDelete
 from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.shard.commands import Delete
 from zkv.documents.store import limits, requests
-from zkv.documents.store.catalogue import read_rows, rows_with_prefix
+from zkv.documents.store.catalogue import EARLIER_NAME_TTL_MS, read_rows, rows_with_prefix
 from zkv.documents.store.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_GARBAGE,
+    HAS_HEAD,
     KEEP_CHANGES_S,
     RENAMED,
     SLASH,
@@ -62,11 +63,13 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
             return count
         result = yield request
         if request.kind == SCAN:
+            for marker in [row[0] for row in result.rows if kind_of(row[0]) == HAS_HEAD]:
+                yield ops.expire(marker, EARLIER_NAME_TTL_MS / 1_000, table=TABLE)
             result = result._replace(rows=tuple([row for row in result.rows if not _expires(row[0])]))
         progress.add_result(result)
     return requests_max
 
 
 def _expires(key: bytes) -> bool:
-    """Whether the row is left to its TTL. Repetitions of writes need those of sessions, and change streams names."""
-    return is_of_session(key) or kind_of(key) == RENAMED
+    """Whether the row is left to its TTL. Repetitions of writes need those of sessions, change streams the others."""
+    return is_of_session(key) or kind_of(key) in (RENAMED, HAS_HEAD)

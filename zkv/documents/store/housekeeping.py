@@ -53,7 +53,7 @@ def _in_collections(
 
 def _with_work(names: Sequence[Collection], has_work: Callable[[Collection], bool]) -> Steps[list[Collection]]:
     """The collections that may have work, by one read. If a shard is unavailable, these are all."""
-    keys = index_row_keys([collection.prefixes[0] for collection in names])
+    keys = index_row_keys([collection.heads[0] for collection in names])
     try:
         rows = yield from read_rows(keys)
     except ZkvError:

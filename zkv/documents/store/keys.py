@@ -15,6 +15,8 @@ are in one shard, and an atomic batch on them costs one log entry:
     ID [BUCKET] / s SESSION / PLACE        earlier answers to the same write, if it has many
     ID [BUCKET] / u INDEX VALUES           an entry of a unique index; the value is the encoded `_id`
     ID [BUCKET] / z BUILD                  how far the build of new indexes has come; a restore writes it last
+    ID [BUCKET] / h                        marks the version from which the bucket has a head
+    ID ! [BUCKET] / f [NUMBER]             copies of the last written documents, for change streams
     HASH transactions/ SESSION             the outcome of a session's last transaction
     HASH transactions/ SESSION / [USER]    the user of that row, and the outcomes of other users with the same id
     catalogue/ n DATABASE NUL COLLECTION   the id and the buckets of a collection
@@ -26,6 +28,9 @@ are in one shard, and an atomic batch on them costs one log entry:
     catalogue/ p DATABASE NUL COLLECTION NUL s SESSION    the answers of a session while the name had no collection
     catalogue/ w ID BUCKET / o NAME        since when these pieces have no TTL and wait for their commit
     catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
+
+Before a bucket is cut into several shards, it gets a head: the group `ID ! [BUCKET] /`, which is never cut. The rows
+c, e, n, r and s are then written there. `!` sorts before all buckets, so the shard of a head commits, without locks.
 """
 
 from typing import Final
@@ -49,6 +54,8 @@ CATALOGUE_DATABASE_DROPS: Final = b"catalogue/x"
 INDEXES: Final = b"c"
 DOCUMENT: Final = b"d"
 DESCRIPTION: Final = b"e"
+COPIES: Final = b"f"
+HAS_HEAD: Final = b"h"
 ENTRY: Final = b"i"
 COUNT: Final = b"n"
 PIECE: Final = b"o"
@@ -61,6 +68,7 @@ MARKERS: Final = (INDEXES, DESCRIPTION, COUNT)  # each write of documents or cha
 COLLECTION_ID_BYTES: Final = 16  # longer than the first part of all other keys
 INDEX_NUMBER_BYTES: Final = 2
 SLASH: Final = b"/"
+HEAD: Final = b"!"
 
 
 SESSION_TTL_MS: Final = 1_800_000  # drivers end a session that was not used for this time
@@ -87,6 +95,21 @@ def bucket_prefixes(collection_id: bytes, *, is_sharded: bool) -> tuple[bytes, .
     if not is_sharded:
         return (collection_id + SLASH,)
     return tuple(b"%b%x/" % (collection_id, bucket) for bucket in range(BUCKETS))
+
+
+def is_in_head(key: bytes) -> bool:
+    """Whether this key of a collection is in a head."""
+    return key[COLLECTION_ID_BYTES : COLLECTION_ID_BYTES + 1] == HEAD
+
+
+def head_of(key: bytes) -> bytes:
+    """The prefix of the head that the bucket of this key has, or would get."""
+    return key[:COLLECTION_ID_BYTES] + HEAD + bucket_prefix_of(key)[COLLECTION_ID_BYTES:]
+
+
+def bucket_prefix_of(key: bytes) -> bytes:
+    """The prefix of the bucket with this key, which can be in its head."""
+    return group_of(key).replace(HEAD, b"") + SLASH
 
 
 def bucket_of(content: bytes, buckets: int) -> int:

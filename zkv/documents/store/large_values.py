@@ -43,7 +43,7 @@ def write_pieces(key: bytes, content: bytes, random: Callable[[], float]) -> Ste
         for place, piece in enumerate(piece_keys(key, header))
     ]
     for start in range(0, len(operations), limits.PIECES_AT_ONCE):
-        yield requests.write(operations[start : start + limits.PIECES_AT_ONCE])
+        yield from requests.written(operations[start : start + limits.PIECES_AT_ONCE])
     return header
 
 

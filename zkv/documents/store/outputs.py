@@ -27,6 +27,7 @@ from zkv.documents.store.parallel import each
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer
+from zkv.documents.store.spreading.cuts import spread_at_once
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.writing.effects import Effect, Modification
 from zkv.documents.store.writing.first_match import modify
@@ -67,6 +68,8 @@ def replace_collection(state: StoreState, target: Namespace, results: Iterator[D
         raise
     state.catalogue.forget(target)
     yield from lease.release()
+    if before is not None and before.shard_key is not None:
+        yield from _spread(state, target)
     yield from delete_some(state, [replaced.id] if replaced is not None else [])
 
 
@@ -92,6 +95,13 @@ def merge(state: StoreState, target: Namespace, output: Output, results: Iterato
         raise
 
 
+def _spread(state: StoreState, target: Namespace) -> Steps[None]:
+    with suppress(ZkvError):  # the command has succeeded
+        collection = yield from state.catalogue.current(target)
+        if collection is not None and collection.is_sharded:
+            yield from spread_at_once(collection)
+
+
 def _take(results: Iterator[Document], lease: Lease | None) -> list[Document]:
     """The next results; fewer if the lease must be renewed."""
     return Batch(results, limits.PAGE_ROWS, lambda: lease is not None and lease.is_due)
@@ -112,8 +122,9 @@ def _require_like(before: Collection | None, target: Collection | None) -> None:
 
 def _definition(collection: Collection | None) -> tuple[object, ...]:
     if collection is None:
-        return {}, []
-    return collection.options, [(index.name, index.fields, index.options) for index in collection.ready_indexes]
+        return {}, None, []
+    indexes = [(index.name, index.fields, index.options) for index in collection.ready_indexes]
+    return collection.options, collection.shard_key, indexes
 
 
 def _drop_abandoned(state: StoreState, namespace: Namespace) -> Steps[None]:

@@ -6,6 +6,7 @@ deletes the mark on condition of its version. A mark that stays becomes garbage,
 
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import chain
 
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl
 from zkv.core.shard.commands import Delete, Put
@@ -26,8 +27,8 @@ def keep_pieces(state: StoreState, values: Sequence[Sequence[bytes]]) -> Steps[l
     if outcome.failed is not None:
         return None
     marks = [Delete(put.key, version) for put, version in zip(puts, outcome.results, strict=True)]
-    for keys in values:
-        if (yield requests.write([ExtendTtl(key, 0) for key in keys])).failed is not None:
+    for key in chain.from_iterable(values):  # each can be in another shard
+        if (yield requests.write([ExtendTtl(key, 0)])).failed is not None:
             yield from discard_pieces(state, marks)
             return None
     return marks

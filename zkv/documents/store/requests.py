@@ -21,6 +21,7 @@ from zkv.core.client.request import (
     atomic_class,
 )
 from zkv.core.client.scan import ScanPage, ScanWindow
+from zkv.core.client.shard_lookup import SeveralShards
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.transaction import operation_bytes, require_transaction_size
 from zkv.core.shard.atomic_batch import AtomicOperation, pieces_bytes
@@ -66,6 +67,14 @@ def scan_page(
     )
 
 
+def first_page(start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> Steps[ScanPage]:
+    """Read the first page that has rows, or else the last one."""
+    page: ScanPage = yield scan_page(start, end, limit=limit, reverse=reverse)
+    while not page.rows and page.position is not None:
+        page = yield scan_page(start, end, limit=limit, reverse=reverse, position=page.position)
+    return page
+
+
 def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     """Do all operations or none. If all keys are of one bucket, that is one log entry."""
     if len(operations) > limits.BATCH_OPERATIONS_MAX:
@@ -95,6 +104,18 @@ def write_in_parts(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
 def commit(operations: Sequence[AtomicOperation], size: int) -> Request[Outcome]:
     """A transaction with any conditions and writes. `size`: that of all operations."""
     return CommitRequest(tuple([(TABLE, operation) for operation in each(operations)]), _outcome, size)
+
+
+def written(operations: Sequence[AtomicOperation], *, in_parts: bool = False) -> Steps[Outcome]:
+    """Do `write` or `write_in_parts`, also if the keys are of one bucket that was cut."""
+    try:
+        outcome: Outcome = yield (write_in_parts if in_parts else write)(operations)
+    except SeveralShards as error:
+        if error.effect != "none":
+            raise
+        items = tuple([(TABLE, operation) for operation in operations])
+        outcome = yield CommitRequest(items, _outcome, sum(map(operation_bytes, operations)))
+    return outcome
 
 
 def read_many_rows(keys: Sequence[bytes], most: int) -> Steps[dict[bytes, Row | None]]:

@@ -12,8 +12,9 @@ from zkv.core.shard.commands import Put, PutIf
 from zkv.documents.environment import Environment
 from zkv.documents.store.authority import ALL_RIGHTS
 from zkv.documents.store.catalogue import Catalogue
+from zkv.documents.store.change_streams.feed import RESTORED
 from zkv.documents.store.collection import Namespace
-from zkv.documents.store.keys import CATALOGUE_NAMES, SLASH, TABLE, group_of
+from zkv.documents.store.keys import CATALOGUE_NAMES, COLLECTION_ID_BYTES, COPIES, HAS_HEAD, SLASH, TABLE, group_of
 from zkv.documents.store.requests import Steps
 
 _CATALOGUE: Final = group_of(CATALOGUE_NAMES) + SLASH
@@ -29,7 +30,7 @@ class SavedRow(NamedTuple):
 
 def is_restored_last(table: str, key: bytes) -> bool:
     """Whether the row is for `restore_catalogue`."""
-    return table == TABLE and key.startswith(_CATALOGUE)
+    return table == TABLE and (key.startswith(_CATALOGUE) or _kind(key) in (COPIES, HAS_HEAD))
 
 
 def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
@@ -39,5 +40,12 @@ def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Enviro
         if key.startswith(CATALOGUE_NAMES):
             while not (yield from catalogue.write([PutIf(key, value, 0)])):
                 yield from catalogue.drop(Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
-        else:
-            yield from catalogue.write([PutWithTtl(key, value, ttl_ms) if ttl_ms else Put(key, value)])
+        elif _kind(key) != COPIES:  # those would repeat the last events
+            stored = RESTORED if _kind(key) == HAS_HEAD else value
+            yield from catalogue.write([PutWithTtl(key, stored, ttl_ms) if ttl_ms else Put(key, stored)])
+
+
+def _kind(key: bytes) -> bytes:
+    """The kind of a row of a collection; b"" for all other rows."""
+    group, _, rest = key.partition(SLASH)
+    return rest[:1] if len(group) >= COLLECTION_ID_BYTES else b""

@@ -95,6 +95,7 @@ async def keep_tidy(gateway: Gateway) -> None:
         keep_running("mongo", lambda: _end_idle(gateway)),
         _repeat(gateway, store.expire, "delete expired documents"),
         _repeat(gateway, store.finish_builds, "finish an index build"),
+        _repeat(gateway, store.cut_oversized, "cut a large collection"),
         _repeat(gateway, store.collect_garbage, "delete what was dropped"),
     )
 

@@ -47,6 +47,7 @@ FLUSH_CONFLICTS_MAX = 10  # then a flush of fewer rows does so too
 FLUSH_CLAIM_S = 10.0  # after one to two such intervals, a gateway finishes the FLUSHALL of another
 
 WATCH_S = 600.0  # how long the marker of a watched key that does not exist is kept at least
+CUT_INTERVAL_S = 10.0  # between two searches for keys that have outgrown their shard
 SWEEP_INTERVAL_S = 300.0  # between two passes of the sweeper
 RENAMED_PAGES_S = 6 * 3_600.0  # a pass spares the pages of a renamed key so long: a restore may yet write its head
 SWEEP_KEYS_S = 2.0  # between two sweeps of the keys whose pages this gateway expects to be left

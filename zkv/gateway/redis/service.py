@@ -11,6 +11,7 @@ from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.connection import RedisConnection, Start
 from zkv.gateway.redis.data.store import Rows
 from zkv.gateway.redis.execution import Executor
+from zkv.gateway.redis.group_cuts import keep_cutting
 from zkv.gateway.redis.maxmemory import MaxMemory
 from zkv.gateway.redis.peers import Peers
 from zkv.gateway.redis.plain_strings import PlainStrings
@@ -110,10 +111,11 @@ class RedisService:
         self._rows = rows
         self._sweeper = Sweeper(client, rows)
         self._drops = TableDrops(client)
+        self._cut = partial(keep_cutting, client)
 
     async def start(self) -> None:
         """Begin to delete abandoned rows and to finish flushes. Tables are created with the first write."""
-        self._tasks = [keep_running("redis", self._sweeper.run), keep_running("redis", self._drops.run)]
+        self._tasks = [keep_running("redis", work) for work in (self._sweeper.run, self._drops.run, self._cut)]
         self._tasks.append(asyncio.create_task(self._rows.await_gate()))
         self._has_peers = False
 

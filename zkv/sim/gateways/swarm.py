@@ -90,6 +90,7 @@ def with_gateways(
     sizes = rng("gateway limits")
     limits = {name: sizes.choice(values) for name, values in _ALWAYS.items()}
     limits |= {name: sizes.choice(values) for name, values in _SOMETIMES.items() if sizes.random() < 0.5}
+    limits |= {"SPLIT_BYTES_MIN": 1_000, _REDIS + "CUT_INTERVAL_S": 2}
     limits |= draw_parts(rng, kinds, (4, 6))  # the description of a write and its document share a part
     return replace(
         swarm,

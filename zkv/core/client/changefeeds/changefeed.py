@@ -8,7 +8,7 @@ from zkv import limits
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes, plain_bytes
-from zkv.core.client.request import Request
+from zkv.core.client.request import LINEARIZABLE, WATCH, AtomicRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanWindow, bounds
 from zkv.core.shard.changefeed.records import position_after
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, size_of
@@ -17,6 +17,7 @@ from zkv.core.shardmap.partitioner import partition_key
 from zkv.errors import InvalidRequest, TooLarge, ValueReplaced, ZkvError
 
 KEEP_S: Final = 3_600.0
+_REQUEST_BYTES: Final = 128
 
 
 class Change:
@@ -185,6 +186,15 @@ class ChangesRequest(Request[ChangeBatch]):
         super().__init__()
         self.feed = feed
         self.is_start = is_start
+
+
+def page_request(table: str, window: ChangeWindow) -> AtomicRequest[ChangePage]:
+    """The request for the next changes of one shard."""
+    return AtomicRequest(WATCH, table, LINEARIZABLE, (window,), _only, _REQUEST_BYTES, single=False)
+
+
+def _only(results: Sequence[object], reply: ReplyInfo) -> object:
+    return results[0]
 
 
 def needed_keys(window: ChangeWindow, partitioner: Partitioner) -> tuple[bytes, bytes]:

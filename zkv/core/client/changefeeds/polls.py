@@ -3,7 +3,6 @@
 When changes have arrived, the caller gets them, and the request for the next ones leaves at once.
 """
 
-from collections.abc import Sequence
 from typing import Final
 
 from zkv.core.client.attempts import NEVER, SubRequest
@@ -14,8 +13,9 @@ from zkv.core.client.changefeeds.changefeed import (
     ChangeWindow,
     FeedRange,
     needed_keys,
+    page_request,
 )
-from zkv.core.client.request import LINEARIZABLE, WATCH, AtomicRequest, InnerToken, ReplyInfo
+from zkv.core.client.request import InnerToken
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.state import ClientState
 from zkv.core.shard.changefeed.messages import Changes
@@ -25,7 +25,6 @@ from zkv.errors import InvalidRequest, Timeout, ZkvError
 
 POLL_MS: Final = 10_000
 _RETRY_MS: Final = 3_000  # a request after a failed one; if it fails too, the caller gets the error
-_SIZE: Final = 128
 
 
 class Poll(InnerToken):
@@ -111,11 +110,11 @@ class ChangefeedPolls:
             what = "the cursor is of a changefeed with another prefix"
             self._ended(feed, one, InvalidRequest(what))
             return
-        request = AtomicRequest[object](WATCH, feed.table, LINEARIZABLE, (window,), _only, _SIZE, single=False)
+        request = page_request(feed.table, window)
         one.is_asked, request.keeps_headers = True, feed.headers
         request.token, request.submitted_ms = Poll(feed, one), now_ms
         request.deadline_ms = now_ms + (_RETRY_MS if is_retry else POLL_MS)
-        self._routing.place(SubRequest(request, request.items, _SIZE), now_ms)
+        self._routing.place(SubRequest(request, request.items, request.size), now_ms)
 
     def _cut(self, feed: Changefeed, table: TableInfo | None) -> None:
         """Cut the ranges between shards, so that all shards are asked at once."""
@@ -166,7 +165,3 @@ def _is_needed(feed: Changefeed, one: FeedRange, table: TableInfo) -> bool:
 def _is_inside(key: bytes, one: FeedRange) -> bool:
     """Whether the range can be cut here: it has no request or page that covers the keys behind."""
     return one.start < key and (not one.end or key < one.end) and not one.is_asked and one.page is None
-
-
-def _only(results: Sequence[object], reply: ReplyInfo) -> object:
-    return results[0]

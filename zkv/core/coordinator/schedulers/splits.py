@@ -8,8 +8,8 @@ A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE o
 hot in every report of its leader for `hot_ms`, so a short burst causes no split. An evenly loaded table is split until
 each node can lead its fair share of the load, and no further.
 
-In a table with a delimiter, the split key moves to the beginning of a key group. A shard with one group is not split.
-The same holds for the slots of a hash table.
+In a table with a delimiter, the split key moves to the beginning of a key group. A shard with one group is not split,
+unless the group is cut. The same holds for the slots of a hash table.
 
 A hot shard is not split if one key gets most of its requests, if there is one node, or if balancing is off. Nodes
 whose leaders gather count as one.

@@ -7,7 +7,7 @@ it covers the last seconds at any request rate.
 from collections import deque
 from typing import Final
 
-from zkv.core.shardmap.key_groups import group_start
+from zkv.core.shardmap.key_groups import unit_start
 from zkv.ids import ShardId
 
 FRESH_MAX: Final = 64
@@ -65,13 +65,13 @@ class KeySampler:
                 lots.append(fresh[shard].keys if shard in fresh else [])
             self._lots[shard] = (version, lots)
 
-    def of(self, shard: ShardId, delimiter: bytes = b"") -> tuple[int, bytes]:
+    def of(self, shard: ShardId, delimiter: bytes = b"", cut: tuple[bytes, ...] = ()) -> tuple[int, bytes]:
         """The number of sampled keys (0: too few), and the key that halves them, or b"" if none does.
 
-        With a delimiter, that key is the beginning of a key group.
+        With a delimiter, that key is the beginning of a key group, or in one of the groups `cut`.
         """
         _, lots = self._lots.get(shard, (0, ()))
-        keys = sorted(group_start(key, delimiter) if delimiter else key for lot in lots for key in lot)
+        keys = sorted(unit_start(key, delimiter, cut) for lot in lots for key in lot)
         return (len(keys), median_key(keys)) if len(keys) >= ENOUGH else (0, b"")
 
 

@@ -12,6 +12,7 @@ from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.key_groups import cut_groups
 from zkv.core.shardmap.messages import ClusterSettings, Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import nearest_split_key
@@ -59,10 +60,11 @@ class ShardStatsCollector:
             version, spread = self._census.spreads.get(shard, (-1, _NOTHING))
             requests = self.rates.of(shard)
             delimiter = self._delimiter(info)
-            sampled, by_load = self._asked.samples.of(shard, delimiter)
+            cut = cut_groups(info.start, info.end, delimiter)
+            sampled, by_load = self._asked.samples.of(shard, delimiter, cut)
             asked = (requests, sampled, _rounded(info, by_load))
             if version == range_version:
-                by_size = _rounded(info, spread.middle(delimiter))
+                by_size = _rounded(info, spread.middle(delimiter, cut))
                 found.append(ShardStats(shard, version, by_size, self._census.bytes_of(shard), *asked))
             elif requests >= 0:
                 found.append(ShardStats(shard, range_version, b"", -1, *asked))

@@ -3,7 +3,7 @@
 from bisect import bisect_left, bisect_right
 from typing import Final
 
-from zkv.core.shardmap.key_groups import group_start
+from zkv.core.shardmap.key_groups import unit_start
 
 MARKS_MAX: Final = 64  # when thinned; twice as many before that
 SHORT_KEY_BYTES: Final = 16
@@ -15,7 +15,7 @@ class SizeHistogram:
     def __init__(self) -> None:
         self.bytes = 0
         self._marks: list[tuple[bytes, int]] = []
-        self._middle: tuple[bytes, bytes] | None = None  # the delimiter and the key; None: not computed yet
+        self._middle: tuple[object, bytes] | None = None  # the arguments and the key; None: not computed yet
 
     def add(self, key: bytes, size: int) -> None:
         """Add `size` bytes at a key."""
@@ -30,23 +30,24 @@ class SizeHistogram:
         for key, size in other._marks:
             self.add(key, size)
 
-    def middle(self, delimiter: bytes = b"") -> bytes:
+    def middle(self, delimiter: bytes = b"", cut: tuple[bytes, ...] = ()) -> bytes:
         """The known key that is nearest to the middle of the bytes, `shortened`; b"" if there is none.
 
-        With a delimiter, it is the beginning of a key group, but not of the first one.
+        With a delimiter, it is the beginning of a key group, but not of the first one, or in one of the groups `cut`.
         """
-        if self._middle is None or self._middle[0] != delimiter:  # cached: most shards change rarely
-            self._middle = (delimiter, self._find_middle(delimiter))
+        if self._middle is None or self._middle[0] != (delimiter, cut):  # cached: most shards change rarely
+            self._middle = ((delimiter, cut), self._find_middle(delimiter, cut))
         return self._middle[1]
 
-    def _find_middle(self, delimiter: bytes) -> bytes:
+    def _find_middle(self, delimiter: bytes, cut: tuple[bytes, ...]) -> bytes:
         marks, before = sorted(self._marks), 0
         if delimiter and marks:
-            (_, before), *marks = _by_group(marks, delimiter)
+            (_, before), *marks = _by_group(marks, delimiter, cut)
         best, off, previous = b"", self.bytes, b""
         for key, size in marks:
             if not best or abs(2 * before - self.bytes) < off:
-                best, off = key if delimiter else shortened(key, previous), abs(2 * before - self.bytes)
+                is_free = not delimiter or any(key.startswith(one) and previous.startswith(one) for one in cut)
+                best, off = shortened(key, previous) if is_free else key, abs(2 * before - self.bytes)
             before, previous = before + size, key
         return best
 
@@ -77,10 +78,10 @@ def shortened(key: bytes, previous: bytes) -> bytes:
     return key[:length] if key[length - 1] else key  # a zero byte may lead to the pieces of a large value
 
 
-def _by_group(marks: list[tuple[bytes, int]], delimiter: bytes) -> list[tuple[bytes, int]]:
+def _by_group(marks: list[tuple[bytes, int]], delimiter: bytes, cut: tuple[bytes, ...]) -> list[tuple[bytes, int]]:
     sizes: dict[bytes, int] = {}
     for key, size in marks:
-        group = group_start(key, delimiter)
+        group = unit_start(key, delimiter, cut)
         sizes[group] = sizes.get(group, 0) + size
     return list(sizes.items())
 

@@ -11,18 +11,17 @@ between two versions of that row. These prove which one it was:
 
 from typing import Final
 
-from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
-from zkv.core.client.steps import TimeLimited
+from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.store.catalogue import NameSpan, dropped_name, earlier_names, is_temporary
+from zkv.documents.store.change_streams.feed import RowFeed
 from zkv.documents.store.change_streams.records import RENAME, descriptions
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.keys import (
     COLLECTION_ID_BYTES,
     DESCRIPTION,
     INDEXES,
-    KEEP_CHANGES_S,
     SLASH,
-    TABLE,
+    bucket_prefix_of,
     group_of,
 )
 from zkv.documents.store.requests import Steps
@@ -49,8 +48,8 @@ class ProvenNames:
         """
         bucket = group_of(change.key) + SLASH
         spans = []
-        if present is not None and bucket in present.prefixes:
-            spans.append(NameSpan(present.versions[present.prefixes.index(bucket)], _NO_END, present.namespace))
+        if present is not None and bucket in present.heads:
+            spans.append(NameSpan(present.versions[present.heads.index(bucket)], _NO_END, present.namespace))
         if bucket in self._searched:
             spans.append(self._searched[bucket])
         found = _span_at(spans, change.version)
@@ -71,10 +70,10 @@ def _span_at(spans: list[NameSpan], version: int) -> NameSpan | None:
 def _search(change: Change, bucket: bytes, spans: list[NameSpan]) -> Steps[NameSpan | None]:
     """Read the later changes of the bucket until they show the name at this one."""
     collection, cursor = bucket[:COLLECTION_ID_BYTES], change.cursor
-    records_renames = bucket in (collection + SLASH, collection + b"0" + SLASH)
-    feed = Changefeed(TABLE, prefix=bucket, keep_s=KEEP_CHANGES_S, after=cursor, headers=True)
+    records_renames = bucket_prefix_of(bucket) in (collection + SLASH, collection + b"0" + SLASH)
+    feed = RowFeed(bucket, cursor)
     while True:
-        batch: ChangeBatch = yield TimeLimited(feed.next_request(), _SEARCH_S)
+        batch = yield from feed.next_batch(_SEARCH_S)
         if not batch.changes and batch.cursor == cursor:
             return None
         cursor = batch.cursor

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.change_streams.copies import copies_in
 from zkv.documents.store.change_streams.records import (
     DELETE,
     DROP_DATABASE,
@@ -15,7 +16,17 @@ from zkv.documents.store.change_streams.records import (
 )
 from zkv.documents.store.exact_bson import exact_document, exact_form
 from zkv.documents.store.headers import is_header
-from zkv.documents.store.keys import BUCKETS, COLLECTION_ID_BYTES, DESCRIPTION, DOCUMENT, INDEXES, SLASH
+from zkv.documents.store.keys import (
+    BUCKETS,
+    COLLECTION_ID_BYTES,
+    COPIES,
+    DESCRIPTION,
+    DOCUMENT,
+    HEAD,
+    INDEXES,
+    SLASH,
+    bucket_prefix_of,
+)
 from zkv.documents.store.stored_documents import encoded_id
 
 DROP: Final = "drop"
@@ -55,6 +66,9 @@ class RowEvents:
         kind = rest[:1]
         if len(group) < COLLECTION_ID_BYTES:
             return []
+        if kind == COPIES:
+            copies = copies_in(key, value or b"")
+            return [event for copy in copies for event in self._document_changed(group[:COLLECTION_ID_BYTES], *copy)]
         if kind == DOCUMENT:
             return self._document_changed(group[:COLLECTION_ID_BYTES], key, value)
         if kind == DESCRIPTION and value is not None:
@@ -74,7 +88,7 @@ class RowEvents:
             elif one["type"] == SHARD:
                 self._moved.add(collection)
             else:
-                key = group + SLASH + DOCUMENT + encoded_id(one["_id"])
+                key = bucket_prefix_of(group + SLASH) + DOCUMENT + encoded_id(one["_id"])
                 self._described.setdefault(key, []).append(exact_form(one, content))
         return events
 
@@ -102,7 +116,7 @@ class RowEvents:
         if collection in self._moved:
             self._moved.discard(collection)
             return [Event(SHARD, collection)]
-        if group != collection:
+        if group.removesuffix(HEAD) != collection:
             buckets = self._dropped.setdefault(collection, set())
             buckets.add(group)
             if len(buckets) < BUCKETS:

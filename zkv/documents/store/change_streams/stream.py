@@ -10,7 +10,6 @@ from bson.datetime_ms import DatetimeMS
 
 from zkv.core.access.rules import Right
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
-from zkv.core.client.steps import TimeLimited
 from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
@@ -18,6 +17,7 @@ from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.authority import ALL_DOCUMENTS
 from zkv.documents.store.bson_codec import Document, encode_result
+from zkv.documents.store.change_streams.feed import RowFeed
 from zkv.documents.store.change_streams.names import ProvenNames
 from zkv.documents.store.change_streams.options import Scope, StreamOptions
 from zkv.documents.store.change_streams.progress import Progress
@@ -46,7 +46,7 @@ class ChangeStream:
         self,
         state: StoreState,
         options: StreamOptions,
-        feed: Changefeed,
+        feed: RowFeed,
         start: ResumeToken,
         names: dict[bytes, Namespace],
     ) -> None:
@@ -98,7 +98,7 @@ class ChangeStream:
     def _read(self, timeout_s: float) -> Steps[None]:
         """Add the events of some changes. If there are none, wait for the next ones."""
         if not self._changes:
-            batch: ChangeBatch = yield TimeLimited(self._feed.next_request(), timeout_s)
+            batch = yield from self._feed.next_batch(timeout_s)
             self._changes.extend(batch.changes)
             self._behind = batch.cursor
             self._readable.clear()
@@ -238,10 +238,9 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
         is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
-        feed = Changefeed(TABLE, prefix=start.prefix, keep_s=KEEP_CHANGES_S, after=start.cursor, headers=True)
     if start.prefix:
         names[start.prefix] = Namespace(*scope)
-    return ChangeStream(state, options, feed, start, names)
+    return ChangeStream(state, options, RowFeed(start.prefix, start.cursor), start, names)
 
 
 def _history_lost(reason: str) -> DocumentError:

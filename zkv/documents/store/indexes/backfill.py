@@ -92,15 +92,13 @@ class Backfill:
         self._after = value[INDEX_NUMBER_BYTES:] if number == own else b"" if number < own else None
 
     def _is_counted(self) -> Steps[bool]:
-        key = self.collection.prefixes[self._bucket] + COUNT
+        key = self.collection.heads[self._bucket] + COUNT
         return self._state.is_in_transaction or (yield requests.read_rows([key]))[key] is not None
 
     def _end(self) -> Steps[bytes]:
         """The encoded `_id` after the last document. Those that are inserted from now on get their entries at once."""
         start = self.collection.prefixes[self._bucket] + DOCUMENT
-        page = yield requests.scan_page(start, after_prefix(start), limit=1, reverse=True)
-        while not page.rows and page.position is not None:
-            page = yield requests.scan_page(start, after_prefix(start), limit=1, reverse=True, position=page.position)
+        page = yield from requests.first_page(start, after_prefix(start), limit=1, reverse=True)
         return page.rows[0][0].removeprefix(start) + b"\0" if page.rows else b""
 
     def _add_before_writers(self, stored: Stored) -> Steps[None]:
@@ -125,9 +123,11 @@ class Backfill:
         progress = PutIf(self._key, index_number_bytes(self._index.number) + after, self._version)
         batch = [check(self.collection, self._bucket), progress, *[one for part in parts for one in part]]
         is_large = len(parts[0]) > limits.WRITE_OPERATIONS  # the progress is in the part that commits
-        outcome: requests.Outcome = yield (requests.write_in_parts if is_large else requests.write)(batch)
+        outcome: requests.Outcome = yield from requests.written(batch, in_parts=is_large)
         if outcome.failed is None:
             self._version, self._after = cast(int, outcome.results[1]), after
+            if not self._version:  # a transaction over several shards returns none
+                yield from self._read_progress()
             self._rows = min(2 * self._rows, limits.BUILD_PAGE_ROWS)
         elif outcome.failed > 1:  # the next page ends before the document that has changed
             self._rows = max(1, next(place for place, part in enumerate(parts) if batch[outcome.failed] in part))

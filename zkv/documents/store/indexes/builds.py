@@ -19,7 +19,7 @@ from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.catalogue import read_rows
 from zkv.documents.store.collection import ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.garbage import delete_some
-from zkv.documents.store.gate import allows_new_forms
+from zkv.documents.store.gate import allows_new_forms, require_new_forms
 from zkv.documents.store.indexes.backfill import Backfill, CannotBuild, progress_key
 from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
@@ -52,6 +52,10 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
         if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
             what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
             raise DocumentError(what, Code.CannotCreateIndex)
+        if collection.is_sharded and not collection.has_heads and any(index.is_unique for index in added):
+            yield from require_new_forms("a unique index of a sharded collection")
+            yield from state.catalogue.add_heads(collection)  # each write will span buckets
+            continue
         places = () if (yield from _keeps_array_places(state)) else None
         added = [index._replace(has_progress_rows=True, array_places=None if index.kind else places) for index in added]
         indexes = (*collection.indexes, *added)

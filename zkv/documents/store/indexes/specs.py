@@ -31,9 +31,6 @@ def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> l
     for spec in specs:
         tick()
         index = _index(collection.next_index + len(added), spec)._replace(build=collection.next_index)
-        if collection.is_sharded and index.is_unique:
-            what = "cannot create a unique index on a sharded collection: only _id is unique there"
-            raise DocumentError(what, Code.CannotCreateIndex)
         if index.fields != (("_id", False),) and not _exists(index, [*collection.ready_indexes, *added]):
             added.append(index)
             _check_size(index, len(collection.ready_indexes) + len(added))

@@ -45,6 +45,8 @@ class IdCursor:
         rows = yield read.request
         yield from opened.confirm(read.bucket, rows[read.index_key])
         if (batch := read.whole_batch(rows)) is not None:
+            if not batch:
+                yield from opened.confirm_absence([read.bucket])
             return batch
         found, _ = yield from complete_some(opened, [Stored(read.bucket, self._encoded_id, rows[read.key])])
         return [stored.row.value for stored in found]
@@ -57,11 +59,13 @@ class IdRead:
         self._state = state
         self._collection = collection
         self.bucket = bucket = collection.bucket(encoded_id)
-        self.key, self.index_key = document_key(collection, bucket, encoded_id), collection.prefixes[bucket] + INDEXES
+        self.key, self.index_key = document_key(collection, bucket, encoded_id), collection.heads[bucket] + INDEXES
         self.request = requests.read_rows([self.index_key, self.key])
 
     def checked_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
-        """As `whole_batch`, but also None if the collection has changed."""
+        """As `whole_batch`, but also None if the collection may have changed."""
+        if self._collection.has_heads and rows[self.key] is None:
+            return None
         return self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
 
     def whole_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:

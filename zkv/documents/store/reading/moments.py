@@ -7,7 +7,7 @@
 - If the answers still differ, the read is repeated on a snapshot.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar, cast
@@ -81,8 +81,8 @@ def _run(steps: Steps[T], answerer: Answerer) -> Steps[T]:
 
 
 def _documents_in(opened: OpenCollection) -> Steps[int]:
-    rows = yield requests.read_rows([prefix + COUNT for prefix in opened.collection.prefixes])
-    return sum(int(row.value) for row in rows.values() if row is not None)
+    rows = yield requests.read_rows([prefix + COUNT for prefix in opened.collection.heads])
+    return opened.collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None)
 
 
 def _on_snapshot(
@@ -200,15 +200,15 @@ class _Record:
         """The requests from before the markers that must be sent again."""
         if self.is_large:
             return list(self._answers)
-        if len(self._answers) <= 1 or self._is_as_of_first():
+        if (len(self._answers) <= 1 and all(map(_is_of_one_shard, self._answers))) or self._is_as_of_first():
             return []
         # One shard answers a request at one moment. If the others hold before and after the last one, that suffices.
         last = self._alone[-1]
-        is_atomic = last is not None and len({group_of(key) for key in _keys(last)}) == 1
+        is_atomic = last is not None and _is_of_one_shard(last)
         return [wanted for wanted in self._answers if not (is_atomic and wanted == last)]
 
     def _read_markers(self) -> Steps[object]:
-        keys = [prefix + kind for prefix in self._opened.collection.prefixes for kind in MARKERS]
+        keys = [prefix + kind for prefix in self._opened.collection.heads for kind in MARKERS]
         return _versions_in((yield requests.read_rows(keys)))
 
     def _add(self, wanted: Wanted, answer: Any) -> None:
@@ -226,6 +226,8 @@ class _Record:
     def _is_as_of_first(self) -> bool:
         """Whether a page came first, and then only rows of its bucket that are older than one of the page's."""
         first, *others = self._answers
+        if self._opened.collection.has_heads:
+            return False
         if not self._is_first or not isinstance(first, ScanWindow) or self._alone[0] is None:
             return False
         rows: Sequence[ScanRow] = self._answers[first].rows
@@ -256,8 +258,9 @@ def _wanted(request: Request[Any]) -> Wanted | None:
     return None if keys[-1].startswith(CATALOGUE) or kind_of(keys[-1]) in _UNCHECKED_KINDS else keys
 
 
-def _keys(wanted: Wanted) -> Iterator[bytes]:
-    return iter([wanted.start] if isinstance(wanted, ScanWindow) else wanted)
+def _is_of_one_shard(wanted: Wanted) -> bool:
+    """Whether one shard answers, apart from an index row in a head. A bucket with its own index row is not cut."""
+    return isinstance(wanted, ScanWindow) or len(wanted) <= 2 or len(set(map(group_of, wanted))) == 1
 
 
 def _ask(wanted: Wanted) -> Steps[Any]:

@@ -59,10 +59,15 @@ class OpenCollection:
 
     def check(self, buckets: Sequence[int] = (0,)) -> Steps[None]:
         """Read index rows, and see `confirm`."""
-        keys = index_row_keys([self.collection.prefixes[bucket] for bucket in buckets])
+        keys = index_row_keys([self.collection.heads[bucket] for bucket in buckets])
         rows = yield requests.read_rows(keys)
         for bucket, key in zip(buckets, keys, strict=True):
             yield from self.confirm(bucket, rows[key])
+
+    def confirm_absence(self, buckets: Sequence[int]) -> Steps[None]:
+        """A document is missing. The shard of its head may have replied first, before a drop that has deleted it."""
+        if self.collection.has_heads:
+            yield from self.check(buckets)
 
     def gone(self) -> DocumentError:
         """The error for a read that cannot go on."""

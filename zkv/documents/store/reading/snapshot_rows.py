@@ -4,7 +4,7 @@ A snapshot gives the rows of a shard only from its beginning, in order. So this 
 as far as the requests need them, and forgets the documents that a forward scan has passed.
 """
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final
 
@@ -60,14 +60,12 @@ class SnapshotRows:
 
     def __init__(self, snapshot: OpenSnapshot, collection: Collection, kinds: Sequence[bytes], cost_max: int) -> None:
         pins = snapshot.tables[TABLE][1]
-        shards = [_Shard(TableReader(snapshot, TABLE, place, headers=True)) for place in range(len(pins))]
-        self._shards = {
-            group_of(prefix): next(shard for shard, pin in zip(shards, pins, strict=True) if pin.info.owns(prefix))
-            for prefix in collection.prefixes
-        }
+        self._shards = [_Shard(TableReader(snapshot, TABLE, place, headers=True)) for place in range(len(pins))]
+        self._starts = [pin.info.start for pin in pins]
         self._collection = collection
-        self._buckets = {key: bucket for bucket, key in enumerate(index_row_keys(collection.prefixes))}
-        self._kept = tuple(prefix + kind for prefix in collection.prefixes for kind in (INDEXES, *kinds))
+        self._buckets = {key: bucket for bucket, key in enumerate(index_row_keys(collection.heads))}
+        prefixes = (*collection.head_prefixes, *collection.prefixes)
+        self._kept = tuple(prefix + kind for prefix in prefixes for kind in (INDEXES, *kinds))
         self._cost_left = cost_max
         self._bytes = 0
 
@@ -75,7 +73,7 @@ class SnapshotRows:
         """See `requests.read_rows`."""
         found: dict[bytes, Row | None] = {}
         for key in keys:
-            shard = self._shards[group_of(key)]
+            shard = self._shards[bisect_right(self._starts, key) - 1]
             while shard.last < key and not shard.has_reached(key):
                 yield from self._load(shard)
             found[key] = shard.rows.get(key)
@@ -86,7 +84,8 @@ class SnapshotRows:
     def scan(self, window: ScanWindow) -> Steps[ScanPage]:
         """See `requests.scan_page`."""
         low, high = bounds(window, Partitioner.RANGE)
-        shard = self._shards[group_of(window.start)]
+        number = (bisect_left(self._starts, high) if window.reverse else bisect_right(self._starts, low)) - 1
+        shard = self._shards[number]
         if window.position is not None and not window.reverse and kind_of(window.start) == DOCUMENT:
             self._forget(shard, shard.places(group_of(window.start) + SLASH + DOCUMENT, low))
         while not shard.has_reached(high) and (window.reverse or not shard.places(low, high)):
@@ -94,7 +93,11 @@ class SnapshotRows:
         inside = shard.places(low, high)
         keys = [shard.keys[place] for place in (inside[::-1] if window.reverse else inside)[: window.limit]]
         is_last = len(keys) == len(inside) and shard.has_reached(high)
-        position = None if is_last else keys[-1] if window.reverse else keys[-1] + b"\0"
+        if is_last:  # the next page begins at a border of the shard, if that is in the window
+            borders = self._starts[number : number + 1] if window.reverse else self._starts[number + 1 : number + 2]
+            position = next((border for border in borders if low < border < high), None)
+        else:
+            position = keys[-1] if window.reverse else keys[-1] + b"\0"
         return ScanPage(tuple([(key, *shard.rows[key]) for key in keys]), position, Partitioner.RANGE)
 
     def _load(self, shard: _Shard) -> Steps[None]:

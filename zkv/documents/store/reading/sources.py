@@ -15,7 +15,7 @@ from zkv.documents.store.collection import Index, index_row_keys
 from zkv.documents.store.headers import is_header
 from zkv.documents.store.keys import BUCKETS, DOCUMENT, INDEXES
 from zkv.documents.store.parallel import RunAll
-from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
+from zkv.documents.store.reading.open_collection import OpenCollection
 from zkv.documents.store.reading.raw_tests import RawTest
 from zkv.documents.store.recent_documents import RecentEntries
 from zkv.documents.store.requests import Steps
@@ -94,6 +94,7 @@ class BucketSource:
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """See Source. The index row lies directly before the documents, so a scan of all reads it at no cost."""
         has_index_row = self._position is None and not self._reverse and self._start == self._prefix + DOCUMENT
+        has_index_row = has_index_row and not self._opened.collection.has_heads
         start = self._prefix + INDEXES if has_index_row else self._start
         rows_max = min(limit, limits.PAGE_ROWS) + has_index_row
         page: ScanPage = yield requests.scan_page(
@@ -105,8 +106,6 @@ class BucketSource:
         if has_index_row and rows and rows[0][0] == start:
             yield from self._opened.confirm(self._bucket, Row(rows[0][1], rows[0][2]))
             rows = rows[1:]
-        elif has_index_row:
-            raise ChangedCollection
         else:
             yield from self._opened.check([self._bucket])
         if (test := self._test) is not None:
@@ -173,7 +172,8 @@ class IndexSource:
 
     def read(self, ids: Sequence[bytes]) -> Steps[list[Stored]]:
         """The documents with these encoded `_id`s. Raises ChangedCollection."""
-        found = yield from read_stored(self._opened, [(self._bucket, one) for one in ids])
+        bucket = self._opened.collection.bucket  # a unique index has the entries of all buckets in the first one
+        found = yield from read_stored(self._opened, [(bucket(one), one) for one in ids])
         self._size.learn(found)
         return found
 
@@ -207,9 +207,10 @@ class IndexSource:
         return ids
 
     def take_entry(self, encoded_id: bytes) -> tuple[bytes, int]:
-        """The encoded values and the version of the entry by which a document was found."""
+        """The encoded values and the version of the entry by which a document was found; 0: it does not compare."""
         assert self._entries is not None
-        return self._entries.pop(encoded_id)
+        values, version = self._entries.pop(encoded_id)
+        return values, 0 if self._opened.collection.has_heads else version
 
     def _read_range(self, index: Index, one: KeyRange, position: bytes | None, limit: int) -> Steps[ScanPage]:
         prefix = self._prefix + index.prefix
@@ -278,12 +279,15 @@ def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> 
     collection = opened.collection
     buckets = sorted({bucket for bucket, _ in wanted})
     keys = {place: document_key(collection, *place) for place in wanted}
-    index_keys = index_row_keys([collection.prefixes[one] for one in buckets])
+    index_keys = index_row_keys([collection.heads[one] for one in buckets])
     rows = yield requests.read_rows([*index_keys, *keys.values()])
     for bucket, key in zip(buckets, index_keys, strict=True):
         yield from opened.confirm(bucket, rows[key])
     found = [(bucket, encoded, rows[key]) for (bucket, encoded), key in keys.items()]
-    return [Stored(bucket, encoded, row) for bucket, encoded, row in found if row is not None]
+    stored = [Stored(bucket, encoded, row) for bucket, encoded, row in found if row is not None]
+    if len(stored) < len(found):
+        yield from opened.confirm_absence(buckets)
+    return stored
 
 
 class _ReadSize:

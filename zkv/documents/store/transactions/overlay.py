@@ -22,8 +22,9 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.meter import each, ordered
+from zkv.documents.store.change_streams.copies import copy_rows
 from zkv.documents.store.change_streams.records import only_of, shortened
-from zkv.documents.store.keys import DESCRIPTION, DOCUMENT, INDEXES, group_of, kind_of
+from zkv.documents.store.keys import DESCRIPTION, DOCUMENT, INDEXES, bucket_prefix_of, kind_of
 from zkv.documents.store.stored_documents import encoded_id
 from zkv.documents.store.writing.changes import DESCRIPTION_BYTES_MAX
 from zkv.errors import TooLarge
@@ -160,14 +161,14 @@ class Overlay:
         for key, written in each(self._written.items()):
             if key not in self._read:
                 operations.append(Delete(key) if written is None else Put(key, written.value))
-        return checks + operations + last
+        return checks + operations + copy_rows(operations + last) + last
 
     def _description_rows(self, key: bytes, described: Sequence[bytes]) -> list[AtomicOperation]:
         """What change streams get. A document that is new with the transaction has no history.
 
         What one row cannot hold continues in further ones. Only the changefeed needs those, so they expire.
         """
-        prefix = group_of(key) + b"/" + DOCUMENT
+        prefix = bucket_prefix_of(key) + DOCUMENT
 
         def existed(identity: object) -> bool:
             return self._read.get(prefix + encoded_id(identity)) is not None

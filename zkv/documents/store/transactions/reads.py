@@ -3,7 +3,8 @@
 A row gets each version only once. So rows that still have their versions all had them when the check began. That does
 not hold for gaps, which are absent rows and scanned ranges: a row can come and go. They need an atomic check, which is
 a log entry, unless their buckets have not changed. Three rows, the markers, show that: each write of documents changes
-the count or the description of its bucket, and each change of the collection its index row.
+the count or the description of its bucket, and each change of the collection its index row. They are in the head of a
+bucket that has one.
 
 The versions in a bucket only rise. So a row that is no newer than the markers of the last check was there at the moment
 of that check, and needs no further one.
@@ -19,7 +20,7 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersio
 from zkv.core.shard.key_layout import Row
 from zkv.documents.meter import each
 from zkv.documents.store import limits, requests
-from zkv.documents.store.keys import COLLECTION_ID_BYTES, INDEXES, MARKERS, SLASH, group_of
+from zkv.documents.store.keys import COLLECTION_ID_BYTES, INDEXES, MARKERS, SLASH, group_of, head_of, kind_of
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES, require_size
 from zkv.documents.store.transactions.searches import Search, scan_again
@@ -48,7 +49,7 @@ class Reads:
     def before_scan(self, start: bytes) -> Steps[None]:
         """Read the markers of a bucket before its first scan."""
         if not self._is_marked(start):
-            self._markers |= yield from _versions(_markers_of([start]))
+            self._markers |= yield from _with_heads((yield from _versions(_markers_of([start]))))
 
     def add_range(self, check: CheckRange, search: Search | None) -> None:
         """A page of a scan. `search`: only what it has found counts."""
@@ -79,11 +80,13 @@ class Reads:
         loose = {key: self._rows[key] for key in self._loose} if are_covered else {}
         found = yield from _versions([*self._markers, *wanted, *loose])
         if not (are_covered and self._markers.items() <= found.items() and loose.items() <= found.items()):
+            markers = yield from _with_heads({key: found[key] for key in (*self._markers, *wanted)})
             yield from self._check_all()
-            self._markers = {key: found[key] for key in (*self._markers, *wanted)}
+            self._markers = markers
             self._loose = {key: size for key, size in self._loose.items() if not self._is_marked(key)}
         for key, version in self._markers.items():
-            self._checked_up_to[group_of(key)] = max(version, self._checked_up_to.get(group_of(key), 0))
+            if self._markers[group_of(key) + SLASH + INDEXES]:  # else the bucket can be in several shards
+                self._checked_up_to[group_of(key)] = max(version, self._checked_up_to.get(group_of(key), 0))
         self._is_checked = True
 
     def commit(self, batches: Callable[[], Iterable[Sequence[AtomicOperation]]]) -> Steps[None]:
@@ -166,6 +169,12 @@ def _is_in_bucket(key: bytes) -> bool:
 def _markers_of(keys: Iterable[bytes]) -> list[bytes]:
     groups = dict.fromkeys(group_of(key) for key in keys if _is_in_bucket(key))
     return [group + SLASH + kind for group in groups for kind in MARKERS]
+
+
+def _with_heads(markers: Versions) -> Steps[Versions]:
+    """The markers, and those in the heads of the buckets that have no index row."""
+    heads = [head_of(key) for key, version in markers.items() if not version and kind_of(key) == INDEXES]
+    return markers | (yield from _versions([key for key in _markers_of(heads) if key not in markers]))
 
 
 def _versions(keys: Sequence[bytes]) -> Steps[Versions]:

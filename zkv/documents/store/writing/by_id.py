@@ -180,7 +180,7 @@ class _Runner:
     def _attempt(self, collection: Collection) -> Steps[None]:
         first, *others = self._waiting()[: self._most]
         bucket = collection.bucket(first.encoded_id)
-        prefix = collection.prefixes[bucket]
+        prefix = collection.heads[bucket]
         first.outcome = first.stored_outcome(prefix)
         if first.outcome is not None:
             return
@@ -208,7 +208,7 @@ class _Runner:
 
     def _write(self, collection: Collection, bucket: int, jobs: Sequence[Job]) -> Steps[list[Outcome]]:
         """Do the first jobs. The result has their outcomes. Raises Interfered."""
-        state, prefix = self._state, collection.prefixes[bucket]
+        state, prefix = self._state, collection.heads[bucket]
         cached = self._from_cache(collection, bucket, jobs)
         try:
             outcomes, changes = cached or self._compute(
@@ -315,7 +315,7 @@ def _wait(state: StoreState, namespace: Namespace, job: Job) -> Steps[None]:
         collection = yield from state.catalogue.find(namespace)
         if collection is not None:
             with suppress(NoSuchTable):
-                yield requests.read_rows([collection.prefixes[collection.bucket(job.encoded_id)] + INDEXES])
+                yield requests.read_rows([collection.heads[collection.bucket(job.encoded_id)] + INDEXES])
     except ZkvError as error:
         after_writes(error, job.is_taken)
         if job.outcome is None:

@@ -118,12 +118,12 @@ def operations_of(
         operations += _merged_entries(changes, owners)
     else:
         operations += [entry for change in changes for entry in change.entries]
-    return operations + [Increment(collection.prefixes[bucket] + COUNT, by) for bucket, by in counts.items()]
+    return operations + [Increment(collection.heads[bucket] + COUNT, by) for bucket, by in counts.items()]
 
 
 def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> bytes:
     """The key of an index entry. Those of a unique index do not have the `_id`."""
-    return collection.prefixes[bucket] + index.prefix + values + (b"" if index.is_unique else encoded)
+    return collection.entry_prefix(bucket, index) + values + (b"" if index.is_unique else encoded)
 
 
 def put_entry(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> Put | PutIf:
@@ -166,7 +166,7 @@ def _descriptions(collection: Collection, changes: Sequence[Change]) -> list[Ato
         value = b"".join(described)
         if len(value) > DESCRIPTION_BYTES_MAX:
             raise TooLarge(f"the description of {len(described)} changes has {len(value)} bytes")
-        operations.append(Put(collection.prefixes[bucket] + DESCRIPTION, value))
+        operations.append(Put(collection.heads[bucket] + DESCRIPTION, value))
     return operations
 
 

@@ -7,12 +7,13 @@ start from caches. A reply without a commit needs rows that were read for it.
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar, cast
 
-from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.store import limits, requests
 from zkv.documents.store.catalogue import check, is_current
+from zkv.documents.store.change_streams.copies import copy_rows
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.former_collections import read_former, without_collection
 from zkv.documents.store.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, group_of, kind_of
@@ -106,7 +107,7 @@ def commit_changes(
     """Write the changes and the outcomes in one batch, if there are any. Raises Interfered or Refused."""
     if not changes and not recorded:
         return
-    buckets = sorted({change.bucket for change in changes}) or [collection.prefixes.index(_prefix(recorded[0].key))]
+    buckets = sorted({change.bucket for change in changes}) or [collection.heads.index(_prefix(recorded[0].key))]
     shared = shared_entries(collection, changes)
     owners = yield from requests.read_many_rows(shared, limits.READ_ROWS)
     try:
@@ -152,7 +153,7 @@ def without_match(
 
 def confirm(collection: Collection) -> Steps[None]:
     """Raise ChangedCollection unless the collection still has the indexes and the validator that refuse a write."""
-    key = collection.prefixes[0] + INDEXES
+    key = collection.heads[0] + INDEXES
     if not is_current(collection, 0, (yield requests.read_rows([key]))[key]):
         raise ChangedCollection
 
@@ -182,7 +183,8 @@ def commit(
         if not all(one.write.is_newest for one in recorded):
             yield from discard_pieces(state, marks)
             return AGAIN
-        outcome: requests.Outcome = yield (requests.write_in_parts if in_parts else requests.write)(batch)
+        copies = copy_rows(batch) if collection.has_heads and not state.is_in_transaction else ()
+        outcome = yield from requests.written([*batch, *copies] if copies else batch, in_parts=in_parts)
     except NoSuchTable:  # it was dropped with all documents: begin again in a new one
         state.catalogue.forget(collection.namespace)
         return AGAIN
@@ -206,8 +208,22 @@ def commit(
     elif kind == SESSION:
         yield from read_sessions([(one.write, one.key) for one in recorded])
     elif isinstance(failed, PutIf) and not failed.version and kind != PIECE:
-        return failed.key
+        earlier = (yield from _first_failed(batch[: outcome.failed])) if collection.has_heads else None
+        if earlier is not None and kind_of(earlier.key) == INDEXES:
+            state.catalogue.forget(collection.namespace)
+        return failed.key if earlier is None else AGAIN if earlier.version else earlier.key
     return AGAIN
+
+
+def _first_failed(operations: Sequence[AtomicOperation]) -> Steps[CheckVersion | PutIf | Delete | None]:
+    """The first condition on an index row or a document that does not hold.
+
+    The shard that commits has not checked its conditions if another one has failed.
+    """
+    conditions = [one for one in operations if isinstance(one, CheckVersion | PutIf | Delete) and one.version >= 0]
+    conditions = [one for one in conditions if kind_of(one.key) in (INDEXES, DOCUMENT)]
+    rows = yield from requests.read_many_rows([one.key for one in conditions], limits.READ_ROWS)
+    return next((one for one in conditions if (rows[one.key] or (0, b""))[0] != one.version), None)
 
 
 def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey) -> Steps[None]:

@@ -52,7 +52,7 @@ def _search_and_modify(
         key = b""
         if retry is not None:
             # A repetition must find the session's row, even if another document matches by then.
-            key = retry.key(collection.prefixes[collection.bucket(retry.id.session)])
+            key = retry.key(collection.heads[collection.bucket(retry.id.session)])
             if (known := retry.outcome(key, statement)) is not None:
                 return known
         try:

@@ -165,6 +165,7 @@ class _Entry:
         self._operations += 1 + len(change.entries)
         self._size += len(change.key) + len(document.content) + OPERATION_BYTES
         self._size += sum(map(operation_bytes, change.entries))
+        self._size += len(document.content) + len(change.key) if collection.has_heads else 0  # its copy
         if self.done and (self._operations > limits.WRITE_OPERATIONS or self._size > limits.WRITE_BYTES):
             return None
         keys = change.new_keys
@@ -205,7 +206,7 @@ class _Batch:
         state, retry = self._state, self._retry
         if retry is not None and collection.is_sharded != self._is_sharded:
             raise _OtherBuckets
-        key = retry.key(collection.prefixes[collection.bucket(self._first)]) if retry is not None else b""
+        key = retry.key(collection.heads[collection.bucket(self._first)]) if retry is not None else b""
         entry = self._decide(collection, key)
         recorded = [Recorded(retry, key, entry.new)] if retry is not None and entry.new else []
         conditions = [CheckVersion(one, ANY_VERSION) for one in entry.duplicates]

@@ -69,11 +69,13 @@ async def is_mongos(call: Call) -> Reply:
 
 @command("shardCollection", right=Needs.ADMIN, value=TEXT, fields=_SHARD_FIELDS, is_for_admin=True)
 async def shard_collection(call: Call) -> Reply:
-    """Spread a collection over all shards."""
-    call.refuse("unique", "collation")
+    """Spread a collection over the nodes at once. The key is recorded, but does not place the documents."""
     name = call.text(call.name)
     database, _, collection = name.partition(".")
-    await call.run(call.store.shard_collection(Namespace(database, collection), call.document("key")))
+    key, collation = call.document("key"), call.document("collation") or None
+    is_unique = bool(call.command.get("unique"))
+    namespace = Namespace(database, collection)
+    await call.run(call.store.shard_collection(namespace, key, is_unique=is_unique, collation=collation))
     return {"collectionsharded": name, "ok": 1.0}
 
 

@@ -2,7 +2,7 @@
 
 A key's head row has its type, its time of expiry and, if it is small, its whole value. Larger collections have a row
 for each page. All rows of a key begin with the hash slot of its name, as in Redis Cluster, and the delimiter of the
-table. So they are in one shard, together with the rows of all keys that have the same hash tag.
+table. So they are in one shard with all keys of the same hash tag, until the slot outgrows it (see `group_cuts`).
 
 A large key that is renamed keeps its pages in the slot where they are. Its head row then names that slot, and an owner
 row, whose key is the prefix of the pages, names the head row. Garbage rows name pages that a trim has cut off.

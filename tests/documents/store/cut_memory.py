@@ -1,0 +1,58 @@
+"""A MemoryStore whose table can be split: requests then meet the borders as they do in a cluster."""
+
+from bisect import bisect_right, insort
+from itertools import pairwise
+from types import SimpleNamespace
+from typing import Any
+
+from tests.documents.store.memory import MemoryStore
+from zkv.core.client.changefeeds.changefeed import ChangePage
+from zkv.core.client.request import WATCH, KeyRequest, Request
+from zkv.core.client.scan import ScanPage, ScanWindow, bounds
+from zkv.core.client.shard_lookup import SeveralShards
+from zkv.core.protocol.messages import SplitTable
+from zkv.core.shard.changefeed.records import position_of
+from zkv.core.shardmap.messages import Partitioner
+
+_CHANGES_MAX = 3  # of a page that is read without a changefeed
+
+
+class CutMemory(MemoryStore):
+    """`cuts` are the borders of the shards."""
+
+    def administer(self, command: object) -> Any:
+        if isinstance(command, SplitTable):
+            if command.at not in self.cuts:
+                insort(self.cuts, command.at)
+            return None
+        answer = super().administer(command)
+        if command is None:
+            voters = SimpleNamespace(voters=())
+            answer.shards = [
+                SimpleNamespace(shard=n, table=1, start=start, end=end, membership=voters, leader_member=lambda: None)
+                for n, (start, end) in enumerate(pairwise([b"", *self.cuts, b""]))
+            ]
+        return answer
+
+    def on_rows(self, request: Request[Any]) -> Any:
+        if isinstance(request, KeyRequest) and request.kind == WATCH:
+            return self._changes_page(*request.items[0][:4])
+        operations = request.items if isinstance(request, KeyRequest) and request.is_atomic else ()
+        if len({bisect_right(self.cuts, one.key) for one in operations}) > 1:
+            raise SeveralShards("the keys lie in several shards")
+        return super().on_rows(request)
+
+    def page(self, window: ScanWindow) -> ScanPage:
+        low, high = bounds(window, Partitioner.RANGE)
+        inside = [cut for cut in self.cuts if low < cut and (not high or cut < high)]
+        if not inside:
+            return super().page(window)
+        border = inside[-1] if window.reverse else inside[0]
+        page = super().page(window._replace(start=border) if window.reverse else window._replace(end=border))
+        return page._replace(position=page.position or border)
+
+    def _changes_page(self, start: bytes, end: bytes, prefix: bytes, position: bytes) -> ChangePage:
+        end = next((cut for cut in self.cuts if start < cut < end), end)
+        found = tuple(self.changes_of(prefix, start, end, position))
+        last = found[_CHANGES_MAX - 1][1] if len(found) > _CHANGES_MAX else self.version
+        return ChangePage(found[:_CHANGES_MAX], position_of(last + 1), end, 1, Partitioner.RANGE)

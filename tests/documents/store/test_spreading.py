@@ -1,0 +1,154 @@
+"""A collection that is cut into several shards does all that it did in one, also for clients that knew it before."""
+
+import random
+from typing import Any
+
+import pytest
+
+from tests.documents.store.cut_memory import CutMemory
+from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.test_change_streams import events, kinds, watch
+from tests.documents.store.test_transactions import found, move
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
+from zkv.documents.store.collection import Namespace
+from zkv.documents.store.keys import COPIES, HAS_HEAD, TABLE, kind_of
+from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
+from zkv.documents.store.sessions import RetryId
+
+BY_MAIL = [{"key": {"mail": 1}, "name": "by_mail", "unique": True}]
+
+
+def users(numbers: range) -> list[dict[str, Any]]:
+    return [{"_id": number, "mail": -number, "money": 0} for number in numbers]
+
+
+@pytest.fixture
+def shop() -> Shop:
+    shop = Shop()
+    shop.memory = CutMemory()
+    shop.memory.wait = shop.wait
+    shop.run(shop.client.create_indexes(USERS, BY_MAIL))
+    shop.insert(*users(range(20)))
+    return shop
+
+
+def spread(shop: Shop) -> None:
+    """Another client shards the collection. Then shards split among its documents and entries."""
+    shop.run(shop.new_client().shard_collection(USERS, {"mail": 1}))
+    rows = [key for key in shop.memory.keys if key[16:18] in (b"/d", b"/u")]
+    shop.memory.cuts = sorted({*shop.memory.cuts, *rows[::7]})
+
+
+def pay(shop: Shop, user: int, **options: Any) -> dict[str, Any]:
+    return shop.run(shop.client.update(USERS, [{"q": {"_id": user}, "u": {"$inc": {"money": 1}}}], **options))
+
+
+def test_a_filled_collection_is_spread_at_once(shop: Shop) -> None:
+    shop.run(shop.client.shard_collection(USERS, {"mail": 1}))
+    assert [part.documents for part in shop.run(shop.client.distribution(USERS))] == [10, 10]
+    assert shop.run(shop.client.collection_stats(USERS))["sharded"]
+
+
+def test_a_client_that_knew_the_collection_in_one_shard_reads_and_writes_it(shop: Shop) -> None:
+    cursor = shop.run(shop.client.find(USERS, filter={}, sort={"mail": 1}))
+    begun = shop.run(cursor.next_batch(3))
+    spread(shop)
+    assert shop.insert(*users(range(20, 25)))["n"] == 5
+    assert shop.insert({"_id": 99, "mail": -3})["writeErrors"][0]["code"] == Code.DuplicateKey
+    shop.run(shop.client.delete(USERS, [{"q": {"_id": {"$gte": 18}}, "limit": 0}]))
+    assert shop.run(shop.client.count(USERS)) == 18
+    assert shop.find(sort={"mail": -1}) == shop.find(sort={"_id": -1})[::-1] == users(range(18))
+    assert len(begun + shop.run(cursor.next_batch(100))) in range(19, 21)  # it may have read the deleted ones
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"money": 1}}]))
+    assert shop.run(shop.client.validate(USERS))["valid"]
+
+
+def test_a_write_is_not_repeated_after_the_collection_was_spread(shop: Shop) -> None:
+    pay(shop, 1, retry=RetryId(b"session", 1))
+    spread(shop)
+    for number in (1, 2, 2):
+        shop.client = shop.new_client()
+        pay(shop, 1, retry=RetryId(b"session", number))
+        assert shop.find({"_id": 1})[0]["money"] == number
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_stream_from_before_the_cut_has_each_event_once_and_in_order(shop: Shop, seed: int) -> None:
+    rng, stream, expected = random.Random(seed), watch(shop, fullDocument="updateLookup"), []
+    for new in (20, 21):
+        for user in rng.sample(range(2, 20), 8):
+            pay(shop, user)
+            expected.append(("update", user))
+        shop.insert(*users(range(new, new + 1)))
+        shop.run(shop.client.delete(USERS, [{"q": {"_id": new - 20}, "limit": 1}]))
+        expected += [("insert", new), ("delete", new - 20)]
+        spread(shop)
+    transaction = shop.client.begin_transaction()
+    move(shop, transaction, 19, 2, 5)
+    shop.run(transaction.commit())
+    shop.run(shop.client.drop_collection(USERS))
+    seen: list[dict[str, Any]] = []
+    while not stream.is_exhausted:
+        seen += events(shop, stream, rng.randint(1, 3))
+        if seen and rng.random() < 0.5 and seen[-1]["operationType"] not in ("drop", "invalidate"):
+            stream = watch(shop, fullDocument="updateLookup", resumeAfter=seen[-1]["_id"])
+    assert kinds(seen) == [*expected, ("update", 19), ("update", 2), ("drop", None), ("invalidate", None)]
+    for event in [event for event in seen if event["operationType"] == "update"]:
+        assert event["fullDocument"]["money"] == event["updateDescription"]["updatedFields"]["money"]
+
+
+def test_a_stream_has_large_documents_and_large_transactions(shop: Shop) -> None:
+    spread(shop)
+    stream, transaction = watch(shop), shop.client.begin_transaction()
+    documents = [{"_id": number, "mail": number, "text": "x" * (limits.ROW_BYTES // 2)} for number in range(30, 35)]
+    shop.run(transaction.within(transaction.store.insert(USERS, documents)))
+    shop.run(transaction.commit())
+    documents.append({"_id": 35, "mail": 35, "text": "x" * limits.ROW_BYTES})
+    shop.insert(documents[-1])
+    seen = [event for _ in range(30) for event in events(shop, stream)]
+    assert [event["fullDocument"] for event in seen] == documents
+
+
+def test_a_transaction_notices_a_document_in_a_range_that_it_has_read(shop: Shop) -> None:
+    spread(shop)
+    transaction = shop.client.begin_transaction()
+    assert len(found(shop, transaction, filter={"money": 0})) == 20
+    shop.insert(*users(range(20, 21)))
+    with pytest.raises(DocumentError) as refused:
+        found(shop, transaction, filter={"mail": {"$lt": -10}})
+    assert refused.value.code == Code.WriteConflict
+
+
+def test_a_unique_index_spans_all_buckets_also_after_out(shop: Shop) -> None:
+    target = Namespace("shop", "sharded")
+    shop.run(shop.client.shard_collection(target, {"_id": "hashed"}))
+    shop.run(shop.client.insert(target, users(range(5))))
+    shop.run(shop.client.create_indexes(target, BY_MAIL))
+    shop.run(shop.client.aggregate(USERS, [{"$out": "sharded"}]))
+    reply = shop.run(shop.client.insert(target, [{"mail": -number} for number in range(21)], ordered=False))
+    assert (reply["n"], len(reply["writeErrors"])) == (1, 20)
+    assert shop.run(shop.client.count(target, {"mail": {"$lt": -10}, "money": 0})) == 9
+    assert shop.run(shop.client.validate(target))["valid"]
+    assert len(shop.run(shop.client.distribution(target))) == 2
+
+
+def test_a_restored_collection_has_its_head_at_all_versions(shop: Shop) -> None:
+    spread(shop)
+    pay(shop, 1)
+    saved = [SavedRow(key, value) for key, (_, value) in shop.memory.rows.items() if is_restored_last(TABLE, key)]
+    assert {COPIES, HAS_HEAD} <= {kind_of(row.key) for row in saved}
+    for row in saved:
+        shop.memory.store(row.key, None)
+    stream = watch(shop)
+    shop.run(restore_catalogue(saved, shop.environment))
+    pay(shop, 2)
+    assert kinds([event for _ in range(20) for event in events(shop, stream)]) == [("update", 2)]
+
+
+def test_nothing_is_spread_while_a_gateway_of_the_last_release_can_run(shop: Shop) -> None:
+    shop.memory.spreads = False
+    with pytest.raises(DocumentError, match="zkv tune --spread on"):
+        shop.run(shop.client.shard_collection(USERS, {"mail": 1}))
+    assert not shop.memory.cuts
+    assert not shop.run(shop.client.collection_stats(USERS))["sharded"]

@@ -1,0 +1,79 @@
+"""Cuts collections into several shards: when they have outgrown one, and after `shardCollection`."""
+
+from contextlib import suppress
+from typing import Final
+
+from zkv.core.client import admin
+from zkv.core.client.group_cuts import keys_to_cut_at, shards_of
+from zkv.core.shardmap.key_groups import group_start
+from zkv.core.shardmap.messages import MapSnapshot
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.store import limits, requests
+from zkv.documents.store.collection import Collection
+from zkv.documents.store.gate import allows_new_forms
+from zkv.documents.store.keys import BUCKETS, COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_head
+from zkv.documents.store.parallel import each
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.state import StoreState, attempts
+from zkv.errors import ZkvError
+
+_SAMPLE_MIN: Final = 256  # keys, of a bucket that has more
+
+
+def cut_oversized(state: StoreState) -> Steps[None]:
+    """Order the first cut of each bucket that is too large for a shard. The coordinator plans all further ones.
+
+    A restore can put a collection without heads where cuts exist already. It gets them here.
+    """
+    keys = [key for key in (yield from keys_to_cut_at(TABLE, SLASH)) if not is_in_head(key)]
+    starts = [info.start for info in shards_of((yield admin.shard_map()), TABLE)]
+    borders = [start for start in starts if group_start(start, SLASH) != start]
+    ids = {key[:COLLECTION_ID_BYTES] for key in (*keys, *borders)}
+    found = [one for one in (yield from state.catalogue.all_names()) if one.id in ids] if ids else []
+    yield from each([_cut(state, one, [key for key in keys if key.startswith(one.id)]) for one in found])
+
+
+def can_be_cut(collection: Collection) -> bool:
+    """Whether it can get heads. A capped collection needs the order of one shard."""
+    return not collection.options.get("capped")
+
+
+def spread_at_once(collection: Collection) -> Steps[None]:
+    """Give each node a shard of the collection, and make at least two. Without that, shards split as they grow."""
+    with suppress(ZkvError):  # a node is down, or the user may not split shards
+        shard_map: MapSnapshot = yield admin.shard_map()
+        wanted = min(max(2, sum(node.accepts_replicas for node in shard_map.nodes)), BUCKETS)
+        if sum(info.start.startswith(collection.id) for info in shards_of(shard_map, TABLE)) + 1 >= wanted:
+            return
+        keys = collection.prefixes if collection.is_sharded else (yield from _sample(collection.prefixes[0] + DOCUMENT))
+        split = admin.split_table if collection.is_sharded else admin.cut_group
+        for key in dict.fromkeys(keys[len(keys) * part // wanted] for part in range(1, wanted) if keys):
+            yield split(TABLE, key)
+
+
+def _cut(state: StoreState, listed: Collection, keys: list[bytes]) -> Steps[None]:
+    if not can_be_cut(listed) or not (listed.has_heads or (yield from allows_new_forms())):
+        return
+    for _ in attempts() if not listed.has_heads else ():
+        collection = yield from state.catalogue.current(listed.namespace)
+        if collection is None or collection.id != listed.id:
+            return
+        if collection.has_heads or (yield from state.catalogue.add_heads(collection)):
+            break
+    for key in keys:
+        yield admin.cut_group(TABLE, key)
+
+
+def _sample(prefix: bytes) -> Steps[list[bytes]]:
+    """Keys with the prefix, at even distances."""
+    keys: list[bytes] = []
+    passed, step = 0, 1
+    position: bytes | None = None
+    while True:
+        page = yield requests.scan_page(prefix, after_prefix(prefix), limit=limits.PAGE_ROWS, position=position)
+        keys += [row[0] for row in page.rows[-passed % step :: step]]
+        passed += len(page.rows)
+        if len(keys) >= 2 * _SAMPLE_MIN:
+            keys, step = keys[::2], 2 * step
+        if (position := page.position) is None:
+            return keys

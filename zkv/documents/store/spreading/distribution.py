@@ -1,0 +1,57 @@
+"""How the documents of a collection are distributed over the shards."""
+
+from typing import NamedTuple
+
+from zkv.core.client import admin
+from zkv.core.client.group_cuts import shards_of
+from zkv.core.shard.descriptor import ShardDescriptor, leader_of
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.meter import tick
+from zkv.documents.store import limits, requests
+from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.headers import size_of
+from zkv.documents.store.keys import DOCUMENT, TABLE
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.state import StoreState
+
+
+class ShardPart(NamedTuple):
+    """A shard with keys of a collection, and its documents. `leader`: a node, or "". `nodes`: those with a replica."""
+
+    shard: int
+    leader: str
+    nodes: tuple[str, ...]
+    start: bytes
+    end: bytes
+    documents: int
+    bytes: int
+
+
+def distribution(state: StoreState, namespace: Namespace) -> Steps[list[ShardPart]]:
+    """The shards of a collection in the order of their keys. It reads all documents, and not at one moment."""
+    collection = yield from state.catalogue.current(namespace)
+    if collection is None:
+        return []
+    low, high = collection.heads[0], after_prefix(collection.prefixes[-1])
+    parts: list[ShardPart] = []
+    for info in shards_of((yield admin.shard_map()), TABLE):
+        if info.start < high and (not info.end or low < info.end):
+            nodes = tuple(str(voter.node) for voter in info.membership.voters)
+            documents, size = yield from _documents_in(collection, info)
+            parts.append(ShardPart(info.shard, leader_of(info) or "", nodes, info.start, info.end, documents, size))
+    return parts
+
+
+def _documents_in(collection: Collection, info: ShardDescriptor) -> Steps[tuple[int, int]]:
+    """Their number and bytes."""
+    documents = size = 0
+    for prefix in collection.prefixes:
+        position: bytes | None = max(prefix + DOCUMENT, info.start)
+        end = min(filter(None, (after_prefix(prefix + DOCUMENT), info.end)))
+        while position is not None and position < end:
+            page = yield requests.scan_page(position, end, limit=limits.PAGE_ROWS)
+            documents += len(page.rows)
+            size += sum(size_of(value) for _, _, value in page.rows)
+            position = page.position
+            tick()
+    return documents, size

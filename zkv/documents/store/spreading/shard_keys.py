@@ -1,0 +1,106 @@
+"""`shardCollection`. The key is checked as MongoDB checks it, and recorded. It does not decide where documents lie."""
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
+from zkv.documents.store.collection import HASHED_ID, Collection, Index, Namespace
+from zkv.documents.store.gate import require_new_forms
+from zkv.documents.store.indexes.builds import create_indexes
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.spreading.cuts import can_be_cut, spread_at_once
+from zkv.documents.store.state import StoreState, attempts
+
+_HASHED: Final = "hashed"
+_ALREADY_INITIALIZED: Final = 23
+_NOT_ON_VIEW: Final = 166
+
+
+class ShardKey(NamedTuple):
+    """What the command asks for. `collation`: None, or one that must be the simple one."""
+
+    pattern: Mapping[str, Any]
+    is_unique: bool = False
+    collation: Mapping[str, Any] | None = None
+
+
+def shard_collection(state: StoreState, namespace: Namespace, key: ShardKey) -> Steps[None]:
+    """Record the key and spread the collection. If there is none, it is created. Raises DocumentError."""
+    _check_key(key)
+    if namespace.database in ("admin", "config", "local") or namespace.collection.startswith("system."):
+        raise DocumentError(f"can't shard the system collection {namespace}", Code.IllegalOperation)
+    for _ in attempts():
+        collection = yield from state.catalogue.current(namespace)
+        if collection is not None and collection.shard_key is not None:
+            break
+        if collection is None:
+            yield from state.catalogue.create(namespace)
+        else:
+            yield from _shard(state, collection, key)
+    assert collection is not None
+    known = list((collection.shard_key or {}).items()), collection.is_shard_key_unique
+    if known != (list(key.pattern.items()), key.is_unique):
+        what = f"sharding already enabled for collection {namespace} with different options"
+        raise DocumentError(what, _ALREADY_INITIALIZED)
+    if not _has_index(collection, key):
+        name = "_".join(f"{path}_{kind if kind == _HASHED else 1}" for path, kind in key.pattern.items())
+        options = ({"unique": True} if key.is_unique else {}) | ({"collation": key.collation} if key.collation else {})
+        yield from create_indexes(state, namespace, [{"key": key.pattern, "name": name, **options}])
+    yield from spread_at_once(collection)
+
+
+def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[None]:
+    """One attempt. An empty collection gets 16 buckets. Documents do not move, so another one gets a head."""
+    _check_collection(collection, key)
+    empty = yield from state.catalogue.empty_count(collection)
+    if empty is None and not _has_index(collection, key):
+        what = "Please create an index that starts with the proposed shard key before sharding the collection"
+        raise DocumentError(what, Code.InvalidOptions)
+    if empty is None or key.pattern != HASHED_ID or any(index.is_unique for index in collection.indexes):
+        yield from require_new_forms("a sharded collection with documents, unique indexes or such a key")
+    keyed = collection._replace(declared_key=dict(key.pattern), is_shard_key_unique=key.is_unique)
+    yield from state.catalogue.add_heads(keyed) if empty is None else state.catalogue.add_buckets(keyed, empty)
+
+
+def _check_key(key: ShardKey) -> None:
+    kinds = list(key.pattern.values())
+    if not 0 < len(kinds) <= limits.INDEX_FIELDS_MAX:
+        raise DocumentError(f"a shard key has 1 to {limits.INDEX_FIELDS_MAX} fields", Code.BadValue)
+    for path in key.pattern:
+        if any(not part or (part.startswith("$") and part not in ("$db", "$id", "$ref")) for part in path.split(".")):
+            raise DocumentError(f"the shard key cannot have the field {path!r}", Code.BadValue)
+    if any(kind not in (1, _HASHED) or isinstance(kind, bool) for kind in kinds) or kinds.count(_HASHED) > 1:
+        what = "Shard key can contain at most one 'hashed' field, and/or multiple numerical fields set to a value of 1"
+        raise DocumentError(what, Code.BadValue)
+    if key.is_unique and _HASHED in kinds:
+        raise DocumentError("Hashed shard keys cannot be declared unique", Code.InvalidOptions)
+    if key.collation is not None and key.collation.get("locale") != "simple":
+        raise DocumentError("The collation for shardCollection must be {locale: 'simple'}", Code.BadValue)
+
+
+def _check_collection(collection: Collection, key: ShardKey) -> None:
+    if collection.options.get("viewOn"):
+        raise DocumentError("Views cannot be sharded", _NOT_ON_VIEW)
+    if not can_be_cut(collection):
+        raise DocumentError("can't shard a capped collection", Code.InvalidOptions)
+    if key.collation is None and collection.options.get("collation", {}).get("locale", "simple") != "simple":
+        what = "Collection has a default collation. Must specify collation {locale: 'simple'}"
+        raise DocumentError(what, Code.BadValue)
+    paths = list(key.pattern)
+    for index in collection.indexes:
+        if index.is_unique and list(index.key_pattern)[: len(paths)] != paths:
+            what = f"can't shard collection '{collection.namespace}' with the unique index {index.name}"
+            raise DocumentError(f"{what}: the shard key must be its prefix; zkv needs no key", Code.InvalidOptions)
+        if key.is_unique and not index.is_unique and dict(index.key_pattern) == dict(key.pattern):
+            raise DocumentError(f"the index {index.name} is not unique, but the shard key is", Code.InvalidOptions)
+
+
+def _has_index(collection: Collection, key: ShardKey) -> bool:
+    return list(key.pattern) == ["_id"] or any(_supports(index, key) for index in collection.ready_indexes)
+
+
+def _supports(index: Index, key: ShardKey) -> bool:
+    fields, wanted = list(index.key_pattern.items()), list(key.pattern.items())
+    is_whole = not (index.is_sparse or index.is_multikey or index.partial_filter or index.collation)
+    return is_whole and (index.is_unique and fields == wanted if key.is_unique else fields[: len(wanted)] == wanted)

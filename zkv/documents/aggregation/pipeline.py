@@ -17,7 +17,7 @@ from zkv.documents.aggregation.stage import (
     check_length,
     parse_stage,
 )
-from zkv.documents.aggregation.stages import grouping, joining, selecting, shaping, windowing
+from zkv.documents.aggregation.stages import geo_near, grouping, joining, selecting, shaping, windowing
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, define_variables, variables_of
@@ -32,11 +32,12 @@ STAGES: Final[dict[str, Callable[[Any, Scope], Stage]]] = {
     **grouping.STAGES,
     **joining.STAGES,
     **windowing.STAGES,
+    **geo_near.STAGES,
 }
 # The first stage can take the place of the collection's documents. The store or the gateway provides what these return.
 SOURCES: Final = frozenset(("$collStats", "$indexStats", "$currentOp", "$listSessions", "$listLocalSessions"))
 _OUTPUTS = ("$out", "$merge")
-_WITHOUT_COMPARISON = frozenset(("$skip", "$limit", "$unwind", "$sample"))
+_WITHOUT_COMPARISON = frozenset(("$geoNear", "$skip", "$limit", "$unwind", "$sample"))
 _FIRST_ONLY = SOURCES | {"$documents", "$geoNear", "$changeStream"}
 
 
@@ -82,6 +83,8 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
         name, spec = parsed.pop()
         output = compile_output(name, spec, scope.names)
     pushed, rest = leading_find(parsed) if source is None else (Find({}, {}, 0, 0), parsed)
+    if parsed and parsed[0][0] == geo_near.GEO_NEAR:
+        pushed = geo_near.leading_near(parsed, scope, {**(variables or {}), **constants})
     counting = counting_stage(*rest[0]) if rest else None
     return Pipeline(pushed, tuple(scope.foreign), output, source, counting, _compile(rest, scope), constants)
 
@@ -147,4 +150,6 @@ def _check_place(name: str, place: int, count: int, within: str) -> None:
     if name in _OUTPUTS and place != count - 1:
         raise DocumentError(f"{name} can only be the final stage in the pipeline", 40601)
     if name in _FIRST_ONLY and place:
-        raise DocumentError(f"{name} is only valid as the first stage in a pipeline", 40602)
+        raise DocumentError(
+            f"{name} is only valid as the first stage in a pipeline", 40603 if name == geo_near.GEO_NEAR else 40602
+        )

@@ -126,6 +126,9 @@ class Collections(Protocol):
     def count(self, name: str) -> Steps[int]:
         """Return about how many documents a query for all of them reads."""
 
+    def location_key(self, name: str) -> Steps[str]:
+        """Return the field of the only index of locations. Raises DocumentError."""
+
 
 class Context(NamedTuple):
     """One run of a pipeline. `disk` is None if stages may not spill. `shared`: see `Join.start`."""
@@ -250,14 +253,19 @@ class Scope(NamedTuple):
     compile_stages: Callable[[Any, Any], Stages]  # (stages, Scope)
     foreign: dict[str, int]  # counts the stages that read another collection, by its name
     within: str = ""  # the stage around this one, such as $facet
+    collection: str | None = None  # the one of which that stage reads all documents
 
     def compile(self, spec: Any) -> Evaluate:
         """Return the compiled expression."""
         return compile_expression(spec, self.names)
 
-    def compile_pipeline(self, stages: Any, within: str, names: Iterable[str] = ()) -> Stages:
+    def compile_pipeline(
+        self, stages: Any, within: str, names: Iterable[str] = (), collection: str | None = None
+    ) -> Stages:
         """Return a pipeline inside the stage `within`. It may use the variables `names`, too."""
-        return self.compile_stages(stages, self._replace(names=self.names.union(names), within=within))
+        return self.compile_stages(
+            stages, self._replace(names=self.names.union(names), within=within, collection=collection)
+        )
 
 
 class Memory:

@@ -26,6 +26,7 @@ NO_COLLECTION: Final = "$cmd.aggregate"  # the source of a pipeline on a databas
 def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping[str, Any] | None) -> Steps[Cursor]:
     """Run a pipeline. The cursor has its results; none if it stores them."""
     environment = state.environment()
+    stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
     pipeline = compile_pipeline(stages, let, variables_of(environment))
     if state.collation is not None:
         check_collated_stages(stages)

@@ -33,6 +33,7 @@ from zkv.documents.aggregation.stage import (
     Step,
     Wait,
 )
+from zkv.documents.aggregation.stages.geo_near import GEO_NEAR
 from zkv.documents.aggregation.stages.selecting import Matches, compile_match
 from zkv.documents.aggregation.stages.shaping import check_fields, with_value
 from zkv.documents.errors import Code, DocumentError
@@ -83,7 +84,7 @@ def _compile_lookup(spec: Any, scope: Scope) -> Stage:
     target = check_path(_string("$lookup", spec, "as"))
     define = _compile_let(spec.get("let", {}), scope)
     let = spec.get("let", {})
-    inner = scope.compile_pipeline(spec.get("pipeline", []), "$lookup", let)
+    inner = scope.compile_pipeline(spec.get("pipeline", []), "$lookup", let, None if "localField" in spec else name)
     fields = [_string("$lookup", spec, part) for part in ("localField", "foreignField") if part in spec]
     list(map(check_path, fields))
     if not fields and not let:
@@ -99,7 +100,8 @@ def _compile_lookup(spec: Any, scope: Scope) -> Stage:
     else:
         key, values = ANY_DOCUMENT, lambda document, variables: [None]
     lookup = _Lookup(target, define, values, inner.after(done))
-    join = Join(name, query.filter, key) if name is not None else None
+    reads_itself = any(stage == GEO_NEAR for stage, _ in inner.parsed)
+    join = Join(name, query.filter, key) if name is not None and not reads_itself else None
     return lambda context: _InBatches(lookup, join.start(context) if join is not None else None, context)
 
 
@@ -339,7 +341,7 @@ def _compile_union(spec: Any, scope: Scope) -> Stage:
         message = "$unionWith stage without explicit collection must have a pipeline with $documents as first stage"
         raise DocumentError(message, Code.FailedToParse)
     name = _name_of_collection("$unionWith", spec["coll"], scope) if "coll" in spec else None
-    read = _compile_read(name, scope.compile_pipeline(spec.get("pipeline", []), "$unionWith"))
+    read = _compile_read(name, scope.compile_pipeline(spec.get("pipeline", []), "$unionWith", collection=name))
     return lambda context: _Appended(lambda: read(context))
 
 

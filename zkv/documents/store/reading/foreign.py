@@ -4,8 +4,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from zkv.documents.aggregation.stage import Find, Item, waiting
+from zkv.documents.aggregation.stages.geo_near import GEO_NEAR
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.counts import count
+from zkv.documents.store.reading.geo_plans import location_key
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
@@ -37,6 +39,19 @@ class Foreign:
     def count(self, name: str) -> Steps[int]:
         """See Collections."""
         return count(self._state, Namespace(self._database, name), Query())
+
+    def location_key(self, name: str) -> Steps[str]:
+        """See Collections. Without the collection, any field gives no documents."""
+        collection = yield from self._state.catalogue.current(Namespace(self._database, name))
+        return "_id" if collection is None else location_key(collection)
+
+    def with_location_key(self, name: str, stages: Any) -> Steps[Any]:
+        """A pipeline on this collection in which a leading `$geoNear` has its `key`."""
+        first = stages[0] if isinstance(stages, list) and stages else None
+        spec = first.get(GEO_NEAR) if isinstance(first, Mapping) else None
+        if first is None or not isinstance(spec, Mapping) or "key" in spec:
+            return stages
+        return [{**first, GEO_NEAR: {**spec, "key": (yield from self.location_key(name))}}, *stages[1:]]
 
     def _matches(self, name: str, query: Find) -> Matches:
         return Matches(self._state, Namespace(self._database, name), Query(*query, collation=self._state.collation))

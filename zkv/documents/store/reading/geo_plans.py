@@ -65,6 +65,18 @@ def near_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
     return Plan(reader=max(readers, key=_narrowness), is_exact=is_all, needs_filter=not is_all)
 
 
+def location_key(collection: Collection) -> str:
+    """The field that `$geoNear` without `key` uses. Raises DocumentError."""
+    for kind in (FLAT.name, SPHERE.name):
+        found = [one for one in collection.ready_indexes if one.kind == kind and not one.options.get("hidden")]
+        if len(found) > 1:
+            what = f"There is more than one {kind} index on {collection.namespace}; give $geoNear a key"
+            raise DocumentError(what, Code.IndexNotFound)
+        if found:
+            return location_paths(found[0])[0]
+    raise DocumentError("$geoNear requires a 2d or 2dsphere index, but none were found", Code.IndexNotFound)
+
+
 def _narrowness(reader: NearReader) -> int:
     """The values before the cell narrow the read. If they are unknown, all entries are read."""
     return -1 if reader.prefixes is None else max(map(len, reader.prefixes), default=VALUES_BYTES_MAX)

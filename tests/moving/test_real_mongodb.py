@@ -76,3 +76,24 @@ def test_server_is_copied_followed_and_compared(
 def test_invalid_uri_is_not_quoted(uri: str, zkv_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["import", "--from", uri, "--address", zkv_cluster.address]) == 2
     assert "sec" not in "".join(capsys.readouterr())
+
+
+def test_kinds_of_indexes_and_collections_arrive(
+    port: int, zkv_cluster: Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pymongo.MongoClient("127.0.0.1", port) as source:
+        kinds = source.kinds
+        kinds.places.insert_one({"name": "Old Mill", "at": {"type": "Point", "coordinates": [7, 50]}, "xy": [1, 2]})
+        kinds.places.create_index([("name", "text"), ("note", "text")], weights={"name": 3}, default_language="german")
+        for key in ([("at", "2dsphere")], [("xy", "2d")], [("$**", 1)], [("name", "hashed")]):
+            kinds.places.create_index(key)
+        kinds.create_collection("named", viewOn="places", pipeline=[{"$project": {"name": 1}}])
+        kinds.create_collection("log", capped=True, size=10_000, max=3).insert_many({"_id": -n} for n in range(5))
+        kinds.create_collection("words", collation={"locale": "fr", "strength": 1}).insert_one({"_id": "Été"})
+        kinds.words.create_index("a")
+        kinds.words.create_index("b", collation={"locale": "simple"})
+        command = ["import", "--from", f"mongodb://127.0.0.1:{port}/kinds", "--address", zkv_cluster.address]
+        try:
+            assert (run(command), run([*command, "--verify"])) == (0, 0), capsys.readouterr().err
+        finally:
+            source.drop_database("kinds")

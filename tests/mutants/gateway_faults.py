@@ -212,9 +212,7 @@ FAULTS = (
                 "for found in ()):",
             ),
         ),
-        seeds=0,
-        tests=("tests/documents/store/test_isolation.py",),
-        why="the transactions of the simulator read by key",
+        include=("mongo bank", "quiet"),
     ),
     Mutant(
         "import forgets the documents that a unique index has refused",

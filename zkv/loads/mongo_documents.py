@@ -15,6 +15,7 @@ from zkv.loads.mongo_load import MongoLoad, all_of, count, create_indexes, updat
 
 _CLIENTS: Final = 3
 _LISTS: Final = 3  # of one generation
+_ROOMS: Final = ("seats", "tables")
 _SEATS: Final = 2
 _FUNDS: Final = 4
 
@@ -157,25 +158,31 @@ class Bank(MongoLoad):
         await self.together([partial(self.transact, transfer), audit, audit])
 
     async def _book(self) -> None:
-        """Three guests want the free seats at the same time."""
-        await self.command({"delete": "seats", "deletes": [{"q": {}, "limit": self.rng.choice((0, 1))}]})
+        """Three guests want the free seats at the same time. Among the tables, only some documents are bookings."""
+        room = self.rng.choice(_ROOMS)
+        await self.command({"delete": room, "deletes": [{"q": {}, "limit": self.rng.choice((0, 1))}]})
         with suppress(Unanswered):
-            await self.together([partial(self.transact, self._take_seat)] * 3)
-        await self.transact(self._seats_taken)
+            await self.together([*[partial(self.transact, self._take_seat, room)] * 3, self._wait])
+        await self.transact(partial(self._seats_taken, room))
 
-    async def _seats_taken(self, session: MongoSession) -> int:
-        taken = sum(group["n"] for group in await all_of(session, await session.command(count("seats"))))
+    async def _wait(self) -> None:
+        await self.command({"insert": "tables", "documents": [{"_id": self.unique(), "booked": False}]})
+
+    async def _seats_taken(self, room: str, session: MongoSession) -> int:
+        command = count(room) if room == "seats" else count(room, booked=True)
+        taken = sum(group["n"] for group in await all_of(session, await session.command(command)))
         expect(taken <= _SEATS, True, f"whether {taken} bookings fit {_SEATS} seats")
         return int(taken)
 
-    async def _take_seat(self, session: MongoSession) -> None:
-        if await self._seats_taken(session) < _SEATS:
-            await session.command({"insert": "seats", "documents": [{"_id": self.unique()}]})
+    async def _take_seat(self, room: str, session: MongoSession) -> None:
+        if await self._seats_taken(room, session) < _SEATS:
+            await session.command({"insert": room, "documents": [{"_id": self.unique(), "booked": True}]})
 
     async def check(self) -> None:
         """See Load.check."""
         await persist(partial(self.transact, self._audit))
-        await persist(partial(self.transact, self._seats_taken))
+        for room in _ROOMS:
+            await persist(partial(self.transact, partial(self._seats_taken, room)))
 
 
 class Queue(MongoLoad):

@@ -78,11 +78,11 @@ def update(collection: str, where: Document, change: Document, **options: Any) -
     return {"update": collection, "updates": [{"q": where, "u": change, **options}]}
 
 
-def count(collection: str) -> Document:
-    """The command of pymongo's `count_documents({})`."""
+def count(collection: str, **equal: object) -> Document:
+    """The command of pymongo's `count_documents(equal)`."""
     return {
         "aggregate": collection,
-        "pipeline": [{"$match": {}}, {"$group": {"_id": 1, "n": {"$sum": 1}}}],
+        "pipeline": [{"$match": equal}, {"$group": {"_id": 1, "n": {"$sum": 1}}}],
         "cursor": {},
     }
 

@@ -132,8 +132,9 @@ def test_new_collection_of_the_source_overwrites_nothing() -> None:
     importer.source.before = lambda: (
         importer.source.move("users", "own") if importer.rows and "users" in importer.source.collections else None
     )
-    with pytest.raises(NotPossible, match="--replace"):
+    with pytest.raises(NotPossible, match="--replace") as refused:
         importer.run(follows=True)
+    assert refused.value.effect == "unknown"
     assert importer.stored()["own"] == {bson.encode({"_id": 1})}
 
 

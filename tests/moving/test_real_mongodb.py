@@ -10,11 +10,13 @@ from bson import Decimal128, MinKey, ObjectId, Timestamp
 
 from tests.differential import real_servers
 from zkv.cli.main import run
+from zkv.documents.errors import Code
 from zkv.moving.mongo import server
 from zkv.moving.saved_state import TABLE
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
+_NOT_PRIMARY = 10107
 
 
 @pytest.fixture(scope="module")
@@ -23,6 +25,11 @@ def port() -> Iterator[int]:
         pytest.skip(real_servers.missing("mongod"))
     with real_servers.mongod() as port:
         yield port
+
+
+def fail(source: pymongo.MongoClient, command: str, code: int) -> None:
+    data = {"failCommands": [command], "errorCode": int(code)}
+    source.admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=data)
 
 
 def test_server_is_copied_followed_and_compared(
@@ -65,6 +72,9 @@ def test_server_is_copied_followed_and_compared(
         shop.people.aggregate([{"$out": "users"}])
         source.drop_database("other")
         monkeypatch.setattr("zkv.moving.move._follow", lambda move, run: None)  # as Ctrl-C does
+        fail(source, "aggregate", Code.ChangeStreamHistoryLost)
+        assert "no longer has the changes" in imported("--follow")[1]["errors"]
+        fail(source, "find", _NOT_PRIMARY)
         code, report = imported("--follow", "--verify")
         assert (code, report["compared"], report["differences"]) == (0, 2 * len(ids) - 2, []), report
     with zkv_cluster.client() as client:

@@ -162,7 +162,7 @@ class Bank(MongoLoad):
         room = self.rng.choice(_ROOMS)
         await self.command({"delete": room, "deletes": [{"q": {}, "limit": self.rng.choice((0, 1))}]})
         with suppress(Unanswered):
-            await self.together([*[partial(self.transact, self._take_seat, room)] * 3, self._wait])
+            await self.together([*[partial(self.transact, partial(self._take_seat, room))] * 3, self._wait])
         await self.transact(partial(self._seats_taken, room))
 
     async def _wait(self) -> None:

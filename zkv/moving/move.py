@@ -4,10 +4,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
-from zkv.errors import NotPossible
+from zkv.errors import NotPossible, ZkvError
 
 LISTED_MAX: Final = 100  # differences and refused items that a report names
-_CAUGHT_UP_S: Final = 5.0  # with a lower lag, the import has caught up
+_CAUGHT_UP_S: Final = 15.0  # with a lower lag, the import has caught up; idle MongoDB shards report every 10 s
 _SETTLE_S: Final = 5.0  # between two calls of `Move.settle`, at least
 _SETTLE_FACTOR: Final = 10  # the same, in durations of the last call
 _LAST_ROUNDS: Final = 3  # before what is left counts as refused
@@ -132,15 +132,21 @@ def run_move(move: Move, run: Run) -> None:
         move.check()
         if run.options.is_dry_run:
             return
-        move.begin()
-        if not _catch_up(move, run, run.is_stopped):
-            return
+        try:
+            _import(move, run)
+        except ZkvError as error:
+            raise error.with_effect("unknown") from error
+    if run.options.only_verifies or (run.options.verifies and run.report.is_complete):
+        run.report.stage, run.report.compared = "verifying", 0
+        move.verify()
+
+
+def _import(move: Move, run: Run) -> None:
+    move.begin()
+    if _catch_up(move, run, run.is_stopped):
         if run.options.follows:
             _follow(move, run)
         _finish(move, run)
-    if run.options.verifies:
-        run.report.stage, run.report.compared = "verifying", 0
-        move.verify()
 
 
 def _catch_up(move: Move, run: Run, is_stopped: Callable[[], bool]) -> bool:

@@ -1,10 +1,10 @@
 """Reads a MongoDB server through pymongo. It only reads, and no error has the password."""
 
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from urllib.parse import unquote
 
 import pymongo
@@ -13,6 +13,7 @@ from bson.binary import UUID_SUBTYPE
 from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.raw_bson import RawBSONDocument
 from pymongo.change_stream import ChangeStream
+from pymongo.command_cursor import CommandCursor
 from pymongo.database import Database
 from pymongo.errors import ConnectionFailure, OperationFailure, PyMongoError
 
@@ -22,6 +23,7 @@ from zkv.documents.store.exact_bson import only_id
 from zkv.errors import AccessDeniedError, HistoryGone, InvalidRequest, Unavailable, ZkvError
 from zkv.moving.mongo.source import VIEW, Changes, CollectionGone, Definition, Id, definition_of
 
+T = TypeVar("T")
 _RAW: Final = CodecOptions(RawBSONDocument, datetime_conversion=DatetimeConversion.DATETIME_AUTO)
 _INTERNAL: Final = ("admin", "config", "local")
 _PAGE_DOCUMENTS: Final = 1_000
@@ -89,10 +91,7 @@ class Server:
         if after is not None:
             command |= {"min": RawBSONDocument(after), "filter": {"_id": {"$ne": _value(after)}}}
         with _translated():
-            try:
-                return list(self._find(collection, command))
-            except ConnectionFailure:  # pymongo repeats no plain command; this waits for a new primary
-                return list(self._find(collection, command))
+            return list(self._find(collection, command))
 
     def pages(self, collection: Definition, ids: Sequence[Id] | None = None) -> Iterator[list[bytes]]:
         """See Source."""
@@ -119,7 +118,8 @@ class Server:
         """See Source. A router asks all shards for the command, and so learns their times."""
         if self._has_stream:
             with _translated():
-                reply = self._client.admin.command("listDatabases", nameOnly=True, authorizedDatabases=True)
+                command = {"listDatabases": 1, "nameOnly": True, "authorizedDatabases": True}
+                reply = _repeated(lambda: self._client.admin.command(command))
             self._goal = reply["$clusterTime"]["clusterTime"] if self._is_router else reply["operationTime"]
             self._seen = max(self._seen, self._goal)
 
@@ -152,8 +152,8 @@ class Server:
             for event in events
             if event["operationType"] in _OF_DOCUMENTS
         ]
-        # The events of a transaction share one time.
-        has_reached_goal = time > self._goal or (time == self._goal and is_drained)
+        # Several events can share one time. A router holds them back until all shards have passed it.
+        has_reached_goal = time > self._goal or (time == self._goal and is_drained and not self._is_router)
         return Changes(documents, len(documents) < len(events), self._position, has_reached_goal)
 
     def _close_stream(self) -> None:
@@ -165,7 +165,7 @@ class Server:
 
     def _definitions_in(self, database: Database[RawBSONDocument]) -> Iterator[Definition]:
         def read(command: str, value: object = 1) -> list[Document]:
-            return [decode(bytes(one.raw)) for one in database.cursor_command(command, value, codec_options=_RAW)]
+            return [decode(bytes(one.raw)) for one in _cursor(database, {command: value})]
 
         for listed in read("listCollections"):
             name = listed["name"]
@@ -180,7 +180,7 @@ class Server:
             command["collectionUUID"] = Binary(collection.key, UUID_SUBTYPE)
         if self._seen.time:
             command["readConcern"] = {"level": "majority", "afterClusterTime": self._seen}
-        with self._raw(database).cursor_command(command, codec_options=_RAW) as cursor:
+        with _cursor(self._raw(database), command) as cursor:
             yield from (bytes(one.raw) for one in cursor)
 
 
@@ -231,6 +231,18 @@ def _translated() -> Iterator[None]:
     except PyMongoError as error:
         what = str(error).partition(" (configured timeouts")[0].partition(", Timeout: ")[0]
         raise Unavailable(f"the source cannot be reached: {what}", advice=f"check the URI; {_AGAIN}") from None
+
+
+def _cursor(database: Database[RawBSONDocument], command: Document) -> CommandCursor[RawBSONDocument]:
+    return _repeated(lambda: database.cursor_command(command, codec_options=_RAW))
+
+
+def _repeated(read: Callable[[], T]) -> T:
+    """pymongo repeats no plain command. After a failover, the second attempt waits for the new primary."""
+    try:
+        return read()
+    except ConnectionFailure:
+        return read()
 
 
 def _value(identity: Id) -> Any:

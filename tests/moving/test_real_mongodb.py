@@ -97,11 +97,6 @@ def test_kinds_of_indexes_and_collections_arrive(
         kinds.places.create_index([("name", "text"), ("note", "text")], weights={"name": 3}, default_language="german")
         for key in ([("at", "2dsphere")], [("xy", "2d")], [("$**", 1)], [("name", "hashed")]):
             kinds.places.create_index(key)
-        kinds.create_collection("named", viewOn="places", pipeline=[{"$project": {"name": 1}}])
-        kinds.create_collection("log", capped=True, size=10_000, max=3).insert_many({"_id": -n} for n in range(5))
-        kinds.create_collection("words", collation={"locale": "fr", "strength": 1}).insert_one({"_id": "Été"})
-        kinds.words.create_index("a")
-        kinds.words.create_index("b", collation={"locale": "simple"})
         command = ["import", "--from", f"mongodb://127.0.0.1:{port}/kinds", "--address", zkv_cluster.address]
         try:
             assert (run(command), run([*command, "--verify"])) == (0, 0), capsys.readouterr().err

@@ -4,10 +4,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest import mock
 
+from zkv.documents import limits as query_limits
 from zkv.documents.store import limits as document_limits
 from zkv.gateway.redis import limits as redis_limits
 
 _REDIS = {"PAGE_BYTES": 300, "PAGES_AHEAD": 8, "CACHE_BYTES": 20_000, "PIPELINE_COMMANDS_MAX": 3}
+_QUERIES = {"SPILL_BYTES": 3_000, "SPILL_CHUNK_BYTES": 1_500, "JOIN_VALUES": 3}
 _DOCUMENTS = {
     **dict.fromkeys(("PAGE_ROWS", "FIRST_PAGE_ROWS", "READ_ROWS", "MODIFY_PAGE_ROWS", "BUILD_PAGE_ROWS"), 3),
     **dict.fromkeys(("RANGES_AT_ONCE", "GROUP_STATEMENTS", "CACHED_LOOKUPS"), 2),
@@ -18,5 +20,9 @@ _DOCUMENTS = {
 @contextmanager
 def small_limits() -> Iterator[None]:
     """Use them in the gateways of this process."""
-    with mock.patch.multiple(redis_limits, **_REDIS), mock.patch.multiple(document_limits, **_DOCUMENTS):
+    with (
+        mock.patch.multiple(redis_limits, **_REDIS),
+        mock.patch.multiple(document_limits, **_DOCUMENTS),
+        mock.patch.multiple(query_limits, **_QUERIES),
+    ):
         yield

@@ -14,6 +14,7 @@ class Code(IntEnum):
 
     InternalError = 1
     BadValue = 2
+    GraphContainsCycle = 5
     HostUnreachable = 6
     FailedToParse = 9
     Unauthorized = 13
@@ -54,6 +55,9 @@ class Code(IntEnum):
     DocumentValidationFailure = 121
     CommandFailed = 125
     ExceededMemoryLimit = 146
+    ViewDepthLimitExceeded = 165
+    CommandNotSupportedOnView = 166
+    OptionNotSupportedOnView = 167
     CannotIndexParallelArrays = 171
     QueryPlanKilled = 175
     ClientMetadataAppNameTooLarge = 184

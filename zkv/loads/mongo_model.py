@@ -62,6 +62,7 @@ class Model(MongoLoad):
     async def _step(self) -> None:
         actions = {self._insert: 8, self._update: 6, self._change_and_back: 2, self._delete: 2, self._find: 6}
         actions |= {self._create_indexes: 3, self._drop_index: 1, self._list_indexes: 2, self._drop: 1, self._out: 1}
+        actions |= {self._join: 2, self._read_view: 2}
         actions |= {self._restore: 2 * self._may_restore}
         try:
             for action in self.rng.choices([*actions], [*actions.values()], k=4):
@@ -131,6 +132,30 @@ class Model(MongoLoad):
         if (found := await self._expect(self.read(command), code, command)) is not None:
             wanted = {number: one for number, one in model.documents.items() if one[name] == like[name]}
             expect(({one["_id"]: one for one in found}, len(found)), (wanted, len(wanted)), command)
+
+    async def _join(self) -> None:
+        """Join the collection with itself, and sort the groups. With small limits, each of these stages spills."""
+        field, documents = self.rng.choice(("email", "state")), self._model.documents.values()
+        join = {"from": self._collection, "localField": field, "foreignField": field, "as": "alike"}
+        group = {"_id": "$alike._id", "ids": {"$push": "$_id"}}
+        pipeline = [{"$lookup": join}, {"$unwind": "$alike"}, {"$sort": {"_id": -1}}, {"$group": group}]
+        found = await self.read({"aggregate": self._collection, "pipeline": pipeline, "cursor": {"batchSize": 2}})
+        wanted = [
+            (one["_id"], sorted((other["_id"] for other in documents if other[field] == one[field]), reverse=True))
+            for one in documents
+        ]
+        expect(sorted((one["_id"], one["ids"]) for one in found), sorted(wanted), pipeline)
+
+    async def _read_view(self) -> None:
+        """Define a view, and read it through any gateway. Its name was that of another view, or of a collection."""
+        name, state = f"{self._collection}_view", self.rng.choice(("idle", "failed"))
+        await self.command({"drop": name})
+        if self.rng.random() < 0.3:
+            await self.write({"insert": name, "documents": [{"_id": -1}]})
+            await self.command({"drop": name})
+        await self.command({"create": name, "viewOn": self._collection, "pipeline": [{"$match": {"state": state}}]})
+        wanted = [one for _, one in sorted(self._model.documents.items()) if one["state"] == state]
+        expect(await self.read({"find": name, "sort": {"_id": 1}}), wanted, f"the view of {state}")
 
     async def _create_indexes(self) -> None:
         model, fields = self._model, self.rng.sample(("email", "state"), self.rng.randint(1, 2))

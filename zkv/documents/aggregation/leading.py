@@ -1,19 +1,25 @@
 """The beginning of a pipeline as a query, so that the store can use indexes."""
 
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from collections.abc import Collection, Iterator, Mapping
+from itertools import takewhile
+from typing import Any, Final, NamedTuple
 
 from zkv.documents.aggregation.stage import Find, ParsedStages
 from zkv.documents.aggregation.stages.grouping import count_field
 from zkv.documents.aggregation.stages.selecting import check_sort, has_expression, parse_limit, parse_skip
+from zkv.documents.meter import each
 from zkv.documents.scalars import numbers
 from zkv.documents.scalars.numbers import Number, is_number
+
+_KEEPING: Final = ("$match", "$sort", "$project", "$addFields", "$set", "$unset", "$lookup", "$graphLookup", "$unwind")
+_LOOKED_AT: Final = 20  # stages, for later conditions
 
 
 def leading_find(stages: ParsedStages) -> tuple[Find, ParsedStages]:
     """Return the query that gives the documents after the first stages, and the stages that remain.
 
-    A `$match` with `$expr` remains, since it may use variables. Its other conditions are in the query as well.
+    A `$match` with `$expr` remains, since it may use variables. Its other conditions are in the query as well,
+    and so are those of a later `$match` on fields that no stage has changed.
     """
     filters: list[Mapping[str, Any]] = []
     sort: Mapping[str, Any] = {}
@@ -32,9 +38,47 @@ def leading_find(stages: ParsedStages) -> tuple[Find, ParsedStages]:
         else:
             break
         done += 1
+    if not skip and not limit:
+        filters += _later_conditions(stages[done:])
     wanted = [item for item in filters if item]
     merged = wanted[0] if len(wanted) == 1 else {"$and": wanted} if wanted else {}
     return Find(merged, sort, skip, limit), stages[done:]
+
+
+def _later_conditions(stages: ParsedStages) -> list[Mapping[str, Any]]:
+    """Return conditions of later stages that each document must meet from the beginning."""
+    passed = list(takewhile(lambda stage: stage[0] in _KEEPING, stages[:_LOOKED_AT]))
+    return [
+        {path: condition}
+        for place, (name, spec) in enumerate(passed)
+        if place and name == "$match"
+        for path, condition in _conditions(spec)
+        if all(_keeps(*stage, path.partition(".")[0]) for stage in each(passed[:place]))
+    ]
+
+
+def _conditions(filter: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    for name, value in each(filter.items()):
+        if name == "$and":
+            yield from (one for part in value for one in _conditions(part))
+        elif not name.startswith("$"):
+            yield name, value
+
+
+def _keeps(name: str, spec: Any, field: str) -> bool:
+    """Return whether a valid stage leaves a field at the top of each document as it is."""
+    paths: Collection[str] = ()
+    if name == "$project":
+        if not any(path.partition(".")[0] == field for path in each(spec)):
+            return field == "_id" or all(value in (0, False) for value in each(spec.values()))
+        return spec.get(field) in (1, True)
+    if name in ("$addFields", "$set", "$unset"):
+        paths = [spec] if isinstance(spec, str) else spec
+    elif name in ("$lookup", "$graphLookup"):
+        paths = [spec["as"]]
+    elif name == "$unwind":
+        paths = [spec[1:]] if isinstance(spec, str) else [spec["path"][1:], spec.get("includeArrayIndex", "")]
+    return all(path.partition(".")[0] != field for path in each(paths))
 
 
 class Count(NamedTuple):

@@ -55,6 +55,7 @@ class Pipeline(NamedTuple):
     counting: Count | None
     stages: Stages
     constants: Mapping[str, Any]
+    last: ParsedStages  # the stage of `output`, if there is one
 
     def run(
         self, items: Iterable[Item], foreign: Collections, environment: Environment, disk: Disk | None
@@ -78,15 +79,15 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
     scope = Scope(frozenset(constants), _compile_stages, {})
     _compile(parsed, scope)  # checks all stages, also those that the query replaces
     source = parsed.pop(0) if parsed and parsed[0][0] in SOURCES else None
-    output = None
+    output, last = None, []
     if parsed and parsed[-1][0] in _OUTPUTS:
-        name, spec = parsed.pop()
-        output = compile_output(name, spec, scope.names)
+        last = [parsed.pop()]
+        output = compile_output(*last[0], scope.names)
     pushed, rest = leading_find(parsed) if source is None else (Find({}, {}, 0, 0), parsed)
     if parsed and parsed[0][0] == geo_near.GEO_NEAR:
         pushed = geo_near.leading_near(parsed, scope, {**(variables or {}), **constants})
     counting = counting_stage(*rest[0]) if rest else None
-    return Pipeline(pushed, tuple(scope.foreign), output, source, counting, _compile(rest, scope), constants)
+    return Pipeline(pushed, tuple(scope.foreign), output, source, counting, _compile(rest, scope), constants, last)
 
 
 def check_collated_stages(stages: Any) -> None:
@@ -147,6 +148,8 @@ def _check_place(name: str, place: int, count: int, within: str) -> None:
         raise DocumentError(f"{name} is not allowed within a $lookup's sub-pipeline", 51047)
     if within and (name in _OUTPUTS or (within == "$facet" and (name == "$facet" or name in _FIRST_ONLY))):
         raise DocumentError(f"{name} is not allowed to be used within a {within} stage", 40600)
+    if within and name in SOURCES:
+        raise DocumentError(f"{name} is not supported within a {within} stage", Code.NotImplemented)
     if name in _OUTPUTS and place != count - 1:
         raise DocumentError(f"{name} can only be the final stage in the pipeline", 40601)
     if name in _FIRST_ONLY and place:

@@ -12,14 +12,18 @@ from zkv.documents.store.indexes.options import modified_indexes
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState, attempts
 from zkv.documents.store.validation import IMAGES, OPTIONS, check_options
+from zkv.documents.store.views import definitions as views
+from zkv.documents.store.views.view import View
 
-_UNSUPPORTED: Final = ("capped", "viewOn", "timeseries", "clusteredIndex", "encryptedFields")
+_UNSUPPORTED: Final = ("capped", "timeseries", "clusteredIndex", "encryptedFields")
 
 
 def create_collection(
     state: StoreState, namespace: Namespace, options: Mapping[str, Any], *, is_sharded: bool
 ) -> Steps[None]:
     """Create a collection. Raises DocumentError if there is one."""
+    if any(name in options for name in views.DEFINITION):
+        return (yield from views.create_view(state, namespace, options))
     refused = [name for name in _UNSUPPORTED if options.get(name)]
     if refused:
         raise DocumentError(f"the option {refused[0]} is not supported", Code.InvalidOptions)
@@ -34,6 +38,8 @@ def create_collection(
 def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:
     """Change the validation or an index, as `collMod` does. Returns the fields of MongoDB's reply."""
     check_options("collMod", command)
+    if (yield from views.modify_view(state, namespace, command)):
+        return {}
     changes = {name: command[name] or None for name in OPTIONS if name in command}
     if changes.get(IMAGES) == {"enabled": False}:
         changes[IMAGES] = None
@@ -41,6 +47,8 @@ def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[
         collection = yield from state.catalogue.current(namespace)
         if collection is None:
             raise DocumentError("ns does not exist", Code.NamespaceNotFound)
+        if any(name in command for name in views.DEFINITION):
+            raise DocumentError("option only supported on a view: viewOn or pipeline", Code.InvalidOptions)
         indexes, reply = (
             modified_indexes(collection, command["index"]) if "index" in command else (collection.indexes, {})
         )
@@ -51,9 +59,9 @@ def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[
 
 def drop_collection(state: StoreState, namespace: Namespace) -> Steps[Document]:
     """Drop a collection. Returns `ns` and `nIndexesWas`, or nothing if there was none."""
-    dropped = yield from state.catalogue.drop(namespace)
-    if dropped is None:
-        return {}
+    dropped = yield from views.drop_name(state.catalogue, namespace)
+    if not isinstance(dropped, Collection):
+        return {} if dropped is None else {"ns": str(namespace)}
     yield from delete_some(state, [dropped.id])
     return {"nIndexesWas": len(dropped.ready_indexes) + 1, "ns": str(namespace)}
 
@@ -65,8 +73,8 @@ def rename_collection(state: StoreState, source: Namespace, target: Namespace, *
 
 
 def list_collections(state: StoreState, database: str) -> Steps[list[Document]]:
-    """The collections of a database, as `listCollections` returns them."""
-    return [
+    """The collections of a database, as `listCollections` returns them. Its views come last."""
+    collections = [
         {
             "name": one.namespace.collection,
             "type": "collection",
@@ -76,12 +84,16 @@ def list_collections(state: StoreState, database: str) -> Steps[list[Document]]:
         }
         for one in (yield from state.catalogue.all_names(database))
     ]
+    return [*collections, *map(views.described, (yield from state.catalogue.all_views(database)))]
 
 
 def list_databases(state: StoreState) -> Steps[list[str]]:
     """The names of all databases that have a collection."""
-    collections: list[Collection] = yield from state.catalogue.all_names()
-    return list(dict.fromkeys(collection.namespace.database for collection in collections))
+    found: list[Collection | View] = [
+        *(yield from state.catalogue.all_names()),
+        *(yield from state.catalogue.all_views()),
+    ]
+    return sorted({one.namespace.database for one in found})
 
 
 def list_indexes(state: StoreState, namespace: Namespace) -> Steps[list[Document]]:

@@ -11,8 +11,10 @@ from zkv.documents.expressions import variables_of
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.counts import collection_stats, count
+from zkv.documents.store.explanations import Verbosity, explain_pipeline
 from zkv.documents.store.indexes.statistics import index_stats
 from zkv.documents.store.outputs import merge, replace_collection
+from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.documents.store.reading.foreign import Foreign
 from zkv.documents.store.reading.matches import Matches, Query
@@ -23,18 +25,29 @@ from zkv.documents.store.state import StoreState
 NO_COLLECTION: Final = "$cmd.aggregate"  # the source of a pipeline on a database
 
 
-def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping[str, Any] | None) -> Steps[Cursor]:
-    """Run a pipeline. The cursor has its results; none if it stores them."""
+def aggregate(
+    state: StoreState,
+    namespace: Namespace,
+    stages: Any,
+    let: Mapping[str, Any] | None,
+    hint: Hint = None,
+    verbosity: Verbosity | None = None,
+) -> Steps[Cursor]:
+    """Run a pipeline. The cursor has its results; none if it stores them. With `verbosity`, it has the explanation."""
     environment = state.environment()
     stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
     pipeline = compile_pipeline(stages, let, variables_of(environment))
     if state.collation is not None:
         check_collated_stages(stages)
-    query = Query(*pipeline.pushed, collation=state.collation)
-    _require_rights(state, namespace, pipeline)
+    query = Query(*pipeline.pushed, hint=hint, collation=state.collation)
+    require_rights(state, namespace, pipeline)
     foreign = Foreign(state, namespace.database)
     start = partial(pipeline.run, foreign=foreign, environment=environment, disk=state.disk)
-    if stages and "$documents" in stages[0]:  # then the collection is not read
+    has_documents = bool(stages) and "$documents" in stages[0]  # then the collection is not read
+    if verbosity is not None:
+        read = None if has_documents or pipeline.source is not None else query
+        return ResultCursor(iter([(yield from explain_pipeline(state, namespace, read, pipeline, start, verbosity))]))
+    if has_documents:
         run = PipelineRun(None, start)
     elif pipeline.source is not None:
         documents = yield from _source(state, namespace, pipeline.source[0])
@@ -55,7 +68,7 @@ def aggregate(state: StoreState, namespace: Namespace, stages: Any, let: Mapping
     return ResultCursor(iter(()))
 
 
-def _require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) -> None:
+def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) -> None:
     """Refuse the pipeline before its work. The catalogue would do so only when a stage opens its collection."""
     require, output = state.catalogue.authority.require, pipeline.output
     for name in (*([namespace.collection] if namespace.collection != NO_COLLECTION else []), *pipeline.foreign):

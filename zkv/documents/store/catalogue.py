@@ -54,6 +54,7 @@ from zkv.documents.store.keys import (
 )
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.validation import validation_of
+from zkv.documents.store.views.view import VIEW_ON, IsView, View
 from zkv.errors import NoSuchTable, TableExists
 from zkv.limits import KEEP_CHANGES_MS_MAX
 
@@ -138,11 +139,17 @@ class Catalogue:
             self._collections[namespace] = found
         return found
 
+    def without_view(self, namespace: Namespace) -> Steps[Collection | None]:
+        """As `current`, which raises IsView for a view. Here a view counts as no collection."""
+        with suppress(IsView):
+            return (yield from self.current(namespace))
+        return None
+
     def follow(self, collection: Collection) -> Steps[Collection | None]:
         """The current state of this collection, also under another name; None: it was dropped."""
         namespace: Namespace | None = collection.namespace
         while namespace is not None:
-            found = yield from self.current(namespace)
+            found = yield from self.without_view(namespace)
             if found is not None and found.id == collection.id:
                 return found
             if not (yield from _has_index_row(collection)):
@@ -166,7 +173,7 @@ class Catalogue:
         self, namespace: Namespace, options: Mapping[str, Any] | None = None, *, is_sharded: bool = False
     ) -> Steps[bool]:
         """Create a collection. The result: whether there was none."""
-        _check_new_name(namespace)
+        check_new_name(namespace)
         return (yield from self._create(self._new(namespace, options or {}, (), is_sharded=is_sharded)))
 
     def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
@@ -232,14 +239,17 @@ class Catalogue:
         """Give the collection another name. `replaces`: a collection that has the name is dropped and returned."""
         for namespace in (source, target):
             self.authority.require(Right.WRITE, namespace)
-        _check_new_name(target)
+        check_new_name(target)
         if source == target:
             raise DocumentError("Can't rename a collection to itself", Code.IllegalOperation)
         while True:
             collection = yield from self.current(source)
             if collection is None:
                 raise DocumentError(f"Source collection {source} does not exist", Code.NamespaceNotFound)
-            other = yield from self.current(target)
+            try:
+                other = yield from self.current(target)
+            except IsView:
+                raise DocumentError(f"a view already exists with that name: {target}", Code.NamespaceExists) from None
             if other is not None and not replaces:
                 raise DocumentError("target namespace exists", Code.NamespaceExists)
             value = encode_name_row(collection._replace(name_versions=()))
@@ -279,6 +289,14 @@ class Catalogue:
 
     def all_names(self, database: str | None = None) -> Steps[list[Collection]]:
         """The readable collections, or those of a database, by name and without their indexes."""
+        return [one for one in (yield from self._readable(database)) if VIEW_ON not in one.options]
+
+    def all_views(self, database: str | None = None) -> Steps[list[View]]:
+        """As `all_names`, the views."""
+        found = yield from self._readable(database)
+        return [View(one.namespace, one.options, one.name_versions[-1]) for one in found if VIEW_ON in one.options]
+
+    def _readable(self, database: str | None) -> Steps[list[Collection]]:
         if database is not None:
             check_database(database)
         if not self.authority.may_some(Right.READ, database or ALL):
@@ -470,6 +488,8 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
         if name_row is None:
             return None
         collection = decode_name_row(namespace, name_row.value, name_row.version)
+        if VIEW_ON in collection.options:
+            raise IsView(View(namespace, collection.options, name_row.version))
         rows = [row for row in (yield from read_rows(index_row_keys(collection.heads))).values() if row is not None]
         counts = [prefix + COUNT for prefix in collection.prefixes]
         earlier = (yield from read_rows(counts)) if collection.has_heads else {}
@@ -507,7 +527,8 @@ def is_temporary(namespace: Namespace) -> bool:
     return _TEMPORARY_NAME.fullmatch(namespace.collection) is not None
 
 
-def _check_new_name(namespace: Namespace) -> None:
+def check_new_name(namespace: Namespace) -> None:
+    """Raise DocumentError unless a client can create this name."""
     check_name(namespace)
     if is_temporary(namespace):
         raise DocumentError(f"the name {namespace} is reserved for $out", Code.InvalidNamespace)

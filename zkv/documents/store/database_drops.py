@@ -24,6 +24,7 @@ from zkv.documents.store.keys import (
 from zkv.documents.store.parallel import each
 from zkv.documents.store.requests import Steps, unfinished
 from zkv.documents.store.state import StoreState
+from zkv.documents.store.views.definitions import drop_views
 
 _MARKED_MAX: Final = 400  # collections: the marks are one transaction
 _NONCE_BYTES: Final = 8
@@ -32,8 +33,9 @@ _NONCE_BYTES: Final = 8
 def drop_database(state: StoreState, database: str) -> Steps[Document]:
     """Drop all collections of a database."""
     prefixes = [collection.heads[0] for collection in (yield from state.catalogue.all_names(database))]
+    has_views = yield from drop_views(state.catalogue, database)
     if not prefixes:
-        return {}
+        return {"dropped": database} if has_views else {}
     key = CATALOGUE_DATABASE_DROPS + random_bytes(state.environment(), _NONCE_BYTES) + database.encode()
     yield requests.write([Put(key, b" ".join(prefixes))])
     yield from unfinished(_finish(state, key), "a gateway finishes the drop; repeat the command to wait for it")
@@ -53,7 +55,7 @@ def _finish(state: StoreState, key: bytes) -> Steps[None]:
         wanted = {prefix[:COLLECTION_ID_BYTES] for prefix in prefixes}
         left = [one for one in (yield from state.catalogue.all_names(database)) if one.id in wanted]
         for listed in left:
-            collection = yield from state.catalogue.current(listed.namespace)
+            collection = yield from state.catalogue.without_view(listed.namespace)
             if collection is not None and collection.id == listed.id:
                 # The condition keeps a client that was paused from dropping what a restore has brought back.
                 yield from state.catalogue.remove(collection, also=[CheckVersion(key, row.version)])

@@ -15,14 +15,14 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import define_variables, variables_of
 from zkv.documents.query import is_plain
-from zkv.documents.store import administration, aggregates, counts, database_drops, explanations, housekeeping
+from zkv.documents.store import administration, counts, database_drops, explanations, housekeeping
 from zkv.documents.store.authority import ALL, ALL_RIGHTS, Authority
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.change_streams.options import parse_options
 from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
 from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.explanations import query_of
+from zkv.documents.store.explanations import Verbosity, query_of
 from zkv.documents.store.indexes import builds, integrity
 from zkv.documents.store.parallel import RunAll, one_by_one, together
 from zkv.documents.store.reading.bounds import Hint
@@ -39,6 +39,9 @@ from zkv.documents.store.spreading.distribution import ShardPart, distribution
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.documents.store.usage import Reads
+from zkv.documents.store.views import reads as view_reads
+from zkv.documents.store.views.reads import Aggregation, CursorOrView, only_result, or_view, query_on
+from zkv.documents.store.views.view import IsView, View
 from zkv.documents.store.writing import statements
 from zkv.documents.store.writing.insert import insert
 
@@ -106,7 +109,12 @@ class DocumentStore:
         retry: RetryId | None = None,
     ) -> Steps[Document]:
         """Insert documents. Returns `n` and, if there are any, `writeErrors`."""
-        count, errors = yield from insert(self._writing(namespace), namespace, documents, ordered=ordered, retry=retry)
+        try:
+            count, errors = yield from insert(
+                self._writing(namespace), namespace, documents, ordered=ordered, retry=retry
+            )
+        except IsView as refusal:
+            count, errors = 0, dict.fromkeys(range(1 if ordered else len(documents)), refusal)
         return {"n": count, **_write_errors(errors)}
 
     def update(
@@ -169,12 +177,18 @@ class DocumentStore:
         `let` defines variables for expressions in `filter` and `projection`.
         """
         self._state.catalogue.authority.require(Right.READ, namespace)  # the cursor opens it only with its first batch
+
+        def of_view(view: View) -> Steps[Cursor]:
+            later = [{"$project": projection}] if projection else []
+            return query_on(self._state, Query(filter, sort, skip, limit, hint), let, *later).on_view(view)
+
         by_id = None if sort or projection or skip or hint or let else self.find_by_id(namespace, filter)
         if by_id is not None:
-            return by_id
+            return CursorOrView(namespace, by_id, of_view)
         variables, collation = self._variables(let), self._state.collation
         matches = Matches(self._state, namespace, Query(filter, sort, skip, limit, hint, variables, collation))
-        return FindCursor(matches, matches.compile_projection(projection) if projection else None)
+        cursor = FindCursor(matches, matches.compile_projection(projection) if projection else None)
+        return CursorOrView(namespace, cursor, of_view)
         yield  # a generator, as all steps are
 
     def find_by_id(self, namespace: Namespace, filter: Mapping[str, Any]) -> IdCursor | None:
@@ -198,13 +212,19 @@ class DocumentStore:
     ) -> Steps[int]:
         """The number of documents that match. Without a filter, this is quick and exact."""
         query = Query(filter, {}, skip, limit, hint, self._variables(), self._state.collation)
-        return (yield from counts.count(self._state, namespace, query))
+        of_view = partial(view_reads.count, self._state, query)
+        return (yield from or_view(namespace, counts.count(self._state, namespace, query), of_view))
 
     def aggregate(
-        self, namespace: Namespace, pipeline: Sequence[Mapping[str, Any]], *, let: Mapping[str, Any] | None = None
+        self,
+        namespace: Namespace,
+        pipeline: Sequence[Mapping[str, Any]],
+        *,
+        let: Mapping[str, Any] | None = None,
+        hint: Hint = None,
     ) -> Steps[Cursor]:
-        """Run a pipeline. `let`: variables for its expressions."""
-        return (yield from aggregates.aggregate(self._state, namespace, pipeline, let))
+        """Run a pipeline. `let`: variables for its expressions. `hint`: the index for its first stages."""
+        return Aggregation(self._state, pipeline, let, hint).on(namespace)
 
     def watch(self, database: str, collection: str, pipeline: Sequence[Mapping[str, Any]]) -> Steps[ChangeStream]:
         """Begin a change stream. The first stage is `$changeStream`. `collection` is empty for all of the database."""
@@ -217,14 +237,23 @@ class DocumentStore:
         """The different values of a field in the documents that match."""
         collation = self._state.collation
         query = Query(filter, hint=hint, variables=self._variables(), collation=collation)
-        return (yield from distinct(Matches(self._state, namespace, query), key, collation))
+        found = distinct(Matches(self._state, namespace, query), key, collation)
+        return (yield from or_view(namespace, found, partial(view_reads.distinct, self._state, query, key)))
 
     def explain(self, namespace: Namespace, command: Mapping[str, Any], *, executes: bool = False) -> Steps[Document]:
         """How a command reads its documents. `executes`: also read them, and count them."""
+        let, verbosity = command.get("let"), Verbosity.EXECUTION if executes else Verbosity.PLAN
+        if "aggregate" in command:
+            aggregation = Aggregation(self._state, command.get("pipeline"), let, command.get("hint"), verbosity)
+            return (yield from only_result(aggregation.on(namespace)))
         query = query_of(command)._replace(
             variables=self._variables(command.get("let")), collation=self._state.collation
         )
-        return (yield from explanations.explain(self._state, namespace, query, executes=executes))
+        found = explanations.explain(self._state, namespace, query, executes=executes)
+        if next(iter(command)) not in ("find", "count", "distinct"):
+            return (yield from found)
+        of_query = query_on(self._state, query, let)._replace(verbosity=verbosity)
+        return (yield from or_view(namespace, found, lambda view: only_result(of_query.on_view(view))))
 
     def expire(self) -> Steps[int]:
         """Delete the documents whose time in a TTL index has passed. Returns their number."""

@@ -1,16 +1,76 @@
 """Explains how a command reads its documents."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from enum import Enum
 from typing import Any
 
+from bson import Int64
+
+from zkv.documents.aggregation.pipeline import Pipeline
+from zkv.documents.aggregation.stage import Item, Wait
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.reading.bounds import hint_of
 from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.reading.pipeline_cursor import PipelineRun
 from zkv.documents.store.reading.plan_stages import stages
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
+
+
+class Verbosity(Enum):
+    """What the explanation of a pipeline has. For EXECUTION it runs, but stores nothing."""
+
+    PLAN = "queryPlanner"
+    EXECUTION = "executionStats"
+
+
+def explain_pipeline(
+    state: StoreState,
+    namespace: Namespace,
+    query: Query | None,
+    pipeline: Pipeline,
+    start: Callable[[Iterable[Item]], Iterator[Item]],
+    verbosity: Verbosity,
+) -> Steps[Document]:
+    """The plan of the query of a pipeline, and the stages after it. `query` None: it reads no collection."""
+    parsed = [*([pipeline.source] if pipeline.source is not None else []), *pipeline.stages.parsed, *pipeline.last]
+    later: list[Document] = [{name: _shown(name, spec)} for name, spec in parsed]
+    if query is None:
+        return {"stages": later}
+    executes = verbosity is Verbosity.EXECUTION
+    first = yield from explain(state, namespace, query, executes=executes and not later)
+    if not later:
+        return first
+    if executes:
+        matches, counts, started_ms = Matches(state, namespace, query), _Counts(), state.environment().now_ms
+        run = PipelineRun(matches, lambda items: start(map(counts.given, items)))
+        yield from run.advance(counts.keep, counts.forget)
+        first["executionStats"] = _statistics(matches, counts.documents, state.environment().now_ms - started_ms)
+        later[-1]["nReturned"] = Int64(0 if pipeline.last else counts.results)
+    return {"stages": [{"$cursor": first}, *later]}
+
+
+def _shown(name: str, spec: Any) -> Any:
+    return {"path": spec} if name == "$unwind" and isinstance(spec, str) else spec
+
+
+class _Counts:
+    """The documents that a pipeline takes, and its results."""
+
+    documents = results = 0
+
+    def given(self, item: Item) -> Item:
+        self.documents += not isinstance(item, Wait)
+        return item
+
+    def keep(self, _: bytes) -> bool:
+        self.results += 1
+        return False
+
+    def forget(self) -> None:
+        self.documents = self.results = 0
 
 
 def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
@@ -51,10 +111,14 @@ def _execute(state: StoreState, matches: Matches) -> Steps[Document]:
     returned = 0
     while not matches.is_finished:
         returned += len((yield from matches.next_page()))
+    return _statistics(matches, returned, state.environment().now_ms - started_ms)
+
+
+def _statistics(matches: Matches, returned: int, time_ms: int) -> Document:
     return {
         "executionSuccess": True,
         "nReturned": returned,
-        "executionTimeMillis": state.environment().now_ms - started_ms,
+        "executionTimeMillis": time_ms,
         "totalKeysExamined": matches.keys_examined,
         "totalDocsExamined": matches.examined,
     }

@@ -41,7 +41,7 @@ def _in_collections(
     state: StoreState, has_work: Callable[[Collection], bool], work: Callable[[StoreState, Collection], Steps[T]]
 ) -> Steps[list[T]]:
     def in_one(listed: Collection) -> Steps[list[T]]:
-        collection = yield from state.catalogue.current(listed.namespace)
+        collection = yield from state.catalogue.without_view(listed.namespace)
         return [(yield from work(state, collection))] if collection is not None else []
 
     names = yield from state.catalogue.all_names()

@@ -14,6 +14,7 @@ ATTEMPTS_MAX = 1_000  # the attempts of an operation that other writes interfere
 INDEX_ENTRIES_MAX = 100_000
 # The entries that the write of one document adds and removes in all indexes together. Above it, error 67.
 CHANGED_ENTRIES_MAX = limits.TRANSACTION_OPERATIONS_MAX - 1_000
+VIEW_LEVELS_MAX = 20  # of views that read other views; above it, error 165
 INDEXES_MAX = 200  # the indexes of a collection beside that of `_id`; above it, error 67
 INDEX_FIELDS_MAX = 64  # the fields of one index; above it, error 13103
 # The indexes of a sharded collection that one command creates. Above it, error 67.

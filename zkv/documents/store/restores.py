@@ -16,6 +16,7 @@ from zkv.documents.store.change_streams.feed import RESTORED
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.keys import CATALOGUE_NAMES, COLLECTION_ID_BYTES, COPIES, HAS_HEAD, SLASH, TABLE, group_of
 from zkv.documents.store.requests import Steps
+from zkv.documents.store.views.definitions import drop_name
 
 _CATALOGUE: Final = group_of(CATALOGUE_NAMES) + SLASH
 
@@ -39,7 +40,7 @@ def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Enviro
     for key, value, ttl_ms in sorted(rows, key=lambda row: row.key.startswith(CATALOGUE_NAMES)):
         if key.startswith(CATALOGUE_NAMES):
             while not (yield from catalogue.write([PutIf(key, value, 0)])):
-                yield from catalogue.drop(Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
+                yield from drop_name(catalogue, Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
         elif _kind(key) != COPIES:  # those would repeat the last events
             stored = RESTORED if _kind(key) == HAS_HEAD else value
             yield from catalogue.write([PutWithTtl(key, stored, ttl_ms) if ttl_ms else Put(key, stored)])

@@ -74,6 +74,9 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _STORE + "CACHED_LOOKUPS": (2,),
     _STORE + "CACHED_SESSIONS": (1, 3),
     "zkv.documents.limits.SLICE_STEPS": (1, 8),
+    "zkv.documents.limits.SPILL_BYTES": (1, 5_000),
+    "zkv.documents.limits.SPILL_CHUNK_BYTES": (1, 2_000),
+    "zkv.documents.limits.JOIN_VALUES": (1, 3),
 }
 
 

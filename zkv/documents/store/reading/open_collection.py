@@ -50,7 +50,7 @@ class OpenCollection:
         if not self.is_confirmed or self._catalogue is None:
             raise ChangedCollection
         known = self.collection
-        found = yield from self._catalogue.current(known.namespace)
+        found = yield from self._catalogue.without_view(known.namespace)
         if found is None or not found.continues(known):
             raise ChangedCollection
         if any(found.index_numbered(index.number) is None for index in self.indexes):

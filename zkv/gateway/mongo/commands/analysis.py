@@ -26,7 +26,7 @@ _AGGREGATE_FIELDS: Final[Fields] = {
 async def aggregate(call: Call) -> Reply:
     """Return the first results of a pipeline, and a cursor for the rest."""
     if call.command.get("explain"):
-        return {**await call.run(call.store.explain(call.namespace, call.command)), "ok": 1.0}
+        return {**await call.run(call.store.explain(_source(call), call.command)), "ok": 1.0}
     options = call.command.get("cursor")
     if not isinstance(options, Mapping):
         what = "The 'cursor' option is required, except for aggregate with the explain argument"
@@ -78,4 +78,5 @@ async def explain(call: Call) -> Reply:
     """Return how the store runs a command."""
     inner = call.inner(call.document("explain"))
     executes = call.command.get("verbosity", "allPlansExecution") != "queryPlanner"
-    return {**await call.run(inner.store.explain(inner.namespace, inner.command, executes=executes)), "ok": 1.0}
+    namespace = _source(inner) if inner.name == "aggregate" else inner.namespace
+    return {**await call.run(inner.store.explain(namespace, inner.command, executes=executes)), "ok": 1.0}

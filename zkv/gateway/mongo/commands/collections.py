@@ -73,9 +73,9 @@ async def _exists(call: Call, options: Mapping[str, Any]) -> bool:
     return any(same_options(options, stored) for stored in found)
 
 
-@command("collMod", right=Needs.WRITE, fields={**_OPTIONS, "index": DOCUMENT})
+@command("collMod", right=Needs.WRITE, fields={**_OPTIONS, "viewOn": TEXT, "pipeline": ARRAY, "index": DOCUMENT})
 async def modify(call: Call) -> Reply:
-    """Change which documents a collection accepts, or an option of an index."""
+    """Change which documents a collection accepts, an option of an index, or the definition of a view."""
     return {**await call.run(call.store.modify_collection(call.namespace, call.options)), "ok": 1.0}
 
 
@@ -211,7 +211,8 @@ async def database_stats(call: Call) -> Reply:
 
 
 async def _database_stats(call: Call, database: str) -> dict[str, Any]:
-    collections = await call.run(call.store.list_collections(database))
+    listed = await call.run(call.store.list_collections(database))
+    collections = [one for one in listed if one["type"] != "view"]
     found = [
         await call.run(call.store.collection_stats(Namespace(database, collection["name"])))
         for collection in collections
@@ -219,7 +220,7 @@ async def _database_stats(call: Call, database: str) -> dict[str, Any]:
     objects, size = sum(one["count"] for one in found), sum(one["size"] for one in found)
     return {
         "collections": len(found),
-        "views": 0,
+        "views": len(listed) - len(found),
         "objects": objects,
         "avgObjSize": size / objects if objects else 0.0,
         "dataSize": size,

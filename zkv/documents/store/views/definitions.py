@@ -1,0 +1,140 @@
+"""Creates, changes, drops and lists views."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from zkv.core.access.rules import Right
+from zkv.core.shard.commands import Delete, PutIf
+from zkv.documents.aggregation.pipeline import compile_pipeline
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.authority import ALL_RIGHTS
+from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.catalogue import Catalogue, check_name, check_new_name, random_bytes
+from zkv.documents.store.collection import Collection, Namespace, encode_name_row
+from zkv.documents.store.gate import require_new_forms
+from zkv.documents.store.keys import bucket_prefixes, name_key
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.state import StoreState, attempts
+from zkv.documents.store.views.resolution import collation_of, find_view, require_collation, require_depth
+from zkv.documents.store.views.view import VIEW_ON, IsView, View
+
+DEFINITION: Final = (VIEW_ON, "pipeline")
+
+
+def create_view(state: StoreState, namespace: Namespace, options: Mapping[str, Any]) -> Steps[None]:
+    """Create a view. Raises DocumentError if the name exists."""
+    check_new_name(namespace)
+    if state.is_in_transaction:
+        what = "Cannot create a view in a multi-document transaction"
+        raise DocumentError(what, Code.OperationNotSupportedInTransaction)
+    if VIEW_ON not in options:
+        raise DocumentError("'pipeline' requires 'viewOn' to also be specified", Code.InvalidOptions)
+    _refuse_others(options, "collation")
+    collation = {"collation": options["collation"]} if options.get("collation") else {}
+    view = View(namespace, {VIEW_ON: options[VIEW_ON], "pipeline": options.get("pipeline") or [], **collation})
+    yield from _check(state, view)
+    yield from require_new_forms("a view")
+    if not (yield from _store(state, view)):
+        raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
+
+
+def modify_view(state: StoreState, namespace: Namespace, command: Mapping[str, Any]) -> Steps[bool]:
+    """Change `viewOn` or `pipeline`. The result: whether there is such a view."""
+    for _ in attempts():
+        view = yield from find_view(state, namespace)
+        if view is None:
+            return False
+        _refuse_others(command)
+        view = view._replace(
+            options={**view.options, **{name: command[name] for name in DEFINITION if name in command}}
+        )
+        yield from _check(state, view)
+        if (yield from _store(state, view)):
+            break
+    return True
+
+
+def drop_name(catalogue: Catalogue, namespace: Namespace) -> Steps[Collection | View | None]:
+    """Drop the collection or view with this name, and return it."""
+    while True:
+        try:
+            return (yield from catalogue.drop(namespace))
+        except IsView as found:
+            view = found.view
+        if (yield from _drop(catalogue, view)):
+            return view
+
+
+def _drop(catalogue: Catalogue, view: View) -> Steps[bool]:
+    """Drop the view as it was read. The result is False if it was changed meanwhile."""
+    catalogue.authority.require(Right.WRITE, view.namespace)
+    return catalogue.write([Delete(name_key(*view.namespace), view.version)])
+
+
+def drop_views(catalogue: Catalogue, database: str) -> Steps[bool]:
+    """Drop the views of a database. The result: whether it had any."""
+    views = yield from catalogue.all_views(database)
+    for view in views:
+        yield from _drop(catalogue, view)  # one that is defined again meanwhile stays
+    return bool(views)
+
+
+def described(view: View) -> Document:
+    """The view as `listCollections` returns it."""
+    return {
+        "name": view.namespace.collection,
+        "type": "view",
+        "options": dict(view.options),
+        "info": {"readOnly": True},
+    }
+
+
+def _refuse_others(options: Mapping[str, Any], *known: str) -> None:
+    for name, value in options.items():
+        if name not in (*DEFINITION, *known) and value:
+            raise DocumentError(f"option not supported on a view: {name}", Code.InvalidOptions)
+
+
+def _store(state: StoreState, view: View) -> Steps[bool]:
+    """The row has the form of a collection's, so that each client can list it."""
+    state.catalogue.authority.require(Right.WRITE, view.namespace)
+    uuid = random_bytes(state.environment(), 16)
+    unused_id = uuid[:8].hex().encode()
+    row = Collection(view.namespace, unused_id, uuid, view.options, bucket_prefixes(unused_id, is_sharded=False))
+    state.catalogue.forget(view.namespace)
+    return state.catalogue.write([PutIf(name_key(*view.namespace), encode_name_row(row), view.version)])
+
+
+def _check(state: StoreState, view: View) -> Steps[None]:
+    """Raise unless the definition is valid, and the operation may read all that the view reads."""
+    if not view.options[VIEW_ON]:
+        raise DocumentError("'viewOn' cannot be empty", Code.BadValue)
+    collation_of(view)
+    authority = state.catalogue.authority
+    for namespace in _reads(view):
+        check_name(namespace)
+        if not authority.may(Right.READ, namespace):  # for a command that writes, `require` asks for more
+            authority.require(Right.READ, namespace)
+    state = state._replace(catalogue=state.catalogue.acting_for(ALL_RIGHTS))
+    level, depth = [view], 0
+    while level:
+        depth += 1
+        require_depth(depth)
+        names = dict.fromkeys(namespace for one in level for namespace in _reads(one))
+        if view.namespace in names:
+            raise DocumentError(f"View cycle detected: {view.namespace} would read itself", Code.GraphContainsCycle)
+        level = []
+        for namespace in names:
+            if (inner := (yield from find_view(state, namespace))) is not None:
+                require_collation(inner, collation_of(view))
+                level.append(inner)
+
+
+def _reads(view: View) -> Iterator[Namespace]:
+    """The collections and views that the view names. Raises DocumentError for an invalid pipeline."""
+    pipeline = compile_pipeline(view.options["pipeline"])
+    if pipeline.output is not None or pipeline.source is not None or any("$documents" in one for one in view.stages):
+        what = "a view definition cannot have a stage that writes, or one that takes the place of its collection"
+        raise DocumentError(what, Code.OptionNotSupportedOnView)
+    yield view.source
+    yield from (Namespace(view.namespace.database, name) for name in pipeline.foreign)

@@ -1,0 +1,78 @@
+"""Follows a view to its collection.
+
+As in MongoDB, the right to read a view includes all that it reads. Its definition needed the rights to those.
+"""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from zkv.documents.collation import Collation, parse_collation
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
+from zkv.documents.store.authority import ALL_RIGHTS
+from zkv.documents.store.collection import Namespace
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.state import StoreState
+from zkv.documents.store.views.view import IsView, View
+
+
+class Resolved(NamedTuple):
+    """The documents of a view are the results of `stages` on the collection `source`. `depth`: the views on the way.
+
+    `state` has the collation of the view, and all rights: check those of any further stages before.
+    """
+
+    state: StoreState
+    source: Namespace
+    stages: list[Any]
+    depth: int
+
+
+def resolve(state: StoreState, view: View, depth: int = 0) -> Steps[Resolved]:
+    """Resolve a view that the operation may read. Raises DocumentError."""
+    if state.collation is not None:
+        require_collation(view, state.collation)
+    state = state._replace(catalogue=state.catalogue.acting_for(ALL_RIGHTS), collation=collation_of(view))
+    stages: list[Any] = []
+    while True:
+        depth += 1
+        require_depth(depth)  # concurrent definitions can form a cycle
+        stages = view.stages + stages
+        inner = yield from find_view(state, view.source)
+        if inner is None:
+            return Resolved(state, view.source, stages, depth)
+        view = inner
+
+
+def find_view(state: StoreState, namespace: Namespace) -> Steps[View | None]:
+    """The view with this name, if there is one."""
+    try:
+        yield from state.catalogue.current(namespace)
+    except IsView as found:
+        return found.view
+    return None
+
+
+def collation_of(view: View) -> Collation | None:
+    """A view does not take the collation of its collection."""
+    return parse_collation(view.options.get("collation"))
+
+
+def require_collation(view: View, wanted: Collation | None) -> None:
+    """Raise DocumentError unless the view has this collation."""
+    if wanted != collation_of(view):
+        what = f"Cannot override the default collation of the view {view.namespace}"
+        raise DocumentError(what, Code.OptionNotSupportedOnView)
+
+
+def require_depth(depth: int) -> None:
+    """Raise DocumentError if too many views read each other."""
+    if depth > limits.VIEW_LEVELS_MAX:
+        what = f"View depth too deep or view cycle detected; maximum depth is {limits.VIEW_LEVELS_MAX}"
+        raise DocumentError(what, Code.ViewDepthLimitExceeded)
+
+
+def query_stages(filter: Mapping[str, Any], sort: Mapping[str, Any], skip: int, limit: int) -> list[Any]:
+    """A query as stages."""
+    parts = {"$match": filter, "$sort": sort, "$skip": skip, "$limit": limit}
+    return [{name: spec} for name, spec in parts.items() if spec]

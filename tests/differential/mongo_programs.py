@@ -9,6 +9,7 @@ from bson import DatetimeMS, Decimal128, Int64, ObjectId, Regex
 
 Document = dict[str, Any]
 
+_JOINED_IDS = {"$set": {"j": {"$sortArray": {"input": "$j._id", "sortBy": 1}}}}
 _CASELESS = {"locale": "en", "strength": 2}
 _FIELDS = "abc"
 _WORDS = ["", "a", "A", "ab", "Ab", "b", "\u00e9", "e", "10", "9", "a b", "a-b"]
@@ -67,6 +68,7 @@ class _Maker:
     """`is_odd`: also what applications rarely have: arrays in arrays, NaN, positions in paths."""
 
     def __init__(self, seed: int, *, is_odd: bool) -> None:
+        self.has_joins = seed >= 100  # lower seeds have recorded answers
         self._rng = random.Random(seed)
         self._is_odd = is_odd
 
@@ -186,6 +188,8 @@ class _Maker:
         field, path = "$" + self.path(), self.path()
         total = {self.word("$sum $avg $min $max $push $first $last"): "$" + self.path()}
         join = {"from": "c", "localField": path, "foreignField": self.path(), "as": "j"}
+        if self.has_joins and self.chance(0.3):
+            return self.join(field, path)
         return self.pick(
             [{"$match": self.filter()}],
             [{"$match": self.filter()}],
@@ -193,9 +197,18 @@ class _Maker:
             [{"$project": {path: 1, "z": self.expression()}}],
             [{"$unset": path}],
             [{"$unwind": {"path": field, "preserveNullAndEmptyArrays": self.chance(0.5), "includeArrayIndex": "i"}}],
-            [{"$lookup": join}, {"$set": {"j": {"$sortArray": {"input": "$j._id", "sortBy": 1}}}}],
+            [{"$lookup": join}, _JOINED_IDS],
             [{"$group": {"_id": field, "a": total, "n": {"$sum": 1}}}, {"$unset": "_id"}],
             [{"$count": "n"}],
+        )
+
+    def join(self, field: str, path: str) -> list[Document]:
+        equal = {"$match": {"$expr": {"$eq": [field, "$$v"]}}}
+        graph = {"from": "c", "startWith": "$_id", "connectFromField": self.word("a b"), "connectToField": "_id"}
+        return self.pick(
+            [{"$lookup": {"from": "c", "let": {"v": "$" + path}, "pipeline": [equal], "as": "j"}}, _JOINED_IDS],
+            [{"$graphLookup": {**graph, "maxDepth": 2, "as": "j"}}, _JOINED_IDS],
+            [{"$unionWith": {"coll": "c", "pipeline": [{"$match": self.filter()}, {"$sort": {"_id": 1}}]}}],
         )
 
     def pipeline(self) -> list[Document]:

@@ -227,4 +227,29 @@ FAULTS = (
         tests=("tests/moving/test_mongo_move.py",),
         why="the simulator has no other database",
     ),
+    Mutant(
+        "sort forgets its last documents after a spill",
+        "44",
+        "a large sort, group or join lacks documents",
+        (Edit("zkv/documents/spilling/sorter.py", "    if chunk:\n        yield chunk, size\n", ""),),
+        seeds=0,
+        tests=("tests/documents/store/test_spilling.py",),
+        why="only some seeds have chunks of several documents",
+    ),
+    Mutant(
+        "stages after a view have its rights",
+        "45",
+        "a reader of a view joins any collection",
+        (
+            Edit(
+                _STORE + "views/reads.py",
+                "        require_rights(self.state, view.namespace, pipeline)\n",
+                "        pass\n",
+            ),
+            Edit(_STORE + "aggregates.py", "    require_rights(state, namespace, pipeline)\n", ""),
+        ),
+        seeds=0,
+        tests=("tests/gateway/mongo/test_views.py",),
+        why="the simulator has no users",
+    ),
 )

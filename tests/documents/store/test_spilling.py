@@ -121,6 +121,14 @@ def test_join_has_equal_results_with_indexes_and_without_a_disk(
     assert not shop.files
 
 
+def test_unwound_join_can_exceed_the_limit_of_an_array(shop: Spilling, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "STAGE_BYTES_MAX", 20_000)
+    join = {"$lookup": {"from": "others", "let": {"g": "$g"}, "pipeline": [{"$set": {"g": "$$g"}}], "as": "j"}}
+    with pytest.raises(DocumentError, match="match one document"):
+        shop.results([{"$limit": 2}, join, {"$count": "n"}])
+    assert shop.results([{"$limit": 2}, join, {"$unwind": "$j"}, {"$count": "n"}]) == [bson.encode({"n": 122})]
+
+
 def test_join_reads_by_an_index_in_batches(shop: Spilling) -> None:
     shop.run(shop.client.insert(OTHERS, [{"_id": one} for one in range(100, 5_000)]))
     assert shop.requests_of(lambda: shop.results(joined(localField="_id", foreignField="_id"))) <= 8

@@ -129,7 +129,8 @@ def _compile(stages: ParsedStages, scope: Scope) -> Stages:
         if name == "$limit":
             _limit_sort(stages[:place], compiled, selecting.parse_limit(spec))
         if name in STAGES:
-            compiled.append(STAGES[name](spec, scope))
+            following = stages[place + 1] if place + 1 < len(stages) else ("", None)
+            compiled.append(STAGES[name](spec, scope._replace(following=following)))
         elif name not in _OUTPUTS and name not in SOURCES:
             raise DocumentError(f"the stage {name} is not supported", Code.NotImplemented)
     return Stages(stages, compiled)

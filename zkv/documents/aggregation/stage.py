@@ -254,6 +254,7 @@ class Scope(NamedTuple):
     foreign: dict[str, int]  # counts the stages that read another collection, by its name
     within: str = ""  # the stage around this one, such as $facet
     collection: str | None = None  # the one of which that stage reads all documents
+    following: tuple[str, Any] = ("", None)  # the next stage, which is not checked yet
 
     def compile(self, spec: Any) -> Evaluate:
         """Return the compiled expression."""

@@ -18,6 +18,7 @@ T = TypeVar("T")
 Entry = tuple[Any, int, Any, int, int]  # key, a number that no other entry has, item, bytes in memory, bytes as BSON
 
 _SPARE: Final = 64  # items above `most`, so that few sorts are needed
+_SEARCHED_PARTS: Final = 3  # each search reads a chunk, so these are smaller
 _ENTRY_BYTES: Final = 2 * OBJECT_BYTES  # of an entry and its key
 
 
@@ -38,7 +39,7 @@ class Run:
         self._places: list[Place] = []
         self._last_keys: list[Any] = []
         self._hold = Hold()
-        for chunk, size in _chunks(entries):
+        for chunk, size in _chunks(entries, limits.SPILL_CHUNK_BYTES // (_SEARCHED_PARTS if is_searched else 1)):
             self._places.append(file.write(chunk))
             self.chunk_bytes = max(self.chunk_bytes, size)
             self._hold.add(OBJECT_BYTES + (chunk[-1][3] if is_searched else 0))
@@ -59,13 +60,13 @@ class Run:
                 return
 
 
-def _chunks(entries: Iterable[Entry]) -> Iterator[tuple[list[Entry], int]]:
+def _chunks(entries: Iterable[Entry], chunk_bytes: int) -> Iterator[tuple[list[Entry], int]]:
     chunk: list[Entry] = []
     size = 0
     for entry in entries:
         chunk.append(entry)
         size += entry[3]
-        if size >= limits.SPILL_CHUNK_BYTES:
+        if size >= chunk_bytes:
             yield chunk, size
             chunk, size = [], 0
     if chunk:

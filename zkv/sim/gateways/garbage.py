@@ -24,7 +24,9 @@ async def delete_keys(load: RedisLoad) -> None:
 
 async def delete_documents(load: MongoLoad) -> None:
     """Check the indexes of each collection. Then drop it or delete its documents, which must leave no index entry."""
-    for name in [collection["name"] for collection in await load.read({"listCollections": 1})]:
+    for name in [
+        collection["name"] for collection in await load.read({"listCollections": 1, "filter": {"type": "collection"}})
+    ]:
         if not name.startswith("tmp."):  # of a command that is not finished or rolled back yet
             await check_indexes(load, name)
             await load.command(load.rng.choice([{"delete": name, "deletes": [{"q": {}, "limit": 0}]}, {"drop": name}]))

@@ -99,10 +99,17 @@ def _compile_lookup(spec: Any, scope: Scope) -> Stage:
         key, values = expression_key(equal[0]), lambda document, variables: [wanted(document, variables)]
     else:
         key, values = ANY_DOCUMENT, lambda document, variables: [None]
-    lookup = _Lookup(target, define, values, inner.after(done))
+    lookup = _Lookup(target, define, values, inner.after(done), _unwinds(*scope.following, spec["as"]))
     reads_itself = any(stage == GEO_NEAR for stage, _ in inner.parsed)
     join = Join(name, query.filter, key) if name is not None and not reads_itself else None
     return lambda context: _InBatches(lookup, join.start(context) if join is not None else None, context)
+
+
+def _unwinds(name: str, spec: Any, path: str) -> bool:
+    """Return whether the stage gives the same for an array at the path as for several arrays with its elements."""
+    if isinstance(spec, Mapping) and "includeArrayIndex" not in spec:
+        spec = spec.get("path")
+    return name == "$unwind" and spec == f"${path}"
 
 
 def _query_of(stages: Iterable[tuple[str, Any]]) -> tuple[Find, int]:
@@ -160,12 +167,16 @@ class _Wanted(NamedTuple):
 
 
 class _Lookup(NamedTuple):
-    """A `$lookup`. `inner`: its pipeline, without what the query does."""
+    """A `$lookup`. `inner`: its pipeline, without what the query does.
+
+    `is_unwound`: an `$unwind` follows. Then each result goes on alone, so that there can be any number.
+    """
 
     target: list[str]
     define: Callable[[Document, Context], dict[str, Any]]
     values: Callable[[Document, Variables], list[Any]]
     inner: Stages
+    is_unwound: bool
 
     def wanted(self, document: Document, context: Context) -> _Wanted:
         variables = self.define(document, context)
@@ -183,12 +194,23 @@ class _Lookup(NamedTuple):
             items = joined.stream(wanted.values)
         if self.inner.stages:
             items = self.inner(context._replace(variables=context.variables | wanted.variables)).run(items)
+        if self.is_unwound:
+            yield from self._singly(wanted.document, items)
+            return
         if self.inner.stages or table is None or not table.is_in_memory:
             found: list[Any] = yield from _collected(items, memory)
         else:
             found = list(items)
             memory.held.add(VALUE_BYTES * len(found))
         yield with_value(wanted.document, self.target, found)
+
+    def _singly(self, document: Document, items: Iterable[Item]) -> Iterator[Item]:
+        is_empty = True
+        for item in items:
+            is_empty = is_empty and isinstance(item, Wait)
+            yield item if isinstance(item, Wait) else with_value(document, self.target, [item])
+        if is_empty:
+            yield with_value(document, self.target, [])
 
 
 class _Graph(NamedTuple):

@@ -34,7 +34,7 @@ async def aggregate(call: Call) -> Reply:
     pipeline = call.array("pipeline")
     if is_change_stream(pipeline):
         return await _watch(call, pipeline, options)
-    found = call.store.aggregate(_source(call), pipeline, let=call.document("let"))
+    found = call.store.aggregate(_source(call), pipeline, let=call.document("let"), hint=call.command.get("hint"))
     return await first_batch(call, found, options, _source(call))
 
 

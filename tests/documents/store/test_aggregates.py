@@ -101,3 +101,8 @@ def test_merge_changes_single_documents(shop: Shop) -> None:
     assert shop.find() == [*expected, {"_id": 3, "price": 3}]
     with pytest.raises(DocumentError):
         aggregated(shop, *stages, {"$merge": {"into": "users", "on": "price"}})
+
+
+def test_count_can_be_stored(shop: Shop) -> None:
+    aggregated(shop, {"$group": {"_id": 1, "n": {"$sum": 1}}}, {"$out": "totals"})
+    assert aggregated(shop, source=TOTALS) == [{"_id": 1, "n": 2_000}]

@@ -1,5 +1,6 @@
 """Views: their rights, and what two gateways see of them."""
 
+from io import BytesIO
 from typing import Any
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from tests.gateway.mongo.secured import Document, Secured
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code
+from zkv.net import machine
 
 PUBLIC = {"create": "public", "viewOn": "secrets", "pipeline": [{"$unset": "pin"}]}
 JOIN = {"from": "secrets", "localField": "_id", "foreignField": "_id", "as": "x"}
@@ -117,3 +119,27 @@ def test_an_upgraded_cluster_has_views_only_after_its_switch(shop: Secured) -> N
     shop.memory.spreads = False
     assert shop.run("admin", {"create": "second", "viewOn": "secrets"})["code"] == Code.IllegalOperation
     assert shop.ok("admin", {"count": "public"})["n"] == 2
+
+
+def test_a_change_stream_goes_on_after_a_view_has_replaced_a_collection(shop: Secured) -> None:
+    shop.insert("shop.c", {"_id": 0})
+    cursor = shop.ok("browser", {**aggregate("", {"$changeStream": {}}), "aggregate": 1})["cursor"]["id"]
+    shop.insert("shop.c", {"_id": 1})
+    shop.ok("admin", {"drop": "c"})
+    shop.ok("admin", {"create": "c", "viewOn": "secrets"})
+    events = shop.ok("browser", {"getMore": cursor, "collection": "$cmd.aggregate"})["cursor"]["nextBatch"]
+    assert [one["operationType"] for one in events] == ["insert", "drop"]
+
+
+def test_a_killed_cursor_of_a_view_closes_its_temporary_file(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    files: list[BytesIO] = []
+    monkeypatch.setattr("zkv.documents.limits.SPILL_BYTES", 1)
+    monkeypatch.setattr(machine, "temporary_file", lambda: files.append(BytesIO()) or files[-1])
+    shop.insert("shop.secrets", *({"_id": number} for number in range(3, 9)))
+    find = {"find": "public", "sort": {"n": 1}, "batchSize": 1}
+    shop.ok("writer", {**find, "allowDiskUse": False})
+    assert not files
+    cursor = shop.ok("writer", find)["cursor"]["id"]
+    assert not all(file.closed for file in files)
+    shop.ok("writer", {"killCursors": "public", "cursors": [cursor]})
+    assert all(file.closed for file in files)

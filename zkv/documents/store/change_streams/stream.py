@@ -250,12 +250,12 @@ def _history_lost(reason: str) -> DocumentError:
 
 def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[tuple[bool, Collection | None]]:
     """Whether the user may read the collection with this id by its present or last name, and its state, if found."""
-    found = yield from state.catalogue.current(likely)
+    found = yield from state.catalogue.without_view(likely)
     if found is None or found.id != collection:
         namespace = (yield from state.catalogue.all_ids()).get(collection)
         if namespace is None or not state.catalogue.authority.may(Right.READ, namespace):
             return False, None
-        found = yield from state.catalogue.current(namespace)
+        found = yield from state.catalogue.without_view(namespace)
     return True, found if found is not None and found.id == collection else None
 
 

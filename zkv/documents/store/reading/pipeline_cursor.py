@@ -37,13 +37,14 @@ class PipelineRun:
         self._has_failed = False
 
     def advance(self, keep: Keep, forget: Callable[[], None]) -> Steps[None]:
-        """Compute results until there are enough or no more. `forget` drops all, if the first call must begin again."""
+        """Compute results until there are enough or no more. `forget` precedes each attempt of the first call."""
         if self._has_failed:  # the generators of the stages have ended
             raise failed_before()
         self._has_failed = True
         if self._results is not None:
             yield from self._compute(self._results, keep, is_in_moment=False)
         elif self._matches is None:
+            forget()
             yield from self._compute(self._start(()), keep, is_in_moment=False)
         else:
             attempts = self._matches.at_one_moment(partial(self._attempt, self._matches, keep, forget))

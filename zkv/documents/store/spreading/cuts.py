@@ -55,7 +55,7 @@ def _cut(state: StoreState, listed: Collection, keys: list[bytes]) -> Steps[None
     if not can_be_cut(listed) or not (listed.has_heads or (yield from allows_new_forms())):
         return
     for _ in attempts() if not listed.has_heads else ():
-        collection = yield from state.catalogue.current(listed.namespace)
+        collection = yield from state.catalogue.without_view(listed.namespace)
         if collection is None or collection.id != listed.id:
             return
         if collection.has_heads or (yield from state.catalogue.add_heads(collection)):

@@ -1,12 +1,13 @@
 """`zkv import --from` with a real cluster, and a real MongoDB if there is one."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
 
 import pymongo
 import pytest
 from bson import Decimal128, MinKey, ObjectId, Timestamp
+from pymongo.database import Database
 
 from tests.differential import real_servers
 from zkv.cli.main import run
@@ -88,9 +89,7 @@ def test_invalid_uri_is_not_quoted(uri: str, zkv_cluster: Cluster, capsys: pytes
     assert "sec" not in "".join(capsys.readouterr())
 
 
-def test_kinds_of_indexes_and_collections_arrive(
-    port: int, zkv_cluster: Cluster, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_kinds_of_indexes_arrive(port: int, zkv_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     with pymongo.MongoClient("127.0.0.1", port) as source:
         kinds = source.kinds
         kinds.places.insert_one({"name": "Old Mill", "at": {"type": "Point", "coordinates": [7, 50]}, "xy": [1, 2]})
@@ -102,3 +101,29 @@ def test_kinds_of_indexes_and_collections_arrive(
             assert (run(command), run([*command, "--verify"])) == (0, 0), capsys.readouterr().err
         finally:
             source.drop_database("kinds")
+
+
+def fill_view(database: Database, turn: int) -> None:
+    database.places.insert_one({"name": "mill", "turn": turn})
+    pipeline = [{"$match": {"turn": turn}}]
+    database.command("collMod" if turn else "create", "named", viewOn="places", pipeline=pipeline)
+
+
+@pytest.mark.parametrize("fill", [fill_view])
+def test_kinds_of_collections_are_copied_and_followed(
+    fill: Callable[[Database, int], None],
+    port: int,
+    zkv_cluster: Cluster,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(server, "_PAGE_DOCUMENTS", 2)
+    monkeypatch.setattr("zkv.moving.move._follow", lambda move, run: None)
+    command = ["import", "--from", f"mongodb://127.0.0.1:{port}/{fill.__name__}", "--address", zkv_cluster.address]
+    with pymongo.MongoClient("127.0.0.1", port) as source:
+        try:
+            for turn in range(2):
+                fill(source[fill.__name__], turn)
+                assert run([*command, "--follow", "--verify"]) == 0, capsys.readouterr().err
+        finally:
+            source.drop_database(fill.__name__)

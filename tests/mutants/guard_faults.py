@@ -20,6 +20,32 @@ def _fault(name: str, rule: str, breaks: str, edit: Edit, test: str, why: str = 
 
 FAULTS = (
     _fault(
+        "validate with the indexes from before its snapshot",
+        "63",
+        "an index that was dropped meanwhile is reported as damaged",
+        Edit(
+            _STORE + "indexes/integrity.py",
+            "(later.id, later.versions) == (collection.id, collection.versions)",
+            "True",
+        ),
+        "tests/documents/store/test_integrity.py",
+        "a drop rarely falls between two requests of validate",
+    ),
+    _fault(
+        "any user kills any command",
+        "47",
+        "a reader interrupts the writes of others",
+        Edit(_GATEWAY + "mongo/commands/operations.py", " or found.owner.id != call.owner.id", ""),
+        "tests/gateway/mongo/test_operations.py",
+    ),
+    _fault(
+        "dbAdmin without readWrite",
+        "45",
+        "a user may write documents although none of its roles permits that",
+        Edit(_GATEWAY + "mongo/commands/users.py", "roles.require_no_excess(policy, wanted, added)", "pass"),
+        "tests/gateway/mongo/test_users.py",
+    ),
+    _fault(
         "Redis database opened without a right",
         "45",
         "a command with a wrong declaration reads any database",

@@ -12,6 +12,14 @@ from zkv.server.logs import begin_logging
 if TYPE_CHECKING:
     from zkv.gateway.service import Listener
 
+MongosOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="HOST:PORT", help="Serve the MongoDB protocol here as a mongos: drivers use all of them."),
+]
+AdvertiseOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="HOST:PORT", help="How MongoDB clients reach each address of --mongo, if differently."),
+]
 CacheOption = Annotated[
     int | None,
     typer.Option(metavar="N", parser=o.byte_count, help="Size of the read cache; 0: none. The default is 32MiB."),
@@ -27,14 +35,8 @@ def gateway(
     mongo: Annotated[
         list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve the MongoDB protocol here.")
     ] = None,
-    mongos: Annotated[
-        list[str] | None,
-        typer.Option(metavar="HOST:PORT", help="Serve the MongoDB protocol here as a mongos: drivers use all of them."),
-    ] = None,
-    advertise: Annotated[
-        list[str] | None,
-        typer.Option(metavar="HOST:PORT", help="How MongoDB clients reach each address of --mongo, if differently."),
-    ] = None,
+    mongos: MongosOption = None,
+    advertise: AdvertiseOption = None,
     test_commands: Annotated[
         bool, typer.Option("--test-commands", help="Allow MongoDB clients to make commands fail, for tests of drivers.")
     ] = False,

@@ -6,7 +6,10 @@ import pymongo
 import pytest
 from pymongo import monitoring
 
+from tests.cluster.waits import wait_until
+from tests.gateway.gateways import running_gateway
 from zkv.testing import Cluster
+from zkv.testing.ports import ClaimedPorts
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 AFTER_COMMIT = {"writeConcernError": {"code": 91, "errmsg": "shutdown"}, "errorLabels": ["RetryableWriteError"]}
@@ -58,6 +61,18 @@ def test_a_driver_uses_all_gateways_and_the_replica_set_stays(cluster, client, c
         assert len(replica_set.admin.command("hello")["hosts"]) == 2
 
 
+def test_the_collections_of_config_describe_a_sharded_collection(client):
+    client.shop.people.insert_many([{"name": number} for number in range(30)])
+    client.shop.people.create_index("name")
+    client.admin.command("shardCollection", "shop.people", key={"name": 1})
+    described = client.config.collections.find_one({"_id": "shop.people"})
+    assert described["key"] == {"name": 1}
+    assert {chunk["shard"] for chunk in client.config.chunks.find({"uuid": described["uuid"]})} == {"node1"}
+    [stats] = client.shop.people.aggregate([{"$collStats": {"storageStats": {}}}])
+    assert (stats["shard"], stats["storageStats"]["count"]) == ("node1", 30)
+    assert client.shop.command("validate", "people")["errors"] == []
+
+
 @pytest.mark.parametrize("failure", [AFTER_COMMIT, {"closeConnection": True}], ids=["after", "before"])
 def test_a_commit_that_is_repeated_at_another_gateway_takes_effect_once(cluster, client, commands, failure):
     people = client.shop.people
@@ -77,3 +92,19 @@ def test_a_commit_that_is_repeated_at_another_gateway_takes_effect_once(cluster,
         session.with_transaction(add_one)
     assert len({port for name, port in commands.seen if name == "commitTransaction"}) == 2
     assert people.find_one()["n"] == 1
+
+
+def test_a_gateway_with_only_a_mongos_is_the_primary_only_while_there_is_no_member():
+    def primary():
+        return native.get("gateways/primary", table="documents")
+
+    with Cluster(nodes=1) as cluster, cluster.client() as native, ClaimedPorts(1) as claimed:
+        address = f"127.0.0.1:{claimed.ports[0]}"
+        with running_gateway(cluster, "--mongos", address):
+            wait_until(lambda: primary() == b"", "the gateway does the background work")
+            member = f"127.0.0.1:{cluster.gateway().mongo_port}".encode()
+            wait_until(lambda: primary() == member, "the member is the primary")
+            with pymongo.MongoClient(cluster.mongo_uri) as client:
+                assert client.admin.command("hello")["hosts"] == [member.decode()]
+            cluster.terminate("gateway1")
+            wait_until(lambda: primary() == b"", "the gateway does the background work again")

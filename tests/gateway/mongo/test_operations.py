@@ -10,6 +10,7 @@ from bson import Regex, encode
 from tests.gateway.mongo.secured import Secured, frame
 from zkv.documents.errors import Code
 from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.splicing import RawDocument
 
 ADMIN = {"$db": "admin"}
 
@@ -99,3 +100,23 @@ def test_top_and_the_sizes_and_accesses_of_indexes(secured: Secured) -> None:
         "short": 1,
         "long": 0,
     }
+
+
+@pytest.mark.parametrize(
+    "element",
+    [
+        b"\x09a\0" + b"\x7f" * 8,
+        b"\x06a\0",
+        b"\x0ea\0\2\0\0\0s\0",
+        b"\x0ba\0(\0z\0",
+        b"\x10a\0\1\0\0\0" * 2,
+    ],
+    ids=["late date", "undefined", "symbol", "invalid pattern", "repeated name"],
+)
+def test_odd_values_in_a_command_do_not_break_the_records(secured: Secured, element: bytes) -> None:
+    secured.ok("admin", {"profile": 2, "slowms": 0})
+    odd = RawDocument((len(element) + 5).to_bytes(4, "little") + element + b"\0")
+    secured.run("reader", {"find": "people", "filter": {"b": odd}})
+    assert len(secured.documents("shop.system.profile")) <= len(
+        secured.ok("admin", {"getLog": "global", **ADMIN})["log"]
+    )

@@ -32,9 +32,10 @@ class IndexUses:
 class Reads:
     """What one command has read. `indexes`: those of its first query. `plan`: how that reads; "": there is none."""
 
-    __slots__ = ("documents", "indexes", "plan", "uses")
+    __slots__ = ("documents", "host", "indexes", "plan", "uses")
 
-    def __init__(self, uses: IndexUses) -> None:
+    def __init__(self, uses: IndexUses, host: str = "") -> None:
+        self.host = host  # the process that `uses` belongs to
         self.uses = uses
         self.plan = ""
         self.indexes: Sequence[Index] = ()

@@ -156,7 +156,7 @@ class Call:
         self.deadline = inf
         self.cursor_id = self.operation_id = 0
         self.began_s = machine.monotonic_s()
-        self.reads = Reads(gateway.activity.index_uses)
+        self.reads = Reads(gateway.activity.index_uses, peer.address)
         self.is_killed = False
         self.rights = self._admit() if gateway.access.has_users else None
         check_request(declared, request)

@@ -4,6 +4,7 @@ MongoDB's shard is a node. A chunk is the part of a collection in one shard of z
 Its bounds are keys of the table `documents`, not values of the shard key.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
@@ -35,13 +36,13 @@ class Placement(NamedTuple):
 
     def chunks(self, collection: Collection) -> list[ShardDescriptor]:
         """The shards with keys of the collection."""
-        start, end = collection.id, after_prefix(collection.id)
+        start, end = collection.id, after_prefix(collection.prefixes[-1])
         return [shard for shard in self.shards if shard.start < end and not b"" < shard.end <= start]
 
     @property
     def sharded(self) -> list[Collection]:
         """The collections that `shardCollection` has spread, or that have outgrown a shard."""
-        return [one for one in self.collections if one.is_sharded or len(self.chunks(one)) > 1]
+        return [one for one in self.collections if one.shard_key is not None or len(self.chunks(one)) > 1]
 
 
 async def _placement(call: Call, database: str | None = None) -> Placement:
@@ -66,7 +67,8 @@ def nodes_as_shards(cluster: MapSnapshot) -> list[Document]:
 
 
 def _version(placement: Placement) -> list[Document]:
-    return [{"_id": 1, "clusterId": ObjectId(placement.cluster.cluster.to_bytes(12, "big"))}]
+    """Below version 5, tools expect no history of moves. Otherwise they would report that there were none."""
+    return [{"_id": 1, "currentVersion": 4, "clusterId": ObjectId(placement.cluster.cluster.to_bytes(12, "big"))}]
 
 
 def _routers(placement: Placement) -> list[Document]:
@@ -90,8 +92,8 @@ def _collections(placement: Placement) -> list[Document]:
             "_id": str(one.namespace),
             "uuid": one.uuid_value,
             "timestamp": Timestamp(0, 1),  # tools then find the chunks by `uuid`
-            "key": {"_id": "hashed" if one.is_sharded else 1},
-            "unique": False,
+            "key": dict(one.shard_key or {"_id": 1}),
+            "unique": one.is_shard_key_unique,
             "noBalance": False,
         }
         for one in placement.sharded
@@ -174,7 +176,10 @@ async def _documents_by_node(call: Call, placement: Placement, collection: Colle
     leaders = {str(leader_of(shard)) for shard in placement.chunks(collection)}
     if len(leaders) == 1:
         return dict.fromkeys(leaders, total)
-    raise DocumentError("the documents of each node cannot be counted", Code.NotImplemented)
+    counts: Counter[str] = Counter()
+    for part in await call.run(call.store.distribution(collection.namespace)):
+        counts[part.leader] += part.documents
+    return dict(sorted(counts.items()))
 
 
 def _part_of(stats: Mapping[str, Any], count: int, total: int) -> Document:

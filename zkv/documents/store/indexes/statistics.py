@@ -43,5 +43,6 @@ def index_stats(state: StoreState, namespace: Namespace) -> Steps[list[Document]
     uses = state.reads.uses
     since = datetime.fromtimestamp(uses.since_s, UTC).replace(tzinfo=None, microsecond=0)
     for one in found:
+        one["host"] = state.reads.host
         one["accesses"] = {"ops": Int64(uses.count(keys.get(one["name"], namespace))), "since": since}
     return found

@@ -104,6 +104,11 @@ def _chunks(placement: Placement) -> list[Document]:
     return [chunk for collection in placement.sharded for chunk in _chunks_of(collection, placement.chunks(collection))]
 
 
+def _node_of(shard: ShardDescriptor) -> str:
+    """The node of the leader. During an election, as after a split, that of the first replica."""
+    return str(leader_of(shard) or shard.membership.voters[0].node)
+
+
 def _chunks_of(collection: Collection, shards: list[ShardDescriptor]) -> Iterator[Document]:
     bounds = [MinKey(), *(shard.start.removeprefix(collection.id).hex() for shard in shards[1:]), MaxKey()]
     for place, shard in enumerate(shards):
@@ -112,7 +117,7 @@ def _chunks_of(collection: Collection, shards: list[ShardDescriptor]) -> Iterato
             "uuid": collection.uuid_value,
             "min": {"zkvKey": bounds[place]},
             "max": {"zkvKey": bounds[place + 1]},
-            "shard": str(leader_of(shard)),
+            "shard": _node_of(shard),
             "lastmod": Timestamp(shard.range_version % 2**32, 0),
             "zkvShard": Int64(shard.shard),
             "replicas": [str(member.node) for member in shard.membership.voters],
@@ -173,12 +178,12 @@ async def data_distribution(call: Call) -> list[Document]:
 
 async def _documents_by_node(call: Call, placement: Placement, collection: Collection, total: int) -> dict[str, int]:
     """With several nodes, the documents are counted by a scan."""
-    leaders = {str(leader_of(shard)) for shard in placement.chunks(collection)}
+    leaders = {_node_of(shard) for shard in placement.chunks(collection)}
     if len(leaders) == 1:
         return dict.fromkeys(leaders, total)
     counts: Counter[str] = Counter()
     for part in await call.run(call.store.distribution(collection.namespace)):
-        counts[part.leader] += part.documents
+        counts[part.leader or part.nodes[0]] += part.documents
     return dict(sorted(counts.items()))
 
 

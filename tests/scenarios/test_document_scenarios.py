@@ -34,6 +34,8 @@ def real() -> Iterator[OnPorts]:
 
 @pytest.mark.parametrize("path", recorded.paths("documents"), ids=lambda path: path.stem)
 def test_replies_equal_those_of_mongodb(path: Path, rewrite: bool, request: pytest.FixtureRequest) -> None:
+    if path.stem.endswith("_of_icu"):
+        pytest.importorskip("icu")
     if rewrite:
         scenario = recorded.read(path)
         documents_script.record(scenario, request.getfixturevalue("real"))

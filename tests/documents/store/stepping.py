@@ -116,7 +116,7 @@ def checked_content(shop: Shop) -> dict[str, tuple[list[str], list[dict[str, Any
     for listed in shop.run(catalogue.all_names()):
         namespace: Namespace = listed.namespace
         collection = shop.run(catalogue.current(namespace))
-        assert collection.ready_indexes == list(collection.indexes)
+        assert all(index.is_ready for index in collection.indexes)
         documents = sorted(shop.run(all_of(client.find(namespace))), key=lambda one: one["_id"])
         content[namespace.collection] = [index.name for index in collection.indexes], documents
         expected |= {name_key(*namespace), *(prefix + b"c" for prefix in collection.prefixes)}

@@ -138,7 +138,7 @@ def test_document_with_too_many_index_entries_is_refused(monkeypatch: pytest.Mon
         ({"key": {"a": "unknown"}}, Code.CannotCreateIndex),
         ({"key": {"a": 0}}, Code.CannotCreateIndex),
         ({"key": {"a": 1}, "wrong": 1}, 197),
-        ({"key": {"a": 1}, "collation": {"locale": "sv"}}, Code.NotImplemented),
+        ({"key": {"a": 1}, "collation": {"locale": "en", "strength": 0}}, Code.BadValue),
         ({"key": {"a": 1, "b": 1}, "expireAfterSeconds": 1}, Code.CannotCreateIndex),
         ({"key": {"b": 1}, "partialFilterExpression": {"a": {"$ne": 1}}}, Code.CannotCreateIndex),
         ({"key": {"b": 1}, "partialFilterExpression": {"$or": [{"a": {"$exists": False}}]}}, Code.CannotCreateIndex),

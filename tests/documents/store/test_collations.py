@@ -66,10 +66,8 @@ def test_numbers_and_spanish_letters_have_their_order() -> None:
 @pytest.mark.parametrize(
     ("collation", "filter", "code"),
     [
-        ({"locale": "sv"}, {}, Code.NotImplemented),
-        ({"locale": "en", "caseLevel": True}, {}, Code.NotImplemented),
+        ({"locale": "en", "caseLevel": "on"}, {}, Code.TypeMismatch),
         ({"locale": "en", "strength": 9}, {}, Code.BadValue),
-        (NO_CASE, {"$expr": {"$eq": ["$a", "$b"]}}, Code.NotImplemented),
     ],
 )
 def test_what_a_collation_cannot_do_is_refused(

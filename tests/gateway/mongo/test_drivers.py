@@ -106,8 +106,8 @@ def test_a_unique_index_refuses_a_second_document(people):
 
 def test_what_would_change_results_unnoticed_is_refused(people):
     with pytest.raises(OperationFailure) as caught:
-        people.find_one({}, collation={"locale": "sv"})
-    assert caught.value.code == 238
+        people.find_one({}, collation={"locale": "en", "strenght": 2})
+    assert caught.value.code == 40415
     with pytest.raises(OperationFailure) as caught:
         people.database.command("find", "people", fillter={})
     assert caught.value.code == 40415

@@ -16,7 +16,8 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.sums import Deviation, Sum
 from zkv.documents.scalars.types import shown
-from zkv.documents.values import MISSING, sort_key
+from zkv.documents.values import MISSING
+from zkv.documents.values.collated import sort_key
 
 
 class _Total(Sum):

@@ -37,7 +37,6 @@ STAGES: Final[dict[str, Callable[[Any, Scope], Stage]]] = {
 # The first stage can take the place of the collection's documents. The store or the gateway provides what these return.
 SOURCES: Final = frozenset(("$collStats", "$indexStats", "$currentOp", "$listSessions", "$listLocalSessions"))
 _OUTPUTS = ("$out", "$merge")
-_WITHOUT_COMPARISON = frozenset(("$geoNear", "$skip", "$limit", "$unwind", "$sample"))
 _FIRST_ONLY = SOURCES | {"$documents", "$geoNear", "$changeStream"}
 
 
@@ -88,20 +87,6 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
         pushed = geo_near.leading_near(parsed, scope, {**(variables or {}), **constants})
     counting = counting_stage(*rest[0]) if rest else None
     return Pipeline(pushed, tuple(scope.foreign), output, source, counting, _compile(rest, scope), constants, last)
-
-
-def check_collated_stages(stages: Any) -> None:
-    """Raise DocumentError if a stage after the query can compare strings: only the query regards a collation."""
-    for name, spec in leading_find(_parse(stages))[1]:
-        is_plain = name in _WITHOUT_COMPARISON or (name in shaping.TRANSFORMS and not _has_operator(spec))
-        if not is_plain and counting_stage(name, spec) is None:
-            raise DocumentError(f"{name} is not supported with a collation", Code.NotImplemented)
-
-
-def _has_operator(spec: Any) -> bool:
-    if isinstance(spec, Mapping):
-        return any(name.startswith("$") or _has_operator(value) for name, value in spec.items())
-    return isinstance(spec, list) and any(map(_has_operator, spec))
 
 
 def compile_event_stages(stages: Any, names: Iterable[str]) -> Stages:

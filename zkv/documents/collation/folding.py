@@ -5,6 +5,7 @@ from typing import Any
 
 from bson import Regex
 
+from zkv.documents.collation.icu import icu_key
 from zkv.documents.collation.keys import collation_key
 from zkv.documents.collation.options import Collation
 from zkv.documents.meter import each
@@ -15,7 +16,7 @@ def fold(value: Any, collation: Collation) -> Any:
     """Return the value with a key in place of each string. The names of fields stay."""
     value = unwrapped(value)
     if isinstance(value, str):
-        return collation_key(value, collation)
+        return icu_key(value, collation.of_icu) if collation.of_icu else collation_key(value, collation)
     if isinstance(value, dict):
         return {name: fold(item, collation) for name, item in each(value.items())}
     return [fold(item, collation) for item in each(value)] if isinstance(value, list) else value

@@ -1,17 +1,22 @@
-"""The option `collation` of queries and indexes."""
+"""The option `collation` of queries, indexes and collections."""
 
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from zkv.documents.collation import icu
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import shown, type_name
 
-# Languages with the order of English, and Spanish with its letter \u00f1. Others with own letters are refused.
+# Languages with the order of English, and Spanish with its letter \u00f1. They have built-in keys, also where ICU is
+# installed: so all gateways compute the same ones.
 LANGUAGES: Final = frozenset(("af", "ca", "de", "en", "es", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "zu"))
+_OWN_ORDERS: Final = ("fr_CA", "en_US_POSIX")
 _TERTIARY: Final = 3
 _LEVELS: Final = 5
+_VERSION: Final = "57.1"  # drivers and tools know only that of MongoDB's ICU
 _UNKNOWN_FIELD: Final = 40415
 _MISSING_FIELD: Final = 40414
+_OTHER_VERSION: Final = 161
 _DEFAULTS: Final[dict[str, Any]] = {
     "caseLevel": False,
     "caseFirst": "off",
@@ -22,45 +27,94 @@ _DEFAULTS: Final[dict[str, Any]] = {
     "normalization": False,
     "backwards": False,
 }
-_SUPPORTED: Final = ("strength", "numericOrdering", "maxVariable", "normalization")
+_CHOICES: Final = {
+    "caseFirst": ("off", "upper", "lower"),
+    "alternate": ("non-ignorable", "shifted"),
+    "maxVariable": ("punct", "space"),
+}
+_FLAGS: Final = ("caseLevel", "numericOrdering", "normalization", "backwards")
+_NUMBERS: Final = ("int", "long", "double")
+_ONLY_IN_ICU: Final = ("caseLevel", "caseFirst", "alternate", "backwards")
 
 
 class Collation(NamedTuple):
-    """Strength 1: letters without accents and case. 2: with accents. 3: with case. `is_numeric`: 2 is less than 10."""
+    """Strength 1: letters without accents and case. 2: with accents. 3: with case. `is_numeric`: 2 is less than 10.
+
+    `of_icu`: all options, if the keys are those of ICU.
+    """
 
     strength: int = _TERTIARY
     is_numeric: bool = False
     is_spanish: bool = False
+    of_icu: icu.Options = ()
 
     def document(self, locale: str) -> dict[str, Any]:
         """All options, as `listIndexes` returns them."""
         own = {"strength": self.strength, "numericOrdering": self.is_numeric}
-        return {"locale": locale, **_DEFAULTS, **own, "version": "57.1"}
+        return {"locale": locale, **_DEFAULTS, **own, **dict(self.of_icu), "version": _VERSION}
+
+
+SIMPLE: Final = Collation(strength=0)  # a command compares by bytes, whatever the default of the collection is
+
+
+def given_collation(given: object) -> Collation | None:
+    """Return the collation of a command; None: it has none, so that of the collection applies. Raises DocumentError."""
+    return None if given is None or given == {} else parse_collation(given) or SIMPLE
+
+
+def effective(given: Collation | None, default: Collation | None) -> Collation | None:
+    """Return the collation in which a command works on a collection; None: strings compare by their bytes."""
+    return default if given is None else None if given == SIMPLE else given
 
 
 def parse_collation(given: object) -> Collation | None:
-    """Return the collation; None: strings compare by their bytes. Raises DocumentError if it is not supported."""
+    """Return the collation; None: strings compare by their bytes. Raises DocumentError."""
     if given is None or given == {}:
         return None
     if not isinstance(given, Mapping):
         raise DocumentError("the field 'collation' must be an object", Code.TypeMismatch)
-    for name in given:
-        if name not in _DEFAULTS and name not in ("locale", "version"):
-            raise DocumentError(f"BSON field 'collation.{name}' is an unknown field.", _UNKNOWN_FIELD)
-    locale = given.get("locale")
-    if locale is None:
-        raise DocumentError("BSON field 'collation.locale' is missing but a required field", _MISSING_FIELD)
+    _check_fields(given)
+    locale = given["locale"]
     if locale == "simple":
         return None
-    if type_name(locale) != "string" or locale.partition("_")[0] not in LANGUAGES or locale == "fr_CA":
-        known = ", ".join(sorted(LANGUAGES))
-        raise DocumentError(f"the locale {shown(locale)} is not supported; these are: simple, {known}", 238)
-    for name, default in _DEFAULTS.items():
-        if name not in _SUPPORTED and given.get(name, default) != default:
-            raise DocumentError(f"the collation option {name}: {shown(given[name])} is not supported", 238)
-    strength = given.get("strength", _TERTIARY)
-    if isinstance(strength, bool) or not isinstance(strength, int | float) or not 1 <= strength <= _LEVELS:
+    options = {name: bool(given[name]) if name in _FLAGS else given[name] for name in _DEFAULTS if name in given}
+    is_known = locale.partition("_")[0] in LANGUAGES and "@" not in locale and locale not in _OWN_ORDERS
+    is_plain = all(options.get(name, _DEFAULTS[name]) == _DEFAULTS[name] for name in _ONLY_IN_ICU)
+    if is_known and is_plain and options.get("strength", _TERTIARY) <= _TERTIARY:
+        return stored_collation({**_DEFAULTS, **given}, is_of_icu=False)
+    complete = {"locale": locale, **_DEFAULTS, **icu.defaults(locale), **options}
+    _check_combination(options, complete)
+    return stored_collation(complete, is_of_icu=True)
+
+
+def stored_collation(document: Mapping[str, Any], *, is_of_icu: bool) -> Collation:
+    """Return the collation of a result of `Collation.document`. That needs no ICU."""
+    strength, is_numeric = int(document["strength"]), bool(document["numericOrdering"])
+    if not is_of_icu:
+        return Collation(strength, is_numeric, document["locale"].partition("_")[0] == "es")
+    options = {"locale": document["locale"], **{name: document[name] for name in _DEFAULTS}, "strength": strength}
+    return Collation(strength, is_numeric, of_icu=tuple(options.items()))
+
+
+def _check_fields(given: Mapping[str, Any]) -> None:
+    for name, value in given.items():
+        if name not in _DEFAULTS and name not in ("locale", "version"):
+            raise DocumentError(f"BSON field 'collation.{name}' is an unknown field.", _UNKNOWN_FIELD)
+        kinds = _NUMBERS if name == "strength" else ("bool", *_NUMBERS) if name in _FLAGS else ("string",)
+        if type_name(value) not in kinds:
+            raise DocumentError(f"BSON field 'collation.{name}' is the wrong type", Code.TypeMismatch)
+        if value not in _CHOICES.get(name, (value,)):
+            raise DocumentError(f"Enumeration value {shown(value)} for field 'collation.{name}' is not a valid value.")
+    if "locale" not in given:
+        raise DocumentError("BSON field 'collation.locale' is missing but a required field", _MISSING_FIELD)
+    if not 1 <= given.get("strength", _TERTIARY) <= _LEVELS:
         raise DocumentError("BSON field 'strength' value must be from 1 to 5", Code.BadValue)
-    if strength > _TERTIARY:
-        raise DocumentError("a collation has strength 1, 2 or 3; 4 and 5 are not supported", Code.NotImplemented)
-    return Collation(int(strength), bool(given.get("numericOrdering", False)), locale.partition("_")[0] == "es")
+    if given.get("version", _VERSION) != _VERSION:
+        raise DocumentError(f"the version of a collation must be {_VERSION}", _OTHER_VERSION)
+
+
+def _check_combination(given: Mapping[str, Any], complete: Mapping[str, Any]) -> None:
+    if given.get("backwards") and complete["strength"] == 1:
+        raise DocumentError("'backwards' is invalid with 'strength' of 1 in the collation")
+    if given.get("caseFirst", "off") != "off" and not complete["caseLevel"] and complete["strength"] < _TERTIARY:
+        raise DocumentError("'caseFirst' is invalid unless 'caseLevel' is on or 'strength' is greater than 2")

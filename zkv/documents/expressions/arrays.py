@@ -13,8 +13,8 @@ from zkv.documents.scalars.sizes import (
     check_array_size,
 )
 from zkv.documents.scalars.types import shown, type_name
-from zkv.documents.values import MISSING, sort_key
-from zkv.documents.values.order import in_order
+from zkv.documents.values import MISSING
+from zkv.documents.values.collated import in_order, sort_key
 
 
 def _small_integer(value: Any) -> int | None:

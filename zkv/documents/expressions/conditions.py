@@ -21,7 +21,7 @@ from zkv.documents.expressions.evaluation import (
 )
 from zkv.documents.meter import each
 from zkv.documents.scalars.types import type_name
-from zkv.documents.values import sort_key
+from zkv.documents.values.collated import sort_key
 
 
 def _comparison(compare: Callable[[Any, Any], bool]) -> Function:

@@ -7,7 +7,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null, is_true
 from zkv.documents.meter import each, ordered
 from zkv.documents.scalars.types import type_name
-from zkv.documents.values.order import sort_keys
+from zkv.documents.values.collated import sort_keys
 
 _Keyed = dict[Any, Any]  # from the sort key to the value
 

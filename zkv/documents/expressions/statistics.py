@@ -6,7 +6,7 @@ from typing import Any, Final
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
 from zkv.documents.meter import each
 from zkv.documents.scalars.sums import Deviation, Sum
-from zkv.documents.values import sort_key
+from zkv.documents.values.collated import sort_key
 
 
 def _of_values(calculate: Callable[[list[Any]], Any]) -> Function:

@@ -15,8 +15,9 @@ from bson import Decimal128, Int64, ObjectId, Regex
 from zkv.documents.meter import each
 from zkv.documents.query.path_search import Predicate
 from zkv.documents.query.patterns import pattern_matches
-from zkv.documents.values import MISSING, sort_key
-from zkv.documents.values.order import DATE, MAX_KEY, MIN_KEY, NAN, NULL, NUMBER, Verbatim
+from zkv.documents.values import MISSING
+from zkv.documents.values.collated import FOLD, sort_key
+from zkv.documents.values.order import DATE, MAX_KEY, MIN_KEY, NAN, NULL, NUMBER, STRING, Verbatim
 
 Compare = Callable[[Any, Any], bool]
 
@@ -34,7 +35,7 @@ def equal_to(operand: object) -> Predicate:
     kind = type(operand)
     if operand is None:
         return lambda value: value is None or value is MISSING
-    if kind in (str, ObjectId):
+    if kind is ObjectId or (kind is str and FOLD.get() is None):
         return partial(operator.eq, operand)
     key = sort_key(operand)
     if kind in _PLAIN_NUMBERS and key[1] is not NAN:
@@ -59,7 +60,7 @@ def in_range(name: str, operand: object) -> Predicate:
         return lambda value: compare(sort_key(None if value is MISSING else value), key)
     if limit is NAN:
         return equal_to(operand) if is_inclusive else _never
-    if type(operand) is str:
+    if type(operand) is str and FOLD.get() is None:
         return lambda value: compare(value, operand) if type(value) is str else _compare_symbol(compare, value, operand)
     if rank == NUMBER:
         return partial(_compare_number, compare, limit)
@@ -106,13 +107,16 @@ def one_of(operands: Iterable[object]) -> Predicate:
     """Return the condition that a value equals one of the operands or matches one of the regular expressions."""
     operands = list(operands)
     keys = frozenset(map(sort_key, each(operands)))
-    strings = frozenset(operand for operand in operands if type(operand) is str)
+    strings = frozenset(key for rank, key in keys if rank == STRING)
+    fold = FOLD.get()
     patterns = [pattern_matches(operand) for operand in each(operands) if isinstance(operand, Regex)]
     finds_missing = sort_key(None) in keys
 
     def holds(value: object) -> bool:
         if type(value) is str:
-            return value in strings or (bool(patterns) and any(matches(value) for matches in each(patterns)))
+            return (value if fold is None else fold(value)) in strings or (
+                bool(patterns) and any(matches(value) for matches in each(patterns))
+            )
         if value is MISSING:
             return finds_missing
         if type(value) is Verbatim and type(value.decoded) is str:

@@ -8,7 +8,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions.compiler import check_path
 from zkv.documents.meter import each
 from zkv.documents.scalars.types import shown
-from zkv.documents.values import MISSING, index_entries, sort_key
+from zkv.documents.values import MISSING, index_entries
+from zkv.documents.values.collated import sort_key
 from zkv.documents.values.order import NAN, NUMBER, SortKey
 
 Key = Callable[[Mapping[str, Any]], Any]

@@ -5,7 +5,7 @@ from typing import Any
 
 from zkv.documents.meter import each
 from zkv.documents.values import MISSING
-from zkv.documents.values.order import in_order
+from zkv.documents.values.collated import in_order
 from zkv.documents.values.paths import split
 
 

@@ -8,6 +8,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import ID_INDEX, Collection, Namespace
 from zkv.documents.store.garbage import delete_some
+from zkv.documents.store.gate import require_new_forms
 from zkv.documents.store.indexes.options import modified_indexes
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState, attempts
@@ -28,9 +29,10 @@ def create_collection(
     if refused:
         raise DocumentError(f"the option {refused[0]} is not supported", Code.InvalidOptions)
     check_options("create", options)
-    if parse_collation(options.get("collation")) is not None:
-        what = "a collection has no collation of its own: give it to the indexes and queries"
-        raise DocumentError(what, Code.NotImplemented)
+    collation = parse_collation(options.get("collation"))
+    if collation is not None:
+        yield from require_new_forms("a default collation")
+        options = {**options, "collation": collation.document(options["collation"]["locale"])}
     if not (yield from state.catalogue.create(namespace, options, is_sharded=is_sharded)):
         raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
 
@@ -80,11 +82,16 @@ def list_collections(state: StoreState, database: str) -> Steps[list[Document]]:
             "type": "collection",
             "options": dict(one.options),
             "info": {"readOnly": False, "uuid": one.uuid_value},
-            "idIndex": {"v": 2, "key": {"_id": 1}, "name": ID_INDEX},
+            "idIndex": _id_index(one),
         }
         for one in (yield from state.catalogue.all_names(database))
     ]
     return [*collections, *map(views.described, (yield from state.catalogue.all_views(database)))]
+
+
+def _id_index(collection: Collection) -> Document:
+    given = collection.options.get("collation") or {}
+    return {"v": 2, "key": {"_id": 1}, "name": ID_INDEX, **({"collation": given} if "strength" in given else {})}
 
 
 def list_databases(state: StoreState) -> Steps[list[str]]:
@@ -101,7 +108,7 @@ def list_indexes(state: StoreState, namespace: Namespace) -> Steps[list[Document
     collection = yield from state.catalogue.current(namespace)
     if collection is None:
         raise DocumentError(f"ns does not exist: {namespace}", Code.NamespaceNotFound)
-    listed: list[Document] = [{"v": 2, "key": {"_id": 1}, "name": ID_INDEX}]
+    listed: list[Document] = [_id_index(collection)]
     for index in collection.ready_indexes:
         options = {name: value for name, value in index.options.items() if name != "key"}
         listed.append({"v": 2, "key": index.key_pattern, "name": index.name, **options})

@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any, Final
 
 from zkv.core.access.rules import Right
-from zkv.documents.aggregation.pipeline import Pipeline, check_collated_stages, compile_pipeline
+from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.store.bson_codec import Document
@@ -37,8 +37,6 @@ def aggregate(
     environment = state.environment()
     stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
     pipeline = compile_pipeline(stages, let, variables_of(environment))
-    if state.collation is not None:
-        check_collated_stages(stages)
     query = Query(*pipeline.pushed, hint=hint, collation=state.collation)
     require_rights(state, namespace, pipeline)
     foreign = Foreign(state, namespace.database)

@@ -38,6 +38,7 @@ from zkv.documents.store.collection import (
     index_row_keys,
     with_indexes,
 )
+from zkv.documents.store.indexes.libraries import id_index
 from zkv.documents.store.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_GARBAGE,
@@ -358,6 +359,7 @@ class Catalogue:
         self, namespace: Namespace, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
     ) -> Collection:
         """A collection that has no rows yet."""
+        indexes = [*indexes, *id_index(options, max((index.number for index in indexes), default=0) + 1)]
         uuid = random_bytes(self._environment(), 16)
         collection_id = uuid[:8].hex().encode()
         prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)

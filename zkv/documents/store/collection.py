@@ -5,9 +5,11 @@ from typing import Any, NamedTuple
 
 from bson.binary import UUID_SUBTYPE, Binary
 
-from zkv.documents.collation import Collation, parse_collation
+from zkv.documents.collation import Collation
+from zkv.documents.collation.options import stored_collation
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.keys import HEAD, INDEXES, bucket_of, bucket_prefixes, index_prefix
+from zkv.documents.values.order import OBJECT, STRING
 
 ID_INDEX = "_id_"
 HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
@@ -79,7 +81,7 @@ class Index(NamedTuple):
     def collation(self) -> Collation | None:
         """How the index compares strings; None: by their bytes."""
         given = self.options.get("collation")
-        return parse_collation(given) if given else None
+        return stored_collation(given, is_of_icu=bool(self.library)) if given else None
 
     @property
     def prefix(self) -> bytes:
@@ -146,8 +148,19 @@ class Collection(NamedTuple):
 
     @property
     def ready_indexes(self) -> list[Index]:
-        """The indexes that clients see, and that queries can use."""
-        return [index for index in self.indexes if index.is_ready]
+        """The indexes that clients see beside that of `_id`, which has entries only if there is a default collation."""
+        return [index for index in self.indexes if index.is_ready and index.name != ID_INDEX]
+
+    @property
+    def collation(self) -> Collation | None:
+        """How commands and indexes without a collation compare strings; None: by their bytes."""
+        if "collation" not in self.options:
+            return None
+        return next((index.collation for index in self.indexes if index.name == ID_INDEX), None)
+
+    def folds_id(self, encoded_id: bytes) -> bool:
+        """Whether an `_id` with another encoding can equal this one in the default collation."""
+        return "collation" in self.options and encoded_id[0] in (STRING, OBJECT) and self.collation is not None
 
     def index_numbered(self, number: int) -> Index | None:
         """The index with this number, ready or not."""
@@ -227,11 +240,12 @@ def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes)
 
 
 def _stored_options(index: Index) -> Document:
-    """The options in the row. A gateway of 0.2.0 would give an index of a new kind wrong entries.
+    """The options in the row. A gateway of 0.2.0 would give an index of a new kind or collation wrong entries.
 
     So it finds a collation that it refuses, and a filter, which makes it compute the entries for each write.
     """
-    if not index.kind:
+    is_new_collation = index.name == ID_INDEX or {"collation", "partialFilterExpression"} <= index.options.keys()
+    if not (index.kind or index.library or is_new_collation):
         return dict(index.options)
     refused = {"collation": {"locale": f"of the index {index.name} (use a gateway of zkv 0.3.0)"}}
     own = {"kind": index.kind, "library": index.library, "own": dict(index.options)}

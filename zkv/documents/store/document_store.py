@@ -10,7 +10,7 @@ from typing import Any
 from bson import ObjectId
 
 from zkv.core.access.rules import Right
-from zkv.documents.collation import parse_collation
+from zkv.documents.collation import given_collation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import define_variables, variables_of
@@ -94,7 +94,7 @@ class DocumentStore:
 
     def with_collation(self, collation: Mapping[str, Any]) -> "DocumentStore":
         """The same store. Its queries compare strings in this collation. Raises DocumentError."""
-        return self._with(self._state._replace(collation=parse_collation(collation)))
+        return self._with(self._state._replace(collation=given_collation(collation)))
 
     def new_id(self) -> ObjectId:
         """An `_id` for a document without one."""
@@ -199,7 +199,7 @@ class DocumentStore:
             return None
         if (reads := self._state.reads) is not None and not reads.plan:  # one command can ask twice
             reads.add_id(namespace)
-        return IdCursor(self._state, namespace, encoded)
+        return IdCursor(self._state, namespace, encoded, filter)
 
     def count(
         self,
@@ -237,7 +237,7 @@ class DocumentStore:
         """The different values of a field in the documents that match."""
         collation = self._state.collation
         query = Query(filter, hint=hint, variables=self._variables(), collation=collation)
-        found = distinct(Matches(self._state, namespace, query), key, collation)
+        found = distinct(Matches(self._state, namespace, query), key)
         return (yield from or_view(namespace, found, partial(view_reads.distinct, self._state, query, key)))
 
     def explain(self, namespace: Namespace, command: Mapping[str, Any], *, executes: bool = False) -> Steps[Document]:

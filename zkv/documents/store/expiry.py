@@ -6,6 +6,7 @@ from typing import Any
 
 from bson.datetime_ms import DatetimeMS
 
+from zkv.documents.collation import SIMPLE
 from zkv.documents.store.collection import Collection, Index
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.requests import Steps
@@ -52,4 +53,4 @@ def _expired(index: Index, now_ms: int) -> Query:
     given: dict[str, Any] = dict(index.partial_filter or {})
     if path in given:
         given["$and"] = [{path: given.pop(path)}, *given.get("$and", ())]
-    return Query({path: {"$lte": DatetimeMS(limit_ms)}, **given}, hint=index)
+    return Query({path: {"$lte": DatetimeMS(limit_ms)}, **given}, hint=index, collation=index.collation or SIMPLE)

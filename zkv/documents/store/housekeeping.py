@@ -10,7 +10,7 @@ from zkv.documents.store import expiry, garbage, limits
 from zkv.documents.store.catalogue import read_rows
 from zkv.documents.store.collection import Collection, index_row_keys, with_indexes
 from zkv.documents.store.database_drops import finish_database_drops
-from zkv.documents.store.indexes import builds
+from zkv.documents.store.indexes import builds, renewal
 from zkv.documents.store.outputs import drop_abandoned_outputs
 from zkv.documents.store.parallel import each
 from zkv.documents.store.pending_pieces import discard_abandoned_pieces
@@ -27,8 +27,17 @@ def expire(state: StoreState) -> Steps[int]:
 
 
 def finish_builds(state: StoreState) -> Steps[None]:
-    """Finish or roll back the index builds that no client works on."""
-    yield from _in_collections(state, lambda one: len(one.ready_indexes) < len(one.indexes), builds.finish_builds)
+    """Finish or roll back the index builds that no client works on, and renew outdated indexes."""
+    yield from _in_collections(state, _has_builds, _build)
+
+
+def _has_builds(collection: Collection) -> bool:
+    return not all(index.is_ready for index in collection.indexes) or bool(renewal.outdated(collection))
+
+
+def _build(state: StoreState, collection: Collection) -> Steps[None]:
+    yield from builds.finish_builds(state, collection)
+    yield from renewal.renew(state, collection)
 
 
 def collect_garbage(state: StoreState) -> Steps[None]:

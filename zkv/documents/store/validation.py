@@ -4,6 +4,8 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
+from zkv.documents.collation import parse_collation
+from zkv.documents.collation.scopes import function_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
 from zkv.documents.query.conditions import is_operators
@@ -45,7 +47,8 @@ def validation_of(options: Mapping[str, Any]) -> bytes:
     keeps_before = bool(options.get(IMAGES, {}).get("enabled"))
     if not validator and not keeps_before:
         return b""
-    return encode({"validator": validator, "moderate": level == "moderate", "before": keeps_before})
+    collation = {"collation": options["collation"]} if options.get("collation") else {}
+    return encode({"validator": validator, **collation, "moderate": level == "moderate", "before": keeps_before})
 
 
 def keeps_before(validation: bytes) -> bool:
@@ -73,7 +76,8 @@ def _shortened(reasons: Document) -> Document:
 @lru_cache(maxsize=256)
 def _compiled(validation: bytes) -> _Rules:
     stored = decode(validation)
-    return _Rules(_reasons(stored["validator"]), stored["moderate"])
+    collation = parse_collation(stored.get("collation"))
+    return _Rules(function_in(collation, lambda: _reasons(stored["validator"])), stored["moderate"])
 
 
 def _reasons(spec: Document) -> Callable[[Document], Document]:

@@ -21,7 +21,8 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.spilling.sorter import Sorter
-from zkv.documents.values import MISSING, sort_key
+from zkv.documents.values import MISSING
+from zkv.documents.values.collated import sort_key
 from zkv.documents.values.order import is_string
 
 GROUP_MEMORY = "Exceeded memory limit for $group, but didn't allow external spilling; pass allowDiskUse:true to opt in"

@@ -24,7 +24,8 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.spilling.sorter import Sorter
-from zkv.documents.values import MISSING, sort_key
+from zkv.documents.values import MISSING
+from zkv.documents.values.collated import sort_key
 
 WINDOW_MEMORY = "Exceeded memory limit in DocumentSourceSetWindowFields"
 _REVERSIBLE = ("$sum", "$avg", "$count", "$min", "$max")  # the order of the values does not matter

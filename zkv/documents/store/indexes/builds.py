@@ -21,6 +21,7 @@ from zkv.documents.store.collection import ID_INDEX, Collection, Index, Namespac
 from zkv.documents.store.garbage import delete_some
 from zkv.documents.store.gate import allows_new_forms, require_new_forms
 from zkv.documents.store.indexes.backfill import Backfill, CannotBuild, progress_key
+from zkv.documents.store.indexes.libraries import is_readable
 from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
 from zkv.documents.store.leases import Lease
@@ -56,16 +57,23 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
             yield from require_new_forms("a unique index of a sharded collection")
             yield from state.catalogue.add_heads(collection)  # each write will span buckets
             continue
-        places = () if (yield from _keeps_array_places(state)) else None
-        added = [index._replace(has_progress_rows=True, array_places=None if index.kind else places) for index in added]
-        indexes = (*collection.indexes, *added)
-        rows = [Put(progress_key(prefix, added[0].build), b"") for prefix in collection.prefixes]
-        next_index = collection.next_index + len(added)
-        if (yield from state.catalogue.change_indexes(collection, indexes, next_index, also=rows)):
-            build = _Build(state, collection._replace(indexes=indexes), added[0].build)
-            yield from unfinished(build.complete(), "a gateway finishes the build; repeat the command to wait for it")
+        if (yield from begin_build(state, collection, added)):
             break
     return reply | ({"createdCollectionAutomatically": True} if is_new else {})
+
+
+def begin_build(state: StoreState, collection: Collection, added: Sequence[Index]) -> Steps[bool]:
+    """Add the indexes of one build, and wait until they are ready. False: the collection has changed meanwhile."""
+    places = () if (yield from _keeps_array_places(state)) else None
+    added = [index._replace(has_progress_rows=True, array_places=None if index.kind else places) for index in added]
+    indexes = (*collection.indexes, *added)
+    rows = [Put(progress_key(prefix, added[0].build), b"") for prefix in collection.prefixes]
+    next_index = collection.next_index + len(added)
+    if not (yield from state.catalogue.change_indexes(collection, indexes, next_index, also=rows)):
+        return False
+    build = _Build(state, collection._replace(indexes=indexes), added[0].build)
+    yield from unfinished(build.complete(), "a gateway finishes the build; repeat the command to wait for it")
+    return True
 
 
 def _keeps_array_places(state: StoreState) -> Steps[bool]:
@@ -77,9 +85,12 @@ def _keeps_array_places(state: StoreState) -> Steps[bool]:
 
 def finish_builds(state: StoreState, collection: Collection) -> Steps[None]:
     """Finish or roll back the builds of the collection that no client works on."""
-    for number in dict.fromkeys(index.build for index in collection.indexes if not index.is_ready):
+    unready = [index for index in collection.indexes if not index.is_ready]
+    for number in dict.fromkeys(index.build for index in unready):
         build = _Build(state, collection, number)
-        if not (yield from build.lease.is_held()):
+        if all(is_readable(index) for index in unready if index.build == number) and not (
+            yield from build.lease.is_held()
+        ):
             yield from build.help()
 
 
@@ -123,7 +134,7 @@ class _Build:
         ):
             yield from _Build(self._state, collection, left[0].build).complete()
             collection = yield from self._state.catalogue.follow(collection)
-        ready = collection.ready_indexes if collection is not None else []
+        ready = [index for index in collection.indexes if index.is_ready] if collection is not None else []
         if {index[:3] for index in wanted} <= {index[:3] for index in ready}:  # the number, the name and the fields
             return
         row = (yield from read_rows([self._failure_key]))[self._failure_key]
@@ -162,11 +173,15 @@ class _Build:
             if not is_own:
                 yield from self._report(failure.error)
             return failure.error if (yield from _remove(self._state, backfill.collection, unready)) else None
+        names = {index.name for index in unready}
+        renewed = [index for index in self._collection.indexes if index.is_ready and index.name in names]
         indexes = [
             index._replace(is_ready=True, build=0, has_progress_rows=False) if index in unready else index
             for index in self._collection.indexes
+            if index not in renewed
         ]
-        deletes = _progress_deletes(self._collection, [self._number])
+        garbage = [CATALOGUE_GARBAGE + prefix + one.prefix for one in renewed for prefix in self._collection.prefixes]
+        deletes = [*_progress_deletes(self._collection, [self._number]), *[Put(key, b"") for key in garbage]]
         yield from self._state.catalogue.change_indexes(self._collection, indexes, also=deletes)
         return None
 
@@ -186,7 +201,7 @@ class _Build:
 def _chosen(collection: Collection, wanted: object) -> list[Index]:
     """The indexes to drop. Raises DocumentError if one does not exist."""
     if wanted == "*":
-        return list(collection.indexes)
+        return [index for index in collection.indexes if index.name != ID_INDEX]
     chosen: dict[int, Index] = {}
     for one in wanted if isinstance(wanted, list) else [wanted]:
         tick()

@@ -6,7 +6,8 @@ from hashlib import blake2b
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.collation import fold
+from zkv.documents.collation import Collation, fold
+from zkv.documents.collation.scopes import filter_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import Filter, compile_filter
@@ -50,7 +51,9 @@ def entries_of(index: Index, document: Document) -> Entries:
     tick()
     if index.library:
         require_readable(index)
-    if index.partial_filter is not None and not _filter_of(encode(index.partial_filter)).matches(document):
+    if index.partial_filter is not None and not _filter_of(encode(index.partial_filter), index.collation).matches(
+        document
+    ):
         return NO_ENTRIES
     if (plain := plain_entry(index, document)) is not None:
         return Entries(frozenset((plain,)), False)
@@ -142,5 +145,5 @@ def key_value(index: Index, document: Mapping[str, Any], taken: bytes) -> Docume
 
 
 @lru_cache(maxsize=256)
-def _filter_of(spec: bytes) -> Filter:
-    return compile_filter(decode(spec))
+def _filter_of(spec: bytes, collation: Collation | None) -> Filter:
+    return filter_in(collation, lambda: compile_filter(decode(spec)))

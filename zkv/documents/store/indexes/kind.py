@@ -18,6 +18,10 @@ class Definition(NamedTuple):
     options: dict[str, Any]
 
 
+def _paths_of_fields(index: Index) -> Iterable[str]:
+    return [path for path, _ in index.fields]
+
+
 class Kind(NamedTuple):
     """A kind of index. Its `name` is stored with each index.
 
@@ -31,7 +35,7 @@ class Kind(NamedTuple):
     options: frozenset[str]
     define: Callable[[Mapping[str, Any]], Definition]
     values: Callable[[Index, Document], Sequence[tuple[Any, ...]]]
-    paths: Callable[[Index], Iterable[str] | None] = lambda index: [path for path, _ in index.fields]
+    paths: Callable[[Index], Iterable[str] | None] = _paths_of_fields
 
 
 def check_path(path: str) -> None:

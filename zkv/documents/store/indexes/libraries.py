@@ -3,8 +3,12 @@
 Such an index records the version. A gateway with another one neither reads nor changes its entries: see `renewal`.
 """
 
+from collections.abc import Mapping
+from typing import Any
+
+from zkv.documents.collation import icu, parse_collation
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.collection import Index
+from zkv.documents.store.collection import ID_INDEX, Index
 from zkv.documents.text import languages
 
 
@@ -19,7 +23,19 @@ def own_library(index: Index) -> str:
     """
     if index.kind == "text":
         return f"Snowball {languages.stemmers_version()}"
+    given = index.options.get("collation")
+    if index.library or (given and (collation := parse_collation(given)) is not None and collation.of_icu):
+        return f"ICU {icu.version()}"
     return ""
+
+
+def id_index(options: Mapping[str, Any], number: int) -> list[Index]:
+    """For a new collection with a default collation: the index that keeps `_id` unique in it. Raises DocumentError."""
+    if parse_collation(options.get("collation")) is None:
+        return []
+    own = {"key": {"_id": 1}, "unique": True, "collation": options["collation"]}
+    index = Index(number, ID_INDEX, (("_id", False),), own)
+    return [index._replace(library=own_library(index))]
 
 
 def is_readable(index: Index) -> bool:

@@ -30,7 +30,8 @@ def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> l
     added: list[Index] = []
     for spec in specs:
         tick()
-        index = _index(collection.next_index + len(added), spec)._replace(build=collection.next_index)
+        inherited = {"collation": collection.options["collation"]} if collection.collation is not None else {}
+        index = _index(collection.next_index + len(added), {**inherited, **spec})._replace(build=collection.next_index)
         if index.fields != (("_id", False),) and not _exists(index, [*collection.ready_indexes, *added]):
             added.append(index)
             _check_size(index, len(collection.ready_indexes) + len(added))
@@ -96,9 +97,6 @@ def check_options(options: Mapping[str, Any], fields: Sequence[tuple[str, bool]]
             what = "TTL indexes are single-field indexes, and not on _id"
             raise DocumentError(what, Code.CannotCreateIndex)
     if "partialFilterExpression" in options:
-        if "collation" in options:
-            what = "an index with a collation cannot have a partialFilterExpression"
-            raise DocumentError(what, Code.NotImplemented)
         if options.get("sparse"):
             what = 'cannot mix "partialFilterExpression" and "sparse" options'
             raise DocumentError(what, Code.CannotCreateIndex)

@@ -4,7 +4,7 @@ from functools import partial
 from typing import Any
 
 from zkv.documents.aggregation.stage import Memory
-from zkv.documents.collation import Collation, fold
+from zkv.documents.collation import fold
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import distinct_values
 from zkv.documents.scalars.sizes import OBJECT_BYTES
@@ -15,18 +15,18 @@ from zkv.documents.values import sort_key
 from zkv.documents.values.order import SortKey
 
 
-def distinct(matches: Matches, path: str, collation: Collation | None) -> Steps[list[Any]]:
+def distinct(matches: Matches, path: str) -> Steps[list[Any]]:
     """The values at the path in all documents that match, each once, in their order."""
-    return matches.at_one_moment(partial(_values, matches, path, collation))
+    return matches.at_one_moment(partial(_values, matches, path))
 
 
-def _values(matches: Matches, path: str, collation: Collation | None) -> Steps[list[Any]]:
+def _values(matches: Matches, path: str) -> Steps[list[Any]]:
     found: dict[SortKey, Any] = {}
     memory = Memory("distinct too big")
     while not matches.is_finished:
         page = yield from matches.next_page()
         for value in distinct_values(list(exact_page(page)), path):
-            key = value if collation is None else fold(value, collation)
+            key = value if matches.collation is None else fold(value, matches.collation)
             tick()
             if (order := sort_key(key)) not in found:
                 memory.add(value, OBJECT_BYTES)

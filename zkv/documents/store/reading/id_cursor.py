@@ -1,6 +1,7 @@
 """Finds the document with an `_id`. That is the most frequent query, so it has as few steps as possible."""
 
 from collections.abc import Mapping
+from typing import Any
 
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store import requests
@@ -8,8 +9,9 @@ from zkv.documents.store.catalogue import is_current
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.headers import is_header
 from zkv.documents.store.keys import INDEXES
-from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
+from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor
 from zkv.documents.store.reading.large_documents import complete_some
+from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.open_collection import OpenCollection, read_checked
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
@@ -19,7 +21,8 @@ from zkv.documents.store.stored_documents import Stored, document_key
 class IdCursor:
     """See Cursor. It returns one document at most."""
 
-    def __init__(self, state: StoreState, namespace: Namespace, encoded_id: bytes) -> None:
+    def __init__(self, state: StoreState, namespace: Namespace, encoded_id: bytes, filter: Mapping[str, Any]) -> None:
+        self._filter = filter
         self.is_exhausted = False
         self._state = state
         self._namespace = namespace
@@ -37,10 +40,17 @@ class IdCursor:
     def only_read(self) -> "IdRead | None":
         """The one read that usually suffices, in place of `next_batch`. None: the collection is not cached."""
         collection = self._state.catalogue.known(self._namespace)
-        return None if collection is None else IdRead(self._state, collection, self._encoded_id)
+        return (
+            None
+            if collection is None or collection.folds_id(self._encoded_id)
+            else IdRead(self._state, collection, self._encoded_id)
+        )
 
     def _read(self, opened: OpenCollection) -> Steps[list[bytes]]:
         """The document, if there is one."""
+        if opened.collection.folds_id(self._encoded_id):
+            matches = Matches(self._state, self._namespace, Query(self._filter, limit=1))
+            return (yield from FindCursor(matches, None).next_batch(1))
         read = IdRead(self._state, opened.collection, self._encoded_id)
         rows = yield read.request
         yield from opened.confirm(read.bucket, rows[read.index_key])

@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from zkv.documents.collation import Collation, compile_collated_filter, fold
+from zkv.documents.collation import Collation, effective
+from zkv.documents.collation.scopes import filter_in, for_each_collation, is_ambient, run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.geo.near import with_near
 from zkv.documents.meter import each
@@ -17,6 +18,7 @@ from zkv.documents.query.projection import Project, compile_projection
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.indexes.libraries import require_readable
 from zkv.documents.store.keys import DOCUMENT, PIECE
 from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.moments import at_one_moment
@@ -39,7 +41,10 @@ SortKey = Callable[[Mapping[str, Any]], Any]
 
 
 class Query(NamedTuple):
-    """What `find` asks for. `limit` 0: all. `variables`: those that `$expr` can use."""
+    """What `find` asks for. `limit` 0: all. `variables`: those that `$expr` can use.
+
+    `collation` None: that of the command, or else that of the collection.
+    """
 
     filter: Mapping[str, Any] = {}
     sort: Mapping[str, Any] = {}
@@ -58,17 +63,16 @@ class Query(NamedTuple):
     def compile_filter(self) -> Filter:
         """Compile the filter. Raises DocumentError."""
         spec, _ = with_near(self.filter)
-        if self.collation is not None:
-            return compile_collated_filter(spec, self.collation)
-        return compile_filter(spec, self.variables)
+        if self.collation is None and not is_ambient():
+            return compile_filter(spec, self.variables)
+        return filter_in(self.collation, partial(compile_filter, spec, self.variables))
 
     def compile_sort(self) -> SortKey | None:
         """Compile the order; None: any. Raises DocumentError."""
         if not self.sort:
             return None
         key = scored_sort(self.sort, self.filter, compile_sort) if uses_score(self.sort) else compile_sort(self.sort)
-        collation = self.collation
-        return key if collation is None else lambda document: key(fold(document, collation))
+        return key if self.collation is None and not is_ambient() else partial(run_in, self.collation, key)
 
 
 class Matches:
@@ -77,6 +81,9 @@ class Matches:
     def __init__(self, state: StoreState, namespace: Namespace, query: Query) -> None:
         self._filter: Filter | None = None
         self._search: TextSearch | None = None
+        self._given_collation = query.collation or state.collation
+        if self._given_collation is not None:
+            query = query._replace(collation=effective(self._given_collation, None))
         if not is_plain(query.filter):
             query = query._replace(filter=with_search(query.filter))
             self._filter, self._search = query.compile_filter(), search_of(query.filter)
@@ -104,13 +111,33 @@ class Matches:
             self._filter = self._query.compile_filter()
         return self._filter
 
+    @property
+    def collation(self) -> Collation | None:
+        """How strings compare. The default of the collection counts once there is a plan."""
+        return self._query.collation
+
     def compile_projection(self, spec: Mapping[str, Any]) -> Project:
         """Compile a projection of these documents. Raises DocumentError."""
-        compile_plain = partial(compile_projection, filter=self.filter, variables=self._query.variables)
+        current = for_each_collation(partial(self._projection, spec))
+
+        def project(document: Mapping[str, Any]) -> dict[str, Any]:
+            return current()(document)
+
+        return lambda document: run_in(self.collation, project, document) if self.collation else project(document)
+
+    def _projection(self, spec: Mapping[str, Any]) -> Project:
+        query = self._query
+        compile_plain = partial(compile_projection, filter=self.filter, variables=query.variables)
+        if is_ambient():  # the positional operator needs the filter in this collation
+            compile_plain = partial(compile_plain, filter=compile_filter(with_near(query.filter)[0], query.variables))
         return scored_projection(spec, self._query.filter, compile_plain) if uses_score(spec) else compile_plain(spec)
 
     def plan_for(self, collection: Collection) -> Plan:
         """How to read the documents. It needs a valid filter, as the constructor has checked. Raises DocumentError."""
+        collation = effective(self._given_collation, collection.collation)
+        if collation != self._query.collation:
+            self._query = self._query._replace(collation=collation)
+            self._filter, self._sort_key = None, self._query.compile_sort()
         query = self._query
         plan = make_plan(collection, query.filter, query.sort, query.hint, query.collation)
         if self._state.reads is not None and not self._is_reported:
@@ -199,6 +226,8 @@ class Matches:
         assert self.plan is not None
         if any(index not in opened.collection.indexes for index in self.plan.indexes):
             raise ChangedCollection  # during the attempt before
+        for index in self.plan.indexes:
+            require_readable(index)
         recent = self._state.entries if self._wants_one else None
         self._opened = opened
         opened.indexes, opened.keys_examined, opened.passed = self.plan.indexes, 0, 0

@@ -3,14 +3,16 @@
 from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.collation import Collation, fold, fold_filter, without_strings
+from zkv.documents.collation import Collation, fold, without_strings
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import intervals
 from zkv.documents.store import limits
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.indexes.libraries import is_readable
 from zkv.documents.store.reading.bounds import Bounds, Hint, key_range
-from zkv.documents.store.reading.index_ranges import IndexUse, Merge, conjuncts, joined, order_of, use_index
+from zkv.documents.store.reading.collated_use import collated_use
+from zkv.documents.store.reading.index_ranges import IndexUse, Merge, conjuncts, joined, order_of
 from zkv.documents.store.reading.kinds import OFFERS, OWN_PLANS, Spec
 from zkv.documents.store.reading.natural_order import NATURAL, NaturalOrder, natural_direction
 from zkv.documents.store.reading.plan import Plan
@@ -70,7 +72,7 @@ def _ordinary_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, c
         return Plan(reader, is_sorted=is_natural, is_exact=not spec, needs_filter=bool(spec))
     if hint:
         return _hinted_plan(_hinted(collection, hint), spec, sort, collation)
-    indexes = [index for index in collection.ready_indexes if not index.options.get("hidden")]
+    indexes = [index for index in collection.indexes if index.is_ready and not index.options.get("hidden")]
     best = _best(indexes, spec, sort, collation)
     if best.plan.ids is None:
         for branches in _alternatives(spec):
@@ -170,16 +172,11 @@ def _use(
     index: Index, spec: Spec, sort: Spec, collation: Collation | None, *, is_hinted: bool = False
 ) -> IndexUse | None:
     """How the index serves the query. In another collation, its strings are of no use."""
+    if not is_readable(index):
+        return None
     if index.kind:
         return OFFERS[index.kind](index, spec, collation) if index.kind in OFFERS else None
-    if index.collation != collation:
-        found = use_index(index, without_strings(spec), {}, is_hinted=is_hinted)
-        return found._replace(is_exact=False) if found is not None else None
-    if collation is None:
-        return use_index(index, spec, sort, is_hinted=is_hinted)
-    folded, patterns = fold_filter(spec, collation)
-    found = use_index(index, folded, sort, is_hinted=is_hinted)
-    return found._replace(is_exact=found.is_exact and not patterns) if found is not None else None
+    return collated_use(index, spec, sort, collation, is_hinted=is_hinted)
 
 
 def _within_bounds(collection: Collection, spec: Mapping[str, Any], sort: Mapping[str, Any], bounds: Bounds) -> Plan:

@@ -38,8 +38,7 @@ def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
         raise no_text_index()
     search.use(TextFields(index.options))
     _require_prefix(index, spec)
-    others = {path: value for path, value in spec.items() if path != TERM}
-    wanted = {**(others if collation is None else without_strings(others)), TERM: {"$in": search.terms}}
+    wanted = {**(spec if collation is None else without_strings(spec)), TERM: {"$in": search.terms}}
     found = use_index(index._replace(kind="", is_multikey=True), wanted, {})
     if found is None:
         raise DocumentError("the query does not imply the partialFilterExpression of the text index", _NO_PLAN)

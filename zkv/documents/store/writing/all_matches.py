@@ -6,6 +6,7 @@ Documents of one page are written together. If another client has changed one of
 from collections.abc import Sequence
 from itertools import islice, takewhile
 
+from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.store import limits
@@ -113,7 +114,9 @@ class _Writer:
                 if update is None:
                     effect = Effect(stored, None, True)
                 else:
-                    effect = updated(
+                    effect = run_in(
+                        self._matches.collation,
+                        updated,
                         update,
                         stored,
                         self._matches.filter.position(stored.seen_by(self._matches.filter)),

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import takewhile
+from typing import Final
 
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
@@ -36,6 +37,7 @@ from zkv.documents.store.writing.effects import Effect, Modification, effect_of
 from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
 
 Documents = dict[bytes, Stored | None]  # by encoded `_id`; None: there is none
+_NEEDS_QUERY: Final[Answer] = {}  # the collection has a default collation, which a job does not regard
 
 
 class Job:
@@ -63,8 +65,10 @@ class Job:
         self.outcome: Answer | ZkvError | None = None
         self.is_taken = False
 
-    def answer(self) -> Answer:
-        """The answer to the job, which has ended. Raises its error."""
+    def answer(self) -> Answer | None:
+        """The answer to the job, which has ended. Raises its error. None: it was not done, and needs a query."""
+        if self.outcome is _NEEDS_QUERY:
+            return None
         if isinstance(self.outcome, ZkvError):
             raise self.outcome
         assert self.outcome is not None
@@ -93,7 +97,7 @@ class Job:
         return self.modification.answer(effect), change
 
 
-def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Answer]:
+def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Answer | None]:
     """Do a job, together with those of other callers for the same document. The result is its answer."""
     queue = state.queues.setdefault((namespace, job.encoded_id), [])
     queue.append(job)
@@ -124,7 +128,7 @@ class JobGroup:
         self._namespace = namespace
         self._runner = _Runner(state, lambda: jobs, len(jobs), stops_at_error=ordered)
 
-    def next_answer(self) -> Steps[Answer]:
+    def next_answer(self) -> Steps[Answer | None]:
         """The answer to the next job, which may have been done with one before it. Raises its error."""
         job = self.left[0]
         try:
@@ -179,6 +183,9 @@ class _Runner:
 
     def _attempt(self, collection: Collection) -> Steps[None]:
         first, *others = self._waiting()[: self._most]
+        if collection.collation is not None:
+            first.outcome = _NEEDS_QUERY
+            return
         bucket = collection.bucket(first.encoded_id)
         prefix = collection.heads[bucket]
         first.outcome = first.stored_outcome(prefix)

@@ -46,6 +46,23 @@ class InexactUpdate(NamedTuple):
         return self.decoded.apply(document, environment, position=position, is_insert=is_insert)
 
 
+class ComparingUpdate(NamedTuple):
+    """An update that can compare strings. `current` gives it compiled for the collation in which it is applied."""
+
+    current: Callable[[], Updating]
+
+    @property
+    def is_replacement(self) -> bool:
+        """See Updating."""
+        return self.current().is_replacement
+
+    def apply(
+        self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
+    ) -> Document:
+        """See Updating."""
+        return self.current().apply(document, environment, position=position, is_insert=is_insert)
+
+
 class Effect(NamedTuple):
     """What a modification has done. `before` None: nothing matched. `after` None: deleted, or nothing matched."""
 

@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from zkv.documents.collation import effective
+from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.reading.matches import Matches
@@ -37,8 +39,10 @@ def modify(
     if encoded is not None:
         if state.reads is not None:
             state.reads.add_id(namespace)
-        return modify_by_id(state, namespace, Job(encoded, modification, retry, statement, validates=state.validates))
-    return _search_and_modify(state, namespace, modification, retry, statement)
+        job = Job(encoded, modification, retry, statement, validates=state.validates)
+        if (answer := (yield from modify_by_id(state, namespace, job))) is not None:
+            return answer
+    return (yield from _search_and_modify(state, namespace, modification, retry, statement))
 
 
 def _search_and_modify(
@@ -58,9 +62,10 @@ def _search_and_modify(
         try:
             matches = Matches(state, namespace, modification.query._replace(limit=1))
             stored = yield from _first_match(matches)
-            effect = effect_of(modification, stored, matches.filter, state.environment(), new_id)
+            collation = effective(modification.query.collation or state.collation, collection.collation)
+            effect = run_in(collation, effect_of, modification, stored, matches.filter, state.environment(), new_id)
             change = change_of(collection, effect, validates=state.validates)
-            answer = modification.answer(effect)
+            answer = run_in(collation, modification.answer, effect)
         except DocumentError as error:
             return (yield from refuse(state, collection, error, retry, key, statement))
         recorded = [Recorded(retry, key, {statement: answer})] if retry is not None else []

@@ -4,7 +4,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.collation import parse_collation
+from zkv.documents.collation import given_collation
+from zkv.documents.collation.scopes import for_each_collation
 from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.expressions import Variables
 from zkv.documents.meter import tick
@@ -19,15 +20,15 @@ from zkv.documents.store.sessions import Answer, OutdatedNumber, RetryableWrite,
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.writing.all_matches import modify_all
 from zkv.documents.store.writing.by_id import Job, JobGroup
-from zkv.documents.store.writing.effects import Effect, InexactUpdate, Modification, Updating
+from zkv.documents.store.writing.effects import ComparingUpdate, Effect, InexactUpdate, Modification, Updating
 from zkv.documents.store.writing.first_match import modify
 from zkv.documents.text.search import with_search
-from zkv.documents.updates import Update, compile_update
+from zkv.documents.updates import compile_update
 
 Errors = dict[int, DocumentError]
 
 _MISSING_FIELD: Final = 40414
-_COMPARING_UPDATES: Final = frozenset(("$pull", "$pullAll", "$addToSet", "$min", "$max"))
+_COMPARING_UPDATES: Final = frozenset(("$pull", "$pullAll", "$addToSet", "$min", "$max", "$push"))
 
 
 class Statement(NamedTuple):
@@ -64,8 +65,10 @@ def run_statements(
                 group = JobGroup(state, namespace, jobs, ordered=ordered) if len(jobs) > 1 else None
             if group is not None and state.reads is not None:
                 state.reads.add_id(namespace)
-            steps = group.next_answer() if group is not None else _run(state, namespace, parse(given), retry, place)
-            answers.append((place, (yield from steps)))
+            answer = (yield from group.next_answer()) if group is not None else None
+            if answer is None:
+                answer = yield from _run(state, namespace, parse(given), retry, place)
+            answers.append((place, answer))
         except FAILURES as error:
             if not isinstance(error, DocumentError) or isinstance(error, OutdatedNumber):  # it ends the command
                 after_writes(error, bool(answers) or any(one.effect != "none" for one in errors.values()))
@@ -116,13 +119,15 @@ def _update_of(statement: Mapping[str, Any], filter_name: str, name: str, variab
     return InexactUpdate(update, exact)
 
 
-def _compile_update(update: Any, array_filters: Any, variables: Variables, constants: Any = None) -> Update:
+def _compile_update(update: Any, array_filters: Any, variables: Variables, constants: Any = None) -> Updating:
     """Compile an update. A pipeline can use the variables of the command and `constants`."""
     if constants is not None and not isinstance(constants, Mapping):
         raise DocumentError("the field 'c' of the statement must be a document", Code.TypeMismatch)
     if isinstance(update, list):
         constants = {**variables, **(constants or {})}
-    return compile_update(update, array_filters or (), constants=constants)
+    compile = partial(compile_update, update, array_filters or (), constants=constants)
+    compares = array_filters or not isinstance(update, Mapping) or not _COMPARING_UPDATES.isdisjoint(update)
+    return ComparingUpdate(for_each_collation(compile)) if compares else compile()
 
 
 def _filter(statement: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -215,12 +220,6 @@ def _found_answer(project: Callable[[Document], Document] | None, effect: Effect
 
 def _query(filter: Mapping[str, Any], statement: Mapping[str, Any], variables: Variables) -> Query:
     """The query of a statement. Raises DocumentError."""
-    collation = parse_collation(statement.get("collation"))
+    collation = given_collation(statement.get("collation"))
     sort, hint = statement.get("sort") or {}, statement.get("hint")
-    if collation is not None:
-        update = statement.get("u", statement.get("update"))
-        refused = _COMPARING_UPDATES.intersection(update) if isinstance(update, Mapping) else ()
-        if refused or statement.get("arrayFilters") or isinstance(update, list):
-            what = min(refused, default="arrayFilters" if statement.get("arrayFilters") else "an update pipeline")
-            raise DocumentError(f"{what} is not supported with a collation", Code.NotImplemented)
     return Query(with_search(filter), sort, hint=hint, variables=variables, collation=collation)

@@ -12,7 +12,8 @@ from zkv.documents.scalars.numbers import is_number, to_integer
 from zkv.documents.scalars.sorting import sort_elements
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.modifiers import Modifier, Obstacle, Situation
-from zkv.documents.values import MISSING, sort_key
+from zkv.documents.values import MISSING
+from zkv.documents.values.collated import sort_key
 from zkv.documents.values.paths import REFERENCE_FIELDS, as_document
 
 _PUSH_CLAUSES = ("$each", "$position", "$slice", "$sort")

@@ -11,7 +11,8 @@ from zkv.documents.scalars.depth import check_depth
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.modifiers import Modifier, Obstacle, Situation
 from zkv.documents.updates.paths import Path, array_index, is_dynamic, parse_path
-from zkv.documents.values import MISSING, sort_key
+from zkv.documents.values import MISSING
+from zkv.documents.values.collated import sort_key
 from zkv.documents.values.order import is_string
 
 

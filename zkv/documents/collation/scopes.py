@@ -1,0 +1,74 @@
+"""Compiles and evaluates parts of a query in a collation: see `values.collated`."""
+
+from collections.abc import Callable, Generator
+from functools import lru_cache, partial
+from typing import Any, TypeVar
+
+from zkv.documents.collation.folding import fold
+from zkv.documents.collation.options import SIMPLE, Collation
+from zkv.documents.query import Filter
+from zkv.documents.values.collated import FOLD, Fold
+
+T = TypeVar("T")
+
+
+def run_in(collation: Collation | None, function: Callable[..., T], *arguments: Any) -> T:
+    """Call a pure function in the collation."""
+    token = FOLD.set(_fold_of(collation))
+    try:
+        return function(*arguments)
+    finally:
+        FOLD.reset(token)
+
+
+def function_in(collation: Collation | None, compile: Callable[[], Callable[..., T]]) -> Callable[..., T]:
+    """Compile a function in the collation. It runs in this one, whatever that of its caller is."""
+    return partial(run_in, collation, run_in(collation, compile))
+
+
+def filter_in(collation: Collation | None, compile: Callable[[], Filter]) -> Filter:
+    """As `function_in`, for a filter."""
+    found = run_in(collation, compile)
+    matches, position = (partial(run_in, collation, one) for one in (found.matches, found.position))
+    return found._replace(matches=matches, position=position)  # type: ignore[arg-type]  # each keeps its result
+
+
+def is_ambient() -> bool:
+    """Return whether the caller runs in a collation."""
+    return FOLD.get() is not None
+
+
+def for_each_collation(compile: Callable[[], T]) -> Callable[[], T]:
+    """Compile now, and again for each other collation in which the result is asked for."""
+    compiled = {FOLD.get(): compile()}
+
+    def current() -> T:
+        if FOLD.get() not in compiled:
+            compiled[FOLD.get()] = compile()
+        return compiled[FOLD.get()]
+
+    return current
+
+
+def steps_in(collation: Collation | None, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
+    """Run a generator in the collation. While it waits, its caller has its own."""
+    resume: Callable[[Any], Any] = steps.send
+    given: Any = None
+    while True:
+        try:
+            request = run_in(collation, resume, given)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        try:
+            resume, given = steps.send, (yield request)
+        except GeneratorExit:
+            steps.close()
+            raise
+        except BaseException as error:  # the generator gets it
+            resume, given = steps.throw, error
+
+
+@lru_cache(maxsize=64)
+def _fold_of(collation: Collation | None) -> Fold | None:
+    return None if collation is None or collation == SIMPLE else partial(fold, collation=collation)

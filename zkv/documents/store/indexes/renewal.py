@@ -1,0 +1,28 @@
+"""Rebuilds the indexes whose entries come from an older version of Snowball or ICU.
+
+The new index is built beside the old one, and replaces it in one commit. No gateway has both versions, so none changes
+the entries of either meanwhile: a unique index stays unique. If the build fails, the old index stays.
+"""
+
+from zkv.documents.store import limits
+from zkv.documents.store.collection import Collection, Index
+from zkv.documents.store.indexes.builds import begin_build
+from zkv.documents.store.indexes.libraries import is_outdated, own_library
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.state import StoreState
+
+
+def outdated(collection: Collection) -> list[Index]:
+    """The indexes that this process can renew now."""
+    return list(filter(is_outdated, collection.indexes)) if all(one.is_ready for one in collection.indexes) else []
+
+
+def renew(state: StoreState, collection: Collection) -> Steps[None]:
+    """Renew the outdated indexes. Raises DocumentError if a unique one has duplicates in the new version."""
+    first = collection.next_index
+    added = [
+        index._replace(number=number, build=first, is_ready=False, is_multikey=False, library=own_library(index))
+        for number, index in enumerate(outdated(collection), first)
+    ]
+    if added and added[-1].number <= limits.COLLECTION_INDEXES_MAX:
+        yield from begin_build(state, collection, added)

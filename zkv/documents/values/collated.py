@@ -1,0 +1,38 @@
+"""The order of values in the collation of the running query. `order` has that of stored keys, without a collation.
+
+Code that compiles or evaluates a query compares with these functions. `collation.scopes` sets the collation around it.
+"""
+
+from collections.abc import Callable, Collection
+from contextvars import ContextVar
+from typing import Any, Final, TypeVar
+
+from zkv.documents.meter import each
+from zkv.documents.values import order
+from zkv.documents.values.order import SortKey
+
+T = TypeVar("T")
+Fold = Callable[[Any], Any]  # gives the value with a key in place of each string
+
+FOLD: Final[ContextVar[Fold | None]] = ContextVar("fold", default=None)  # None: strings compare by their bytes
+
+
+def sort_key(value: object) -> SortKey:
+    """See `order.sort_key`."""
+    fold = FOLD.get()
+    return order.sort_key(value if fold is None else fold(value))
+
+
+def sort_keys(values: Collection[Any]) -> tuple[SortKey, ...]:
+    """See `order.sort_keys`."""
+    return order.sort_keys(_folded(values))
+
+
+def in_order(values: Collection[T], by: Collection[Any], *, reverse: bool = False) -> list[T]:
+    """See `order.in_order`."""
+    return order.in_order(values, _folded(by), reverse=reverse)
+
+
+def _folded(values: Collection[Any]) -> Collection[Any]:
+    fold = FOLD.get()
+    return values if fold is None else list(map(fold, each(values)))

@@ -11,6 +11,7 @@ from zkv.documents.scalars.sizes import OBJECT_BYTES
 from zkv.documents.store import limits
 from zkv.documents.store.aggregates import aggregate, require_rights
 from zkv.documents.store.bson_codec import Document, decode
+from zkv.documents.store.collated_runs import in_collation
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.exact_bson import exact_documents
 from zkv.documents.store.explanations import Verbosity
@@ -87,7 +88,11 @@ class Aggregation(NamedTuple):
         return (yield from self._replace(state=state, stages=[*stages, *self.stages])._on_collection(source))
 
     def _on_collection(self, namespace: Namespace) -> Steps[Cursor]:
-        return aggregate(self.state, namespace, self.stages, self.let, self.hint, self.verbosity)
+        return in_collation(
+            self.state,
+            namespace,
+            lambda state: aggregate(state, namespace, self.stages, self.let, self.hint, self.verbosity),
+        )
 
 
 def query_on(state: StoreState, query: Query, let: Mapping[str, Any] | None, *later: Any) -> Aggregation:

@@ -6,7 +6,7 @@ As in MongoDB, the right to read a view includes all that it reads. Its definiti
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from zkv.documents.collation import Collation, parse_collation
+from zkv.documents.collation import SIMPLE, Collation, effective, parse_collation
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.authority import ALL_RIGHTS
@@ -32,7 +32,7 @@ def resolve(state: StoreState, view: View, depth: int = 0) -> Steps[Resolved]:
     """Resolve a view that the operation may read. Raises DocumentError."""
     if state.collation is not None:
         require_collation(view, state.collation)
-    state = state._replace(catalogue=state.catalogue.acting_for(ALL_RIGHTS), collation=collation_of(view))
+    state = state._replace(catalogue=state.catalogue.acting_for(ALL_RIGHTS), collation=collation_of(view) or SIMPLE)
     stages: list[Any] = []
     while True:
         depth += 1
@@ -60,7 +60,7 @@ def collation_of(view: View) -> Collation | None:
 
 def require_collation(view: View, wanted: Collation | None) -> None:
     """Raise DocumentError unless the view has this collation."""
-    if wanted != collation_of(view):
+    if effective(wanted, None) != collation_of(view):
         what = f"Cannot override the default collation of the view {view.namespace}"
         raise DocumentError(what, Code.OptionNotSupportedOnView)
 

@@ -146,6 +146,7 @@ def test_a_hint_of_a_sparse_index_gives_only_its_documents() -> None:
     assert shop.find({"_id": 3}, hint="n_1") == []
     assert shop.run(shop.client.count(USERS, hint={"n": 1})) == 2
     assert shop.run(shop.client.distinct(USERS, "_id", hint="n_1")) == [1, 2]
+    assert len(shop.run(shop.run(shop.client.aggregate(USERS, [], hint="n_1")).next_batch(9))) == 2
     assert shop.run(shop.client.delete(USERS, [{"q": {"_id": 3}, "limit": 1, "hint": "n_1"}]))["n"] == 0
 
 

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from zkv.core.access.rules import Right
 from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline
+from zkv.documents.aggregation.stages.selecting import parse_sample
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.store.bson_codec import Document
@@ -37,7 +38,8 @@ def aggregate(
     environment = state.environment()
     stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
     pipeline = compile_pipeline(stages, let, variables_of(environment))
-    query = Query(*pipeline.pushed, hint=hint, collation=state.collation)
+    sample = parse_sample(stages[0]["$sample"]) if stages and "$sample" in stages[0] and not hint else 0
+    query = Query(*pipeline.pushed, hint=hint, collation=state.collation, sample=sample)
     require_rights(state, namespace, pipeline)
     foreign = Foreign(state, namespace.database)
     start = partial(pipeline.run, foreign=foreign, environment=environment, disk=state.disk)

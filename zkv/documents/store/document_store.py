@@ -33,6 +33,7 @@ from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.plans import single_id
 from zkv.documents.store.recent_documents import RecentDocuments, RecentEntries
 from zkv.documents.store.requests import Steps
+from zkv.documents.store.segments import RecentSegments
 from zkv.documents.store.sessions import RetryId, Sessions
 from zkv.documents.store.spreading import cuts, shard_keys
 from zkv.documents.store.spreading.distribution import ShardPart, distribution
@@ -61,7 +62,14 @@ class DocumentStore:
     def __init__(self, environment: Callable[[], Environment], *, runs_together: bool = False) -> None:
         run_all: RunAll = together if runs_together else one_by_one
         self._state = StoreState(
-            Catalogue(environment, ALL_RIGHTS), Sessions(), environment, run_all, RecentDocuments(), RecentEntries(), {}
+            Catalogue(environment, ALL_RIGHTS),
+            Sessions(),
+            environment,
+            run_all,
+            RecentDocuments(),
+            RecentEntries(),
+            RecentSegments(),
+            {},
         )
 
     def acting_for(self, authority: Authority) -> "DocumentStore":

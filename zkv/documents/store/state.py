@@ -12,6 +12,7 @@ from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.parallel import RunAll
 from zkv.documents.store.recent_documents import RecentDocuments, RecentEntries
+from zkv.documents.store.segments import RecentSegments
 from zkv.documents.store.sessions import Sessions
 from zkv.documents.store.usage import Reads
 
@@ -28,6 +29,7 @@ class StoreState(NamedTuple):
     run_all: RunAll
     recent: RecentDocuments
     entries: RecentEntries
+    segments: RecentSegments
     queues: dict[tuple[Namespace, bytes], list[Any]]  # the jobs of each document that is being changed
     validates: bool = True
     collation: Collation | None = None

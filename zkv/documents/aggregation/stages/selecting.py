@@ -162,7 +162,8 @@ def _compile_skip(spec: Any, scope: Scope) -> Stage:
     return lambda context: _Skip(skip)
 
 
-def _compile_sample(spec: Any, scope: Scope) -> Stage:
+def parse_sample(spec: Any) -> int:
+    """Return the size of a `$sample`."""
     if not isinstance(spec, Mapping):
         raise DocumentError("the $sample stage specification must be an object", 28745)
     unknown = next((name for name in spec if name != "size"), None)
@@ -175,7 +176,11 @@ def _compile_sample(spec: Any, scope: Scope) -> Stage:
     size = to_integer(spec["size"])
     if size is None or size <= 0:
         raise DocumentError("size argument to $sample must be a positive integer", 28747)
+    return size
 
+
+def _compile_sample(spec: Any, scope: Scope) -> Stage:
+    size = parse_sample(spec)
     return lambda context: Sorted(lambda document: context.variables[RANDOM](), context, size)
 
 

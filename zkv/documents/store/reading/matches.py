@@ -25,6 +25,7 @@ from zkv.documents.store.reading.moments import at_one_moment
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection, read_checked, read_on
 from zkv.documents.store.reading.plan import Plan
 from zkv.documents.store.reading.plans import is_id_hint, make_plan, single_id
+from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.sources import Source
 from zkv.documents.store.reading.text_plans import no_text_index, with_scores
@@ -44,6 +45,7 @@ class Query(NamedTuple):
     """What `find` asks for. `limit` 0: all. `variables`: those that `$expr` can use.
 
     `collation` None: that of the command, or else that of the collection.
+    `sample`: so many random documents suffice; only without a filter, a sort and a hint.
     """
 
     filter: Mapping[str, Any] = {}
@@ -53,6 +55,7 @@ class Query(NamedTuple):
     hint: Hint = None
     variables: Mapping[str, Any] = NO_VARIABLES
     collation: Collation | None = None
+    sample: int = 0
 
     @property
     def only_id(self) -> bytes | None:
@@ -139,7 +142,10 @@ class Matches:
             self._query = self._query._replace(collation=collation)
             self._filter, self._sort_key = None, self._query.compile_sort()
         query = self._query
-        plan = make_plan(collection, query.filter, query.sort, query.hint, query.collation)
+        if query.sample and not self._state.is_in_transaction:
+            plan = Plan(Sampler(self._state, query.sample), is_exact=True, needs_filter=False)
+        else:
+            plan = make_plan(collection, query.filter, query.sort, query.hint, query.collation)
         if self._state.reads is not None and not self._is_reported:
             self._is_reported = True
             self._state.reads.add_query(collection, plan.indexes, is_by_id=plan.is_by_id)
@@ -255,7 +261,8 @@ class Matches:
 
     def _needs_moment(self, _: object) -> bool:
         """Whether the requests must be of one moment. A single document that matches is right by itself."""
-        return not (self._found and self._wants_one and self._sorted is None)
+        assert self._opened is not None
+        return self._opened.needs_moment and not (self._found and self._wants_one and self._sorted is None)
 
     def _needed(self, wanted: int | None) -> int:
         """How many documents to read for `wanted` results."""

@@ -29,16 +29,26 @@ class OpenCollection:
 
     `is_confirmed`: the collection was current at some moment of the read. `is_in_key_order`: the read is cheaper if it
     takes one bucket after the other. `keys_examined`: the index entries that were read. `passed`: the documents that a
-    source has read and not returned.
+    source has read and not returned. `needs_moment`: False if a source finds that its pages need not show one moment.
     """
 
-    __slots__ = ("_catalogue", "collection", "indexes", "is_confirmed", "is_in_key_order", "keys_examined", "passed")
+    __slots__ = (
+        "_catalogue",
+        "collection",
+        "indexes",
+        "is_confirmed",
+        "is_in_key_order",
+        "keys_examined",
+        "needs_moment",
+        "passed",
+    )
 
     def __init__(self, collection: Collection, catalogue: Catalogue | None = None) -> None:
         self.collection = collection
         self.indexes: Sequence[Index] = ()
         self.keys_examined = self.passed = 0
         self.is_confirmed = False
+        self.needs_moment = True
         self.is_in_key_order = False
         self._catalogue = catalogue
 

@@ -1,0 +1,137 @@
+"""Draws random documents for `$sample`.
+
+Keys do not tell how many documents lie between them. So the first sample of a collection reads all rows, without
+decoding them, and keeps a map of segments. A draw chooses a segment and a place in it, and is repeated if no document
+is there. That is uniform while no segment is overfull: in an unchanged collection, after deletions, and after inserts
+with the greatest `_id`s. Other new documents are less likely until a draw splits their segment, or the map is replaced.
+"""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from zkv.core.client.scan import ScanPage, ScanRow
+from zkv.core.shard.key_layout import Row
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.meter import tick
+from zkv.documents.store import limits, requests
+from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.collection import Index
+from zkv.documents.store.keys import COUNT, DOCUMENT
+from zkv.documents.store.parallel import RunAll
+from zkv.documents.store.reading.large_documents import CompleteSource
+from zkv.documents.store.reading.open_collection import OpenCollection
+from zkv.documents.store.reading.plan import Plan
+from zkv.documents.store.reading.sources import Source
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.segments import Segments
+from zkv.documents.store.state import StoreState
+from zkv.documents.store.stored_documents import Stored
+
+_DRAWS_MAX: Final = 20  # for each wanted document; with more, the collection has shrunk, and all of it is read
+
+
+class Sampler(NamedTuple):
+    """A Reader of `size` different random documents, or of all if the collection is small. `$sample` follows it."""
+
+    state: StoreState
+    size: int
+
+    @property
+    def indexes(self) -> Sequence[Index]:
+        """See Reader."""
+        return ()
+
+    def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
+        """See Reader."""
+        return CompleteSource(opened, _Draws(self.state, opened, self.size))
+
+    def stage(self) -> Document:
+        """See Reader."""
+        return {"stage": "SAMPLE", "size": self.size}
+
+
+class _Draws:
+    """The source of a Sampler."""
+
+    def __init__(self, state: StoreState, opened: OpenCollection, size: int) -> None:
+        self._state = state
+        self._opened = opened
+        self._size = size
+        self._random = state.environment().random
+        self._prefixes = [prefix + DOCUMENT for prefix in opened.collection.prefixes]
+        self._draws_left = _DRAWS_MAX * (size + 1)
+        self._seen: set[bytes] = set()
+        self._segments: Segments | None = None
+        self._all: Source | None = None
+
+    @property
+    def is_finished(self) -> bool:
+        """See Source."""
+        return self._all.is_finished if self._all is not None else len(self._seen) >= self._size
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """See Source."""
+        if self._all is None and self._segments is None:
+            self._segments = yield from self._map()
+        if self._all is None and (self._segments is None or self._draws_left <= 0):
+            self._all = Plan().source(self._opened, None, self._state.run_all, None)
+        if self._all is not None:
+            return [one for one in (yield from self._all.next_page(limit)) if one.encoded_id not in self._seen]
+        assert self._segments is not None
+        return (yield from self._draw(self._segments, min(self._size - len(self._seen), limits.RANGES_AT_ONCE)))
+
+    def _map(self) -> Steps[Segments | None]:
+        """A map with its last segments as they are at present; None: to read all documents is cheaper."""
+        collection, run_all = self._opened.collection, self._state.run_all
+        counts = yield requests.read_rows([head + COUNT for head in collection.heads])
+        documents = collection.earlier_count + sum(int(row.value) for row in counts.values() if row is not None)
+        if documents < limits.SAMPLED_ROWS_MIN + limits.SAMPLED_FACTOR * self._size:
+            return None
+        self._opened.needs_moment = False
+        segments = self._state.segments.find(collection.id)
+        if segments is not None and segments.versions != counts:
+            lasts = [segments.last_before(after_prefix(prefix)) for prefix in self._prefixes]
+            yield from run_all([self._read(segments, start) for start in lasts])
+        if segments is None or not segments.fits(documents):
+            segments = Segments(self._prefixes, documents)
+            for prefix in self._prefixes:
+                yield from self._read(segments, prefix)
+            segments.known = documents
+        segments.versions = counts
+        self._state.segments.keep(collection.id, segments)
+        return segments
+
+    def _draw(self, segments: Segments, count: int) -> Steps[list[Stored]]:
+        self._draws_left -= count
+        starts = [segments.starts[int(self._random() * len(segments.starts))] for _ in range(count)]
+        rows = yield from self._state.run_all([self._read(segments, start) for start in starts])
+        yield from self._opened.check()
+        found: list[Stored] = []
+        for key, version, value in filter(None, rows):
+            encoded = key[len(self._prefixes[0]) :]
+            if encoded not in self._seen:
+                self._seen.add(encoded)
+                self._opened.passed -= 1
+                found.append(Stored(self._opened.collection.bucket(encoded), encoded, Row(version, value)))
+        return found
+
+    def _read(self, segments: Segments, start: bytes) -> Steps[ScanRow | None]:
+        """Read a segment, and split it if it is overfull. Returns the row at a random place, if there is one."""
+        end = segments.end_of(start, after_prefix(start[: len(self._prefixes[0])]))
+        chosen: ScanRow | None = None
+        inner: list[bytes] = []
+        count, position = 0, None
+        while True:
+            page: ScanPage = yield requests.scan_page(start, end, limit=limits.PAGE_ROWS, position=position)
+            tick()
+            rows, position = page.rows, page.position
+            if rows and (place := int(self._random() * (count + len(rows))) - count) >= 0:
+                chosen = rows[place]  # each row so far has the same chance
+            inner += [row[0] for row in rows[-count % segments.rows :: segments.rows]]
+            count += len(rows)
+            if position is None:
+                break
+        self._opened.passed += count
+        if len(inner) > 1:
+            segments.split(start, end, inner[1:], count)
+        return chosen if self._random() * segments.rows < count else None

@@ -1,10 +1,12 @@
 """Adds the entries of the documents that a bucket had before a new index.
 
 Each log entry requires the versions of its documents and of the index row, and stores how far the build has come. So
-any number of clients can do this at once, and one that was paused writes nothing that is old.
+any number of clients can do this at once, and one that was paused writes nothing that is old. While no document
+is changed or deleted, one condition on the row of descriptions replaces those on the documents.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Final, cast
 
 from zkv.core.client.transactions.transaction import operation_bytes
@@ -13,11 +15,13 @@ from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
 from zkv.documents.store import limits, requests
+from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.catalogue import check, incomplete, index_rows, name_rows
 from zkv.documents.store.collection import Collection, Index
-from zkv.documents.store.indexes.entries import entries_of, sorted_entries
-from zkv.documents.store.keys import BUILD, COUNT, DOCUMENT, INDEX_NUMBER_BYTES, index_number_bytes
+from zkv.documents.store.indexes.entries import entries_of, plain_entry, sorted_entries
+from zkv.documents.store.keys import BUILD, COUNT, DESCRIPTION, DOCUMENT, INDEX_NUMBER_BYTES, index_number_bytes
 from zkv.documents.store.leases import Lease
 from zkv.documents.store.reading.large_documents import complete_some, read_documents
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
@@ -28,6 +32,8 @@ from zkv.documents.store.stored_documents import Stored, document_key
 from zkv.documents.store.writing.changes import duplicate, put_entry
 
 _CHECK_BYTES: Final = 100  # of the condition on a document, beside its encoded `_id`
+
+Entries = list[Put | PutIf]  # of one document
 
 
 class CannotBuild(Exception):
@@ -55,6 +61,7 @@ class Backfill:
         self._version = 0  # of that row
         self._after: bytes | None = b""  # None: the bucket is at a later index of the build
         self._rows = limits.BUILD_PAGE_ROWS
+        self._marker: CheckVersion | None = None  # the row of descriptions before the last page
 
     def run(self, lease: Lease) -> Steps[None]:
         """Continue where any client has stopped. Raises ChangedCollection and CannotBuild."""
@@ -69,6 +76,7 @@ class Backfill:
             raise ChangedCollection if (yield from self._is_counted()) else incomplete(self.collection.namespace)
         while self._after is not None and self._after < end:
             yield from lease.renew()
+            marker = yield from self._quiet_marker()
             opened = OpenCollection(self.collection)
             source = BucketSource(opened, self._bucket, KeyRange(self._after, end), reverse=False)
             page: list[Stored] = []
@@ -78,7 +86,7 @@ class Backfill:
             if not page:
                 return
             was_single = self._rows == 1
-            if (yield from self._add(page)):
+            if (yield from self._add(page, marker)):
                 continue
             version = self._version
             yield from self._read_progress()
@@ -90,6 +98,13 @@ class Backfill:
         self._version, value = row if row is not None else (0, b"")
         own, number = index_number_bytes(self._index.number), value[:INDEX_NUMBER_BYTES]
         self._after = value[INDEX_NUMBER_BYTES:] if number == own else b"" if number < own else None
+
+    def _quiet_marker(self) -> Steps[CheckVersion | None]:
+        """The condition that no document changes from now on; None: one has changed since the page before."""
+        key = self.collection.heads[self._bucket] + DESCRIPTION
+        row = (yield requests.read_rows([key]))[key]
+        before, self._marker = self._marker, CheckVersion(key, row.version if row is not None else 0)
+        return self._marker if self._marker == before else None
 
     def _is_counted(self) -> Steps[bool]:
         key = self.collection.heads[self._bucket] + COUNT
@@ -112,65 +127,87 @@ class Backfill:
         self.collection = self.collection._replace(versions=tuple(versions))
         page = yield from read_documents(self.collection, [(self._bucket, stored.encoded_id)])
         if page:
-            yield from self._add(page)
+            yield from self._add(page, None)
 
-    def _add(self, page: Sequence[Stored]) -> Steps[bool]:
+    def _add(self, page: Sequence[Stored], marker: CheckVersion | None) -> Steps[bool]:
         """Add the entries of as many documents as fit into one log entry. The result: whether that was done."""
-        parts = yield from self._parts(page)
+        parts = yield from self._parts(page, checks_each=marker is None)
         if not parts:
             return False
         after = page[len(parts) - 1].encoded_id + b"\0"
         progress = PutIf(self._key, index_number_bytes(self._index.number) + after, self._version)
-        batch = [check(self.collection, self._bucket), progress, *[one for part in parts for one in part]]
+        batch = [check(self.collection, self._bucket), progress, *chain.from_iterable(parts)]
+        batch += [marker] if marker is not None else []
         is_large = len(parts[0]) > limits.WRITE_OPERATIONS  # the progress is in the part that commits
         outcome: requests.Outcome = yield from requests.written(batch, in_parts=is_large)
         if outcome.failed is None:
             self._version, self._after = cast(int, outcome.results[1]), after
             if not self._version:  # a transaction over several shards returns none
                 yield from self._read_progress()
-            self._rows = min(2 * self._rows, limits.BUILD_PAGE_ROWS)
-        elif outcome.failed > 1:  # the next page ends before the document that has changed
+            self._rows = min(2 * self._rows, limits.BUILD_PAGE_ROWS * (1 if marker is None else 2))
+        elif (
+            outcome.failed > 1 and batch[outcome.failed] is not marker
+        ):  # the next page ends before the document that has changed
             self._rows = max(1, next(place for place, part in enumerate(parts) if batch[outcome.failed] in part))
         return outcome.failed is None
 
-    def _parts(self, page: Sequence[Stored]) -> Steps[list[list[AtomicOperation]]]:
+    def _parts(self, page: Sequence[Stored], *, checks_each: bool) -> Steps[Sequence[Sequence[AtomicOperation]]]:
         """The operations for each of the first documents; none: read the page again."""
-        entries = yield from self._entries(page)
+        entries = yield from self._entries(page, checks=int(checks_each))
+        if self._index.is_unique:
+            entries = yield from self._without_taken(page, entries)
+        if not checks_each:
+            return entries
+        return [
+            [CheckVersion(document_key(self.collection, self._bucket, stored.encoded_id), stored.row.version), *some]
+            for stored, some in zip(page, entries, strict=False)
+        ]
+
+    def _without_taken(self, page: Sequence[Stored], entries: Sequence[Entries]) -> Steps[list[Entries]]:
+        """The entries of a unique index that are not stored yet, up to a document with one of another document."""
         owners = yield from self._owners([entry.key for some in entries for entry in some])
-        parts: list[list[AtomicOperation]] = []
+        found: list[Entries] = []
         for stored, some in zip(page, entries, strict=False):
             taken = [entry.key for entry in some if owners.get(entry.key, stored.encoded_id) != stored.encoded_id]
             if taken:
                 # An owner among the documents before counts only when its entry is stored.
-                if not parts:
+                if not found:
                     yield from self._refuse(stored, duplicate(self.collection, taken[0], stored.document))
                 break
-            key = document_key(self.collection, self._bucket, stored.encoded_id)
-            parts.append([CheckVersion(key, stored.row.version), *[one for one in some if one.key not in owners]])
+            found.append([one for one in some if one.key not in owners])
             owners |= {entry.key: stored.encoded_id for entry in some}
-        return parts
+        return found
 
-    def _entries(self, page: Sequence[Stored]) -> Steps[list[list[Put | PutIf]]]:
-        """The entries of as many documents as fit into one log entry."""
-        found: list[list[Put | PutIf]] = []
+    def _entries(self, page: Sequence[Stored], *, checks: int) -> Steps[list[Entries]]:
+        """The entries of as many documents as fit into one log entry, each with so many conditions."""
+        found: list[Entries] = []
         count = size = 0
-        for stored in page:
-            try:
-                entries = entries_of(self._index, stored.document)
-            except DocumentError as error:
-                raise CannotBuild(error) from error
-            if (needed := entries.needed_index(self._index)) is not None:
-                yield from self._mark_multikey(needed)
-            some = [
-                put_entry(self.collection, self._bucket, self._index, one, stored.encoded_id)
-                for one in sorted_entries(entries.values)
-            ]
-            count += len(some) + 1
-            size += sum(map(operation_bytes, some)) + len(stored.encoded_id) + _CHECK_BYTES
+        index = self._index
+        prefix = self.collection.entry_prefix(self._bucket, index)
+        for stored in each(page):
+            encoded = stored.encoded_id
+            document = stored.document
+            stored.forget_document()
+            if (plain := plain_entry(index, document)) is not None:
+                some = [put_entry(prefix, index, plain, encoded)]
+            else:
+                some = [put_entry(prefix, index, one, encoded) for one in (yield from self._values(document))]
+            count += len(some) + checks
+            size += sum(map(operation_bytes, some)) + len(encoded) + _CHECK_BYTES
             if found and (count > limits.WRITE_OPERATIONS or size > limits.WRITE_BYTES):
                 break
             found.append(some)
         return found
+
+    def _values(self, document: Document) -> Steps[Iterable[bytes]]:
+        """The values of a document's entries, in order. The index must allow them first."""
+        try:
+            entries = entries_of(self._index, document)
+        except DocumentError as error:
+            raise CannotBuild(error) from error
+        if (needed := entries.needed_index(self._index)) is not None:
+            yield from self._mark_multikey(needed)
+        return sorted_entries(entries.values)
 
     def _mark_multikey(self, marked: Index) -> Steps[None]:
         indexes = [marked if index.number == marked.number else index for index in self.collection.indexes]
@@ -179,7 +216,7 @@ class Backfill:
 
     def _owners(self, keys: Sequence[bytes]) -> Steps[dict[bytes, bytes]]:
         """The encoded `_id`s in those entries of a unique index that exist."""
-        rows = yield from requests.read_many_rows(keys if self._index.is_unique else (), limits.READ_ROWS)
+        rows = yield from requests.read_many_rows(keys, limits.READ_ROWS)
         return {key: row.value for key, row in rows.items() if row is not None}
 
     def _refuse(self, stored: Stored, error: DocumentError) -> Steps[None]:

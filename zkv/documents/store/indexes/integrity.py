@@ -160,7 +160,7 @@ class _Check:
         if entries.is_multikey and not index.is_multikey:
             self._problems[index.number] = "is not marked as multikey, but a document needs that"
         for values in each(entries.values):
-            put = put_entry(self._collection, bucket, index, values, encoded)
+            put = put_entry(self._collection.entry_prefix(bucket, index), index, values, encoded)
             self.differences.add_needed(Entry(index.number, put.key, put.value), encoded)
 
     def report(self) -> Document:

@@ -27,7 +27,7 @@ def index_sizes(state: StoreState, collection: Collection, documents: int) -> St
         sizes[ID_INDEX] += len(document_key(collection, bucket, stored.encoded_id))
         for index in collection.ready_indexes:
             values = entries_of(index, stored.document).values
-            puts = (put_entry(collection, bucket, index, one, stored.encoded_id) for one in values)
+            puts = (put_entry(collection.entry_prefix(bucket, index), index, one, stored.encoded_id) for one in values)
             sizes[index.name] += sum(len(put.key) + len(put.value) for put in puts)
     return {name: size * documents // max(len(sample), 1) for name, size in sizes.items()}
 

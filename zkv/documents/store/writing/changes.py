@@ -75,7 +75,7 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Cha
             raise NewMultikey(needed)
         removed, added = sorted_entries(before - after.values), sorted_entries(after.values - before)
         entries += [Delete(entry_key(collection, bucket, index, one, encoded)) for one in removed]
-        entries += [put_entry(collection, bucket, index, one, encoded) for one in added]
+        entries += [put_entry(collection.entry_prefix(bucket, index), index, one, encoded) for one in added]
     if len(entries) > limits.CHANGED_ENTRIES_MAX:
         what = f"the write changes {len(entries)} index entries; the maximum is {limits.CHANGED_ENTRIES_MAX}"
         raise DocumentError(what, Code.CannotCreateIndex)
@@ -126,10 +126,14 @@ def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, 
     return collection.entry_prefix(bucket, index) + values + (b"" if index.is_unique else encoded)
 
 
-def put_entry(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> Put | PutIf:
-    """Store an index entry. One of a unique index must be new, the others know where their `_id` begins."""
-    key = entry_key(collection, bucket, index, values, encoded)
-    return PutIf(key, encoded, 0) if index.is_unique else Put(key, len(values).to_bytes(2, "big"))
+def put_entry(prefix: bytes, index: Index, values: bytes, encoded: bytes) -> Put | PutIf:
+    """Store an entry after the `entry_prefix` of its index.
+
+    One of a unique index must be new, the others know where their `_id` begins.
+    """
+    if index.is_unique:
+        return PutIf(prefix + values, encoded, 0)
+    return Put(prefix + values + encoded, len(values).to_bytes(2, "big"))
 
 
 def duplicate(collection: Collection, key: bytes, document: Document) -> DocumentError:

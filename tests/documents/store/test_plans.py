@@ -7,6 +7,7 @@ import bson
 import pytest
 from bson import ObjectId
 
+from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.test_indexes import SHORT, VALUES, random_condition
 from zkv.documents.errors import Code, DocumentError
@@ -169,3 +170,18 @@ def test_the_natural_order_is_that_of_rising_ids_or_of_the_writes() -> None:
     assert ids_of(shop.find(sort={"$natural": -1})) == ids_of(shop.find(hint={"$natural": -1})) == ids[::-1]
     with pytest.raises(DocumentError, match="same direction"):
         shop.find(sort={"$natural": 1}, hint={"$natural": -1})
+
+
+def test_an_index_build_notices_an_update_before_any_of_its_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "BUILD_PAGE_ROWS", 2)
+    for requests in range(100):
+        shop = Shop()
+        shop.insert(*({"_id": number, "a": number} for number in range(8)))
+        build = Paused(shop, shop.new_client().create_indexes(USERS, [{"key": {"a": 1}}])).advance(requests)
+        if build.request is None:
+            break
+        shop.run(shop.client.update(USERS, [{"q": {}, "u": {"$inc": {"a": 100}}, "multi": True}]))
+        build.finish()
+        assert shop.run(shop.client.count(USERS, {"a": {"$lt": 100}}, hint="a_1")) == 0, requests
+        assert shop.run(shop.client.count(USERS, {"a": {"$gte": 100}}, hint="a_1")) == 8, requests
+    assert 10 < requests < 99

@@ -54,6 +54,7 @@ class Code(IntEnum):
     CommandNotSupported = 115
     DocumentValidationFailure = 121
     CommandFailed = 125
+    CappedPositionLost = 136
     ExceededMemoryLimit = 146
     ViewDepthLimitExceeded = 165
     CommandNotSupportedOnView = 166

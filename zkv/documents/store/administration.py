@@ -6,6 +6,7 @@ from typing import Any, Final
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.capped.options import cap_changes, refuse_in_transaction, with_checked_cap
 from zkv.documents.store.collection import ID_INDEX, Collection, Namespace
 from zkv.documents.store.garbage import delete_some
 from zkv.documents.store.gate import require_new_forms
@@ -16,7 +17,7 @@ from zkv.documents.store.validation import IMAGES, OPTIONS, check_options
 from zkv.documents.store.views import definitions as views
 from zkv.documents.store.views.view import View
 
-_UNSUPPORTED: Final = ("capped", "timeseries", "clusteredIndex", "encryptedFields")
+_UNSUPPORTED: Final = ("timeseries", "clusteredIndex", "encryptedFields")
 
 
 def create_collection(
@@ -33,6 +34,12 @@ def create_collection(
     if collation is not None:
         yield from require_new_forms("a default collation")
         options = {**options, "collation": collation.document(options["collation"]["locale"])}
+    options = with_checked_cap(options)
+    if options.get("capped"):
+        if is_sharded:
+            raise DocumentError("can't shard a capped collection", Code.InvalidOptions)
+        refuse_in_transaction(state)
+        yield from require_new_forms("a capped collection")
     if not (yield from state.catalogue.create(namespace, options, is_sharded=is_sharded)):
         raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
 
@@ -54,7 +61,7 @@ def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[
         indexes, reply = (
             modified_indexes(collection, command["index"]) if "index" in command else (collection.indexes, {})
         )
-        if (yield from state.catalogue.change_options(collection, changes, indexes)):
+        if (yield from state.catalogue.change_options(collection, changes | cap_changes(collection, command), indexes)):
             break
     return reply
 

@@ -5,6 +5,8 @@ from functools import partial
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.capped.options import cap_of
+from zkv.documents.store.capped.rows import read_totals
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.headers import size_of
 from zkv.documents.store.indexes.statistics import index_sizes
@@ -40,6 +42,7 @@ def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]
     documents = yield from _total(state, namespace)
     collection = yield from state.catalogue.current(namespace)
     average = (yield from _average_size(collection)) if collection is not None and documents else 0
+    capped = (yield from _capped_stats(collection)) if collection is not None else {}
     indexes = collection.ready_indexes if collection is not None else ()
     sizes = (yield from index_sizes(state, collection, documents)) if collection is not None else {}
     return {
@@ -54,6 +57,20 @@ def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]
         "totalSize": documents * average + sum(sizes.values()),
         "indexNames": ["_id_", *(index.name for index in indexes)] if collection is not None else [],
         "sharded": collection is not None and collection.shard_key is not None,
+        **capped,
+    }
+
+
+def _capped_stats(collection: Collection) -> Steps[Document]:
+    """A capped collection knows its size."""
+    cap = cap_of(collection)
+    if cap is None:
+        return {"capped": False}
+    return {
+        "capped": True,
+        "max": cap.documents,
+        "maxSize": cap.size,
+        "size": (yield from read_totals(collection)).size,
     }
 
 

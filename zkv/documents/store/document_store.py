@@ -18,6 +18,7 @@ from zkv.documents.query import is_plain
 from zkv.documents.store import administration, counts, database_drops, explanations, housekeeping
 from zkv.documents.store.authority import ALL, ALL_RIGHTS, Authority
 from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.capped.tailing import open_tail
 from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.change_streams.options import parse_options
 from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
@@ -198,6 +199,13 @@ class DocumentStore:
         cursor = FindCursor(matches, matches.compile_projection(projection) if projection else None)
         return CursorOrView(namespace, cursor, of_view)
         yield  # a generator, as all steps are
+
+    def tail(
+        self, namespace: Namespace, query: Query, projection: Mapping[str, Any] = _EMPTY, *, awaits: bool = False
+    ) -> Steps[Cursor]:
+        """Open a tailable cursor on a capped collection. `query.variables` is the `let` of the command."""
+        query = query._replace(variables=self._variables(query.variables), collation=self._state.collation)
+        return (yield from open_tail(self._state, namespace, query, projection, awaits=awaits))
 
     def find_by_id(self, namespace: Namespace, filter: Mapping[str, Any]) -> IdCursor | None:
         """The cursor of `find` with only this filter. None: the filter is more than one plain `_id`."""

@@ -8,6 +8,9 @@ are in one shard, and an atomic batch on them costs one log entry:
     ID [BUCKET] / d ENCODED_ID             a document as BSON
     ID [BUCKET] / e [NUMBER]               what the last changes of documents were, for change streams
     ID [BUCKET] / i INDEX VALUES ENCODED_ID    an entry of an index; the value is the length of VALUES
+    ID / k                                 the totals of a capped collection
+    ID / l NUMBER                          the size and the encoded `_id` of the document that was inserted as this one
+    ID / m ENCODED_ID                      the number of a document in a capped collection
     ID [BUCKET] / n                        the number of documents
     ID [BUCKET] / o NAME PLACE             a piece of a large document
     ID [BUCKET] / r VERSION                the name of the collection from VERSION to that of this row; it expires
@@ -57,6 +60,9 @@ DESCRIPTION: Final = b"e"
 COPIES: Final = b"f"
 HAS_HEAD: Final = b"h"
 ENTRY: Final = b"i"
+TOTALS: Final = b"k"
+ORDER: Final = b"l"
+NUMBER: Final = b"m"
 COUNT: Final = b"n"
 PIECE: Final = b"o"
 RENAMED: Final = b"r"

@@ -64,6 +64,7 @@ CHANGES_AT_ONCE = 25  # of a change stream; between these, other operations of t
 WRITE_OPERATIONS = limits.BATCH_OPERATIONS_MAX - 40  # on documents and index entries in one log entry
 WRITE_BYTES = limits.BATCH_BYTES_MAX - 64 * 1024  # of these operations
 MODIFY_PAGE_ROWS = limits.BATCH_OPERATIONS_MAX - 10  # documents that `update_many` reads and writes together
+EVICTED_ROWS = 300  # documents that the commit of one insert removes from a capped collection; further commits follow
 GROUP_STATEMENTS = 300  # of one command in one log entry
 SESSION_OUTCOMES = 100  # with so many answers and errors in the row of a session, they move to a further row
 QUEUE_JOBS = 100  # changes of one document by several callers in one log entry

@@ -18,6 +18,7 @@ from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.store import limits
 from zkv.documents.store.authority import StandIn
 from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue import TEMPORARY, is_temporary, random_bytes
 from zkv.documents.store.collection import Collection, Namespace
 from zkv.documents.store.exact_bson import as_decoded
@@ -45,6 +46,8 @@ def replace_collection(state: StoreState, target: Namespace, results: Iterator[D
     """Replace the target by a collection with the results, and with the same options and indexes."""
     state.catalogue.authority.require(Right.WRITE, target)
     before = yield from state.catalogue.current(target)
+    if before is not None and cap_of(before) is not None:
+        raise DocumentError(f"namespace '{target}' is capped so it can't be used for $out", 17152)
     batch = _take(results, None)  # most stages do their work before the first result
     new = Namespace(target.database, TEMPORARY + random_bytes(state.environment(), 12).hex())
     state = state._replace(catalogue=state.catalogue.acting_for(StandIn(state.catalogue.authority, new, target)))

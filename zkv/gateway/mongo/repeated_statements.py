@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from zkv.documents.collation import parse_collation
+from zkv.documents.store.capped.options import with_checked_cap
 from zkv.documents.store.validation import IMAGES
 
 _DEFAULTS: Final = {IMAGES: {"enabled": False}}
@@ -29,5 +30,5 @@ def same_options(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
 
 
 def _meaning(options: Mapping[str, Any]) -> dict[str, Any]:
-    parsed = {**options, "collation": parse_collation(options.get("collation"))}
+    parsed = {**with_checked_cap(options), "collation": parse_collation(options.get("collation"))}
     return {name: value for name, value in parsed.items() if value and value != _DEFAULTS.get(name)}

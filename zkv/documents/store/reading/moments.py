@@ -19,7 +19,20 @@ from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest
 from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
-from zkv.documents.store.keys import CATALOGUE, COUNT, INDEXES, MARKERS, PIECE, SLASH, TABLE, group_of, kind_of
+from zkv.documents.store.capped.options import cap_of
+from zkv.documents.store.keys import (
+    CATALOGUE,
+    COUNT,
+    INDEXES,
+    MARKERS,
+    ORDER,
+    PIECE,
+    SLASH,
+    TABLE,
+    TOTALS,
+    group_of,
+    kind_of,
+)
 from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
 from zkv.documents.store.reading.snapshot_rows import SnapshotRows, TooCostly, cost_of
 from zkv.documents.store.requests import Steps
@@ -90,7 +103,8 @@ def _on_snapshot(
 ) -> Steps[T]:
     snapshot: OpenSnapshot = yield SnapshotRequest([TABLE])
     entries = [index.prefix for index in opened.indexes]
-    rows = SnapshotRows(snapshot, opened.collection, [*kinds, *entries], cost_max)
+    order = (TOTALS, ORDER) if cap_of(opened.collection) is not None else ()
+    rows = SnapshotRows(snapshot, opened.collection, [*kinds, *entries, *order], cost_max)
     opened.is_in_key_order = True
     try:
         result = yield from _run(read(), partial(_answer_from, state, rows))

@@ -8,6 +8,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import intervals
 from zkv.documents.store import limits
+from zkv.documents.store.capped.options import cap_of
+from zkv.documents.store.capped.reading import InsertionOrder
 from zkv.documents.store.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.indexes.libraries import is_readable
 from zkv.documents.store.reading.bounds import Bounds, Hint, key_range
@@ -57,9 +59,20 @@ def make_plan(
         if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
             return own
     plan = _ordinary_plan(collection, spec, sort, hint, collation)
+    if cap_of(collection) is not None:
+        plan = _in_insertion_order(plan, sort, hint)
     if plan.reader is not None or plan.parts or plan.scans or plan.ids is not None:
         return plan
     return plan._replace(raw_test=raw_test(spec if collation is None else without_strings(spec)))
+
+
+def _in_insertion_order(plan: Plan, sort: Spec, hint: Hint) -> Plan:
+    """A capped collection knows its natural order. A query that reads all documents and has no sort gets it."""
+    direction = natural_direction(sort, hint)
+    reads_all = not (plan.reader or plan.parts or plan.scans) and plan.ids is None and plan.of_ids == KeyRange()
+    if (sort and NATURAL not in sort) or not (direction or (reads_all and not hint)):
+        return plan
+    return plan._replace(reader=InsertionOrder(direction < 0), is_sorted=True)
 
 
 def _ordinary_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan:

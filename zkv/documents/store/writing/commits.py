@@ -5,13 +5,16 @@ start from caches. A reply without a commit needs rows that were read for it.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple, TypeVar, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
+from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge
 from zkv.documents.store import limits, requests
+from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transaction
+from zkv.documents.store.capped.writes import capped_write, in_queue
 from zkv.documents.store.catalogue import check, is_current
 from zkv.documents.store.change_streams.copies import copy_rows
 from zkv.documents.store.collection import Collection, Namespace
@@ -107,12 +110,69 @@ def commit_changes(
     """Write the changes and the outcomes in one batch, if there are any. Raises Interfered or Refused."""
     if not changes and not recorded:
         return
+    if changes and (cap := cap_of(collection)) is not None:
+        refuse_in_transaction(state)
+        with in_queue(state, collection) as wait:
+            yield from wait
+            if not (yield from _commit_capped(state, collection, cap, changes, recorded, conditions)):
+                yield from _make_room(state, collection, cap)
+    else:
+        yield from _commit_all(state, collection, changes, recorded, conditions, in_parts=len(changes) == 1)
+
+
+def _commit_capped(
+    state: StoreState,
+    collection: Collection,
+    cap: Cap,
+    changes: Sequence[Change],
+    recorded: Sequence[Recorded],
+    conditions: Sequence[AtomicOperation],
+) -> Steps[bool]:
+    """Also remove the oldest documents. The result: whether that was enough. Raises Interfered or Refused.
+
+    Several changes are refused unless they have the same effect as one after the other.
+    """
+    added = yield from capped_write(collection, cap, changes)
+    if added is None:
+        raise Interfered
+    is_single = len(changes) <= 1
+    one_by_one = Refused(DocumentError("the writes of the capped collection depend on each other", Code.WriteConflict))
+    if not is_single and not added.is_complete:
+        raise one_by_one
+    if not changes and not added.evictions:
+        return True
+    try:
+        operations = [*added.operations, *conditions]
+        yield from _commit_all(
+            state, collection, [*changes, *added.evictions], recorded, operations, in_parts=is_single
+        )
+    except Refused as refused:
+        raise (one_by_one if added.evictions and not is_single else refused) from None
+    return added.is_complete
+
+
+def _make_room(state: StoreState, collection: Collection, cap: Cap) -> Steps[None]:
+    """Remove what the commit of an insert could not. That has succeeded, so an error only ends this."""
+    with suppress(*FAILURES, Interfered, Refused, ChangedCollection):
+        while not (yield from _commit_capped(state, collection, cap, (), (), ())):
+            pass
+
+
+def _commit_all(
+    state: StoreState,
+    collection: Collection,
+    changes: Sequence[Change],
+    recorded: Sequence[Recorded],
+    conditions: Sequence[AtomicOperation],
+    *,
+    in_parts: bool,
+) -> Steps[None]:
     buckets = sorted({change.bucket for change in changes}) or [collection.heads.index(_prefix(recorded[0].key))]
     shared = shared_entries(collection, changes)
     owners = yield from requests.read_many_rows(shared, limits.READ_ROWS)
     try:
         operations = [*conditions, *operations_of(collection, changes, owners)]
-        failed = yield from commit(state, collection, buckets, operations, recorded, in_parts=len(changes) == 1)
+        failed = yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
     except TooLarge as error:
         if isinstance(error, DocumentError) and error.code == Code.TransactionTooLarge:
             raise  # smaller batches do not help

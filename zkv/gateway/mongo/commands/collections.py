@@ -49,7 +49,7 @@ _CREATE_FIELDS: Final[Fields] = {
     "viewOn": TEXT,
     "pipeline": ARRAY,
 }
-_SIZES: Final = ("size", "dataSize", "storageSize", "indexSize", "totalIndexSize", "totalSize")
+_SIZES: Final = ("size", "dataSize", "storageSize", "indexSize", "totalIndexSize", "totalSize", "maxSize")
 _LIST_FIELDS: Final[Fields] = {"filter": DOCUMENT, "nameOnly": FLAG}
 
 
@@ -73,10 +73,28 @@ async def _exists(call: Call, options: Mapping[str, Any]) -> bool:
     return any(same_options(options, stored) for stored in found)
 
 
-@command("collMod", right=Needs.WRITE, fields={**_OPTIONS, "viewOn": TEXT, "pipeline": ARRAY, "index": DOCUMENT})
+@command(
+    "collMod",
+    right=Needs.WRITE,
+    fields={
+        **_OPTIONS,
+        "viewOn": TEXT,
+        "pipeline": ARRAY,
+        "index": DOCUMENT,
+        "cappedSize": NUMBER,
+        "cappedMax": NUMBER,
+    },
+)
 async def modify(call: Call) -> Reply:
     """Change which documents a collection accepts, an option of an index, or the definition of a view."""
     return {**await call.run(call.store.modify_collection(call.namespace, call.options)), "ok": 1.0}
+
+
+@command("convertToCapped", right=Needs.WRITE, fields={"size": NUMBER})
+async def convert_to_capped(call: Call) -> Reply:
+    """Is refused, because concurrent writes would be lost."""
+    advice = "create a capped collection, copy the documents with $merge, and rename it"
+    raise DocumentError(f"convertToCapped is not supported: {advice}", Code.CommandNotSupported)
 
 
 @command("drop", right=Needs.WRITE)

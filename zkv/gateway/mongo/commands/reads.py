@@ -5,10 +5,12 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.capped.tailing import TailCursor
 from zkv.documents.store.change_streams.stream import ChangeStream
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.reading.bounds import hint_of
 from zkv.documents.store.reading.cursors import Cursor
+from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.requests import Steps
 from zkv.errors import NoSuchTable
 from zkv.gateway.mongo import limits
@@ -21,11 +23,13 @@ from zkv.gateway.mongo.splicing import cursor_reply
 from zkv.gateway.read_cache import ask_cached
 
 # Fields that would change the results, and are refused unless they are false.
-_FIND_UNSUPPORTED: Final = ("returnKey", "showRecordId", "tailable")
+_FIND_UNSUPPORTED: Final = ("returnKey", "showRecordId")
 _FIND_FIELDS: Final[Fields] = {
     **dict.fromkeys(("filter", "sort", "projection", "let", "min", "max", "collation"), DOCUMENT),
     **dict.fromkeys(("skip", "limit", "batchSize"), INTEGER),
-    **dict.fromkeys(("singleBatch", "noCursorTimeout", "allowPartialResults", "oplogReplay", "awaitData"), FLAG),
+    **dict.fromkeys(
+        ("singleBatch", "noCursorTimeout", "allowPartialResults", "oplogReplay", "awaitData", "tailable"), FLAG
+    ),
     **dict.fromkeys(_FIND_UNSUPPORTED, FLAG),
     "hint": HINT,
 }
@@ -46,6 +50,8 @@ async def find(call: Call) -> Reply:
         return reply
     call.refuse(*_FIND_UNSUPPORTED)
     namespace = call.namespace
+    if body.get("tailable") or body.get("awaitData"):
+        return await first_batch(call, _tail(call), body, namespace)
     found = call.store.find(
         namespace,
         filter=call.document("filter"),
@@ -57,6 +63,19 @@ async def find(call: Call) -> Reply:
         let=call.document("let"),
     )
     return await first_batch(call, found, body, namespace)
+
+
+def _tail(call: Call) -> Steps[Cursor]:
+    body = call.command
+    if not body.get("tailable"):
+        raise DocumentError("Cannot set 'awaitData' without also setting 'tailable'", Code.FailedToParse)
+    if body.get("singleBatch") or body.get("min") or body.get("max"):
+        raise DocumentError("cannot use tailable option with singleBatch, min or max")
+    if call.transaction is not None:
+        raise DocumentError("a transaction cannot open a tailable cursor", Code.OperationNotSupportedInTransaction)
+    skip, limit = call.number("skip", 0), call.number("limit", 0)
+    query = Query(call.document("filter"), call.document("sort"), skip, limit, body.get("hint"), call.document("let"))
+    return call.store.tail(call.namespace, query, call.document("projection"), awaits=bool(body.get("awaitData")))
 
 
 async def _find_by_id(call: Call) -> Reply | None:
@@ -85,7 +104,7 @@ async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, An
         return cursor_reply(namespace, 0, batch)
     never_expires = bool(options.get("noCursorTimeout"))
     opened = OpenCursor(cursor, namespace, call.owner, call.session, call.rights, never_expires)
-    if not isinstance(cursor, ChangeStream):  # it waits most of the time
+    if not isinstance(cursor, ChangeStream | TailCursor):  # it waits most of the time
         opened.left_s = call.allowance.left_s
     cursors = call.gateway.cursors
     call.confirm()
@@ -100,12 +119,13 @@ async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, An
 
 def _begin(found: Steps[Cursor], count: int) -> Steps[tuple[Cursor, list[bytes]]]:
     cursor = yield from found
-    return cursor, (yield from _next_batch(cursor, count, limits.FIRST_AWAIT_MS))
+    wait_ms = limits.FIRST_AWAIT_MS if isinstance(cursor, ChangeStream) else 0
+    return cursor, (yield from _next_batch(cursor, count, wait_ms))
 
 
 def _next_batch(cursor: Cursor, count: int, wait_ms: int) -> Steps[list[bytes]]:
-    """The next documents. A change stream waits for them."""
-    if isinstance(cursor, ChangeStream):
+    """The next documents. A change stream waits for them, and so does a tailable cursor with `awaitData`."""
+    if isinstance(cursor, ChangeStream) or (isinstance(cursor, TailCursor) and cursor.awaits):
         return cursor.next_batch(count, limits.BATCH_BYTES_MAX, wait_ms=wait_ms)
     return cursor.next_batch(count, limits.BATCH_BYTES_MAX)
 

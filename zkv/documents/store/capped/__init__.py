@@ -1,0 +1,1 @@
+"""Capped collections: their options, the order of their documents, and tailable cursors."""

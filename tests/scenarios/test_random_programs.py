@@ -8,12 +8,21 @@ import zlib
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.differential import mongo_programs, mongo_servers, mongo_tester, real_servers, redis_servers, redis_tester
+from tests.differential import (
+    geo_programs,
+    mongo_programs,
+    mongo_servers,
+    mongo_tester,
+    real_servers,
+    redis_servers,
+    redis_tester,
+)
 from tests.differential.small_limits import small_limits
 
 FOLDER = Path(__file__).parent / "random"
 REDIS_SEEDS = range(12)
 MONGODB_SEEDS = range(10)
+GEOMETRY_SEEDS = range(1, 4)
 
 
 def checksum(reply: str) -> str:
@@ -56,3 +65,19 @@ def test_mongodb_programs_have_the_recorded_answers(rewrite: bool) -> None:
             ):
                 is_named = mongo_tester.named_failure(operation, got, has_real_failed=wanted == checksum("error"))
                 assert checksum(got.result) == wanted or is_named, f"seed {seed}: {operation}: {got}"
+
+
+def test_programs_with_shapes_have_the_recorded_answers(rewrite: bool) -> None:
+    def answers(server: mongo_servers.Server, seed: int) -> list[str]:
+        return [answer.result for answer in mongo_tester.answers(server, geo_programs.program(seed))]
+
+    if rewrite:
+        with real_servers.mongod() as port:
+            write("geometry.txt", GEOMETRY_SEEDS, lambda seed: answers(mongo_servers.OnPorts(port), seed))
+    with small_limits(), mongo_servers.in_memory(2) as own:
+        for seed in GEOMETRY_SEEDS:
+            operations = [{}, *geo_programs.program(seed).operations]
+            for operation, got, wanted in zip(
+                operations, answers(own, seed), recorded("geometry.txt", seed), strict=True
+            ):
+                assert checksum(got) == wanted, f"seed {seed}: {operation}: {got}"

@@ -4,7 +4,16 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
-from zkv.loads import mongo_documents, mongo_growth, mongo_indexes, mongo_model, redis_keys, redis_messages, redis_model
+from zkv.loads import (
+    mongo_capped,
+    mongo_documents,
+    mongo_growth,
+    mongo_indexes,
+    mongo_model,
+    redis_keys,
+    redis_messages,
+    redis_model,
+)
 from zkv.loads.load import Load, persist
 from zkv.loads.resharding import Resharding
 
@@ -13,6 +22,7 @@ _CLASSES: Final[Sequence[type[Load]]] = (
     *(redis_messages.Queue, redis_messages.Flushes, redis_messages.Channel, redis_model.Model),
     *(mongo_documents.Appends, mongo_documents.Bank, mongo_documents.Queue, mongo_indexes.Indexes, mongo_model.Model),
     mongo_growth.Growth,
+    mongo_capped.CappedLog,
     Resharding,
 )
 LOADS: Final = {load.name: load for load in _CLASSES}

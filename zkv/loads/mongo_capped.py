@@ -71,7 +71,8 @@ class CappedLog(MongoLoad):
 
     async def _scan(self) -> list[Document]:
         documents = await self.read({"find": _LOG})
-        expect(min(len(documents), _MOST), len(documents), "the number of documents in the capped collection")
+        count = (await self.command({"count": _LOG}))["n"]
+        expect(count, min(count, _MOST), "the count of the capped collection")
         self._note(documents)
         return documents
 

@@ -65,6 +65,8 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _STORE + "GROUP_STATEMENTS": (1, 2),
     _STORE + "QUEUE_JOBS": (2,),
     _STORE + "BUILD_PAGE_ROWS": (1, 3),
+    _STORE + "CELL_ROWS": (1, 3),
+    _STORE + "EVICTED_ROWS": (1, 2),
     _STORE + "GARBAGE_PAGE_ROWS": (1,),
     _STORE + "DROP_REQUESTS": (1,),
     _STORE + "ROW_BYTES": (200, 400),

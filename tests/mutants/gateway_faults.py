@@ -9,6 +9,22 @@ _SHORT = _REDIS + "short_commands.py"
 
 FAULTS = (
     Mutant(
+        "capped insert ignores other writers",
+        "64",
+        "two documents get one place, and cursors miss one",
+        (
+            Edit(
+                _STORE + "capped/writes.py",
+                "[totals.put(collection), ",
+                "[Put(totals_key(collection), totals.put(collection).value), ",
+            ),
+            Edit(_STORE + "capped/writes.py", "import Delete", "import Delete, Put"),
+        ),
+        seeds=0,
+        tests=("tests/documents/store/test_capped.py",),
+        why="it needs inserts through two gateways within one round trip",
+    ),
+    Mutant(
         "Redis reply from a cached row",
         "40",
         "a command misses a write through another gateway",

@@ -85,7 +85,7 @@ async def check_indexes(load: MongoLoad, collection: str) -> None:
     await validate(load, collection)
     indexes = await load.read({"listIndexes": collection})
     documents = await load.read({"find": collection})
-    for index in [index for index in indexes if index["name"] != "_id_"]:
+    for index in [index for index in indexes if index["name"] != "_id_" and set(index["key"].values()) == {1}]:
         [field] = index["key"]
         ids: dict[str, list[str]] = {}
         for document in documents:

@@ -123,6 +123,12 @@ def test_a_waiting_cursor_misses_no_insert() -> None:
     assert (tailed(shop, cursor, wait_ms=5_000), shop.now_ms) == ([], started_ms + 5_000)
 
 
+def test_a_tailable_cursor_has_the_collation_of_its_collection() -> None:
+    shop = capped(collation={"locale": "en", "strength": 2})
+    shop.insert({"_id": 1, "name": "ADA"}, {"_id": 2, "name": "bob"})
+    assert tailed(shop, shop.run(shop.client.tail(USERS, Query({"name": "ada"})))) == [1]
+
+
 def test_a_scan_on_a_snapshot_has_the_order(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOMENT_ATTEMPTS", 1)
     shop = capped(max=3)

@@ -162,6 +162,15 @@ FAULTS = (
         include=("mongo indexes", "kill gateway"),
     ),
     Mutant(
+        "index build does not check the row of descriptions",
+        "43",
+        "an index keeps the entry of a value that an update has replaced",
+        (Edit(_STORE + "indexes/backfill.py", "batch += [marker] if marker is not None else []", "pass"),),
+        seeds=0,
+        tests=("tests/documents/store/test_plans.py",),
+        why="it needs one update within a page, after a page without any",
+    ),
+    Mutant(
         "rows of a drop stay after its gateway has ended",
         "43",
         "the documents of a dropped collection use space for ever",

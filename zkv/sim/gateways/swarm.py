@@ -57,6 +57,7 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _REDIS + "MESSAGE_ROW_BYTES": (20,),
     _STORE + "PAGE_ROWS": (2, 5),
     _STORE + "FIRST_PAGE_ROWS": (1, 3),
+    _STORE + "MERGE_PAGE_ROWS": (1, 2),
     _STORE + "MOMENT_ROWS": (2, 5),
     _STORE + "MOMENT_ATTEMPTS": (1, 2),
     _STORE + "READ_ROWS": (2, 5),

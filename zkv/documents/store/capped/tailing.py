@@ -121,12 +121,14 @@ class TailCursor:
             is_last = page.is_last
             for number, stored in each(page.documents):
                 content = self._content(stored)
-                if content is not None and not skip:
-                    size += len(content)
-                    if len(batch) == count or (batch and size > byte_limit):
-                        is_last = True
-                        break
-                    batch.append(content)
-                skip, passed = skip - (content is not None and skip > 0), number
+                if content is None or skip:
+                    skip, passed = skip - (content is not None), number
+                    continue
+                size += len(content)
+                if len(batch) == count or (batch and size > byte_limit):
+                    is_last = True
+                    break
+                batch.append(content)
+                passed = number
         self._passed, self._skip = passed, skip
         return batch

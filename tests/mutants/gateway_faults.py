@@ -25,6 +25,14 @@ FAULTS = (
         why="it needs inserts through two gateways within one round trip",
     ),
     Mutant(
+        "stream skips the changes from before a cut",
+        "65",
+        "a change stream that lags loses events",
+        (Edit(_STORE + "change_streams/feed.py", "and one.position < end]", "and not one.position]"),),
+        include=("mongo growth", "quiet"),
+        tests=("tests/documents/store/test_spreading.py",),
+    ),
+    Mutant(
         "Redis reply from a cached row",
         "40",
         "a command misses a write through another gateway",

@@ -3,14 +3,20 @@
 from collections.abc import Sequence
 from typing import Final
 
+from zkv.client.documents import environment
+from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.documents.store.keys import TABLE
+from zkv.documents.store.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue import Catalogue
+from zkv.documents.store.keys import TABLE, is_in_head
+from zkv.documents.store.spreading.cuts import cut_collection
 from zkv.errors import ZkvError
 from zkv.loads.driver import Unanswered
 from zkv.loads.load import Load, Step
 
 _CHANGE_S: Final = 1.0  # the mean time between two changes
+_ROWS_MAX: Final = 500  # among which a cut is chosen
 _SHARDS_MAX: Final = 10  # of a table
 
 
@@ -45,11 +51,26 @@ class Resharding(Load):
         except ZkvError as error:
             raise Unanswered(str(error), error.effect) from error
 
+    async def _cut(self, table: str) -> None:
+        """Cut at a random row, as if its group had outgrown a shard."""
+        client, catalogue = self.driver.client, Catalogue(environment, ALL_RIGHTS)
+        keys = [key async for key, _ in client.scan(table=table, limit=_ROWS_MAX) if not key.endswith(b"\0")]
+        for key in self.rng.sample(keys, min(len(keys), 2)):
+            if table != TABLE:
+                await client.ask(admin.cut_group(table, key))
+            elif not is_in_head(key):
+                for listed in [
+                    one for one in await run_async(client.ask, catalogue.all_names()) if key.startswith(one.id)
+                ]:
+                    await run_async(client.ask, cut_collection(catalogue, listed, [key]))
+
     async def _change(self, table: str, shards: Sequence[ShardDescriptor], nodes: Sequence[str]) -> None:
         client, shard, choice = self.driver.client, self.rng.choice(shards), self.rng.random()
         voters = [voter.node for voter in shard.membership.voters]
         others = [node for node in nodes if node not in voters]
-        if choice < 0.5 and len(shards) < _SHARDS_MAX:
+        if self.scale.split_bytes and self.rng.random() < 0.5 and len(shards) < 2 * _SHARDS_MAX:
+            await self._cut(table)
+        elif choice < 0.5 and len(shards) < _SHARDS_MAX:
             await client.split_table(table, b"%04x" % self.rng.randrange(0x10000 if table == TABLE else 0x4000))
             self.counts["splits"] += 1
         elif choice < 0.7 and shard.start:

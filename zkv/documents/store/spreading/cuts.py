@@ -9,6 +9,7 @@ from zkv.core.shardmap.key_groups import group_start
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store import limits, requests
+from zkv.documents.store.catalogue import Catalogue
 from zkv.documents.store.collection import Collection
 from zkv.documents.store.gate import allows_new_forms
 from zkv.documents.store.keys import BUCKETS, COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_head
@@ -30,7 +31,9 @@ def cut_oversized(state: StoreState) -> Steps[None]:
     borders = [start for start in starts if group_start(start, SLASH) != start]
     ids = {key[:COLLECTION_ID_BYTES] for key in (*keys, *borders)}
     found = [one for one in (yield from state.catalogue.all_names()) if one.id in ids] if ids else []
-    yield from each([_cut(state, one, [key for key in keys if key.startswith(one.id)]) for one in found])
+    yield from each(
+        [cut_collection(state.catalogue, one, [key for key in keys if key.startswith(one.id)]) for one in found]
+    )
 
 
 def can_be_cut(collection: Collection) -> bool:
@@ -51,14 +54,15 @@ def spread_at_once(collection: Collection) -> Steps[None]:
             yield split(TABLE, key)
 
 
-def _cut(state: StoreState, listed: Collection, keys: list[bytes]) -> Steps[None]:
+def cut_collection(catalogue: Catalogue, listed: Collection, keys: list[bytes]) -> Steps[None]:
+    """Give the collection its heads, and cut it at these keys of its buckets."""
     if not can_be_cut(listed) or not (listed.has_heads or (yield from allows_new_forms())):
         return
     for _ in attempts() if not listed.has_heads else ():
-        collection = yield from state.catalogue.without_view(listed.namespace)
+        collection = yield from catalogue.without_view(listed.namespace)
         if collection is None or collection.id != listed.id:
             return
-        if collection.has_heads or (yield from state.catalogue.add_heads(collection)):
+        if collection.has_heads or (yield from catalogue.add_heads(collection)):
             break
     for key in keys:
         yield admin.cut_group(TABLE, key)

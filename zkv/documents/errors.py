@@ -146,3 +146,8 @@ def after_writes(error: BaseException, has_written: bool) -> None:
         reported.effect = "unknown"
         if reported is not error:
             raise reported from None
+
+
+def no_javascript(code: int = 31264) -> DocumentError:
+    """The error of a MongoDB server that runs with `--noscripting`."""
+    return DocumentError("Cannot run server-side javascript without the javascript engine enabled", code)

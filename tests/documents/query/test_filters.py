@@ -87,7 +87,8 @@ ERRORS: list[tuple[dict[str, Any], int]] = [
     ({"a": {"$regex": "("}}, 51091),
     ({"$or": []}, Code.BadValue),
     ({"$and": [1]}, Code.BadValue),
-    ({"$where": "true"}, Code.NotImplemented),
+    ({"$where": "true"}, 6108304),
+    ({"$expr": {"$function": {}}}, 31264),
 ]
 
 

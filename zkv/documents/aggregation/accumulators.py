@@ -7,7 +7,7 @@ from typing import Any, Final
 from zkv.documents.aggregation import ranking
 from zkv.documents.aggregation.accumulation import Accumulator, Field
 from zkv.documents.aggregation.stage import Kept, Memory, Scope
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import Code, DocumentError, no_javascript
 from zkv.documents.expressions.evaluation import is_null
 from zkv.documents.expressions.objects import merge
 from zkv.documents.meter import each
@@ -151,6 +151,8 @@ def compile_accumulator(name: str, spec: Any, scope: Scope) -> Field:
     if len(spec) > 1:
         raise DocumentError(f"The field '{name}' must specify one accumulator: {name}: {shown(spec)}", 40238)
     ((kind, argument),) = spec.items()
+    if kind == "$accumulator":
+        raise no_javascript()
     if kind not in ACCUMULATORS:
         raise DocumentError(f"unknown group operator '{kind}'", 15952)
     return ACCUMULATORS[kind](kind, argument, scope)

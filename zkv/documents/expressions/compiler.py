@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import DocumentError, no_javascript
 from zkv.documents.expressions import (
     arithmetic,
     arrays,
@@ -92,6 +92,8 @@ def _compile(spec: Any, scope: Scope) -> Evaluate:
 
 def _compile_operator(name: str, argument: Any, scope: Scope) -> Evaluate:
     operator = OPERATORS.get(name)
+    if name == "$function":
+        raise no_javascript()
     if operator is None:
         raise DocumentError(f"Unrecognized expression '{name}'", 168)
     if isinstance(operator, Function):

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 from bson import Int64, ObjectId
 
 from zkv.documents import limits
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import Code, DocumentError, no_javascript
 from zkv.documents.expressions import compile_expression, is_true
 from zkv.documents.meter import each, ticking
 from zkv.documents.query.conditions import Negated, Part, conditions
@@ -127,6 +127,8 @@ def _top_level(name: str, value: Any, scope: _Scope) -> list[Filter]:
     if name == "$jsonSchema":
         schema = compile_schema(value)
         return [Filter(lambda document: not schema(document), _no_position)]
+    if name == "$where":
+        raise no_javascript(6108304)
     if name in _UNSUPPORTED:
         raise DocumentError(f"{name} is not supported", Code.NotImplemented)
     raise DocumentError(f"unknown top level operator: {name}")

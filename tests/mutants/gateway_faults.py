@@ -179,6 +179,15 @@ FAULTS = (
         why="it needs one update within a page, after a page without any",
     ),
     Mutant(
+        "gateway changes entries of another library version",
+        "43",
+        "a unique index with a collation admits duplicates",
+        (Edit(_STORE + "indexes/entries.py", "if index.library:", "if False:"),),
+        seeds=0,
+        tests=("tests/documents/store/test_libraries.py",),
+        why="simulated gateways have the same libraries",
+    ),
+    Mutant(
         "rows of a drop stay after its gateway has ended",
         "43",
         "the documents of a dropped collection use space for ever",

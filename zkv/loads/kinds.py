@@ -15,6 +15,7 @@ from zkv.loads import (
     redis_model,
 )
 from zkv.loads.load import Load, persist
+from zkv.loads.mongo_text import Text
 from zkv.loads.resharding import Resharding
 
 _CLASSES: Final[Sequence[type[Load]]] = (
@@ -23,6 +24,7 @@ _CLASSES: Final[Sequence[type[Load]]] = (
     *(mongo_documents.Appends, mongo_documents.Bank, mongo_documents.Queue, mongo_indexes.Indexes, mongo_model.Model),
     mongo_growth.Growth,
     mongo_capped.CappedLog,
+    Text,
     Resharding,
 )
 LOADS: Final = {load.name: load for load in _CLASSES}

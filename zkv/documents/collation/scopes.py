@@ -8,6 +8,7 @@ from zkv.documents.collation.folding import fold
 from zkv.documents.collation.options import SIMPLE, Collation
 from zkv.documents.query import Filter
 from zkv.documents.values.collated import FOLD, Fold
+from zkv.errors import ZkvError
 
 T = TypeVar("T")
 
@@ -62,11 +63,11 @@ def steps_in(collation: Collation | None, steps: Generator[Any, Any, T]) -> Gene
             return result
         try:
             resume, given = steps.send, (yield request)
-        except GeneratorExit:
+        except ZkvError as error:  # the answer to the request
+            resume, given = steps.throw, error
+        except BaseException:
             steps.close()
             raise
-        except BaseException as error:  # the generator gets it
-            resume, given = steps.throw, error
 
 
 @lru_cache(maxsize=64)

@@ -83,7 +83,7 @@ async def validate(load: MongoLoad, collection: str) -> None:
 async def check_indexes(load: MongoLoad, collection: str) -> None:
     """Compare each listed index with a scan, while no client writes. Raises WrongReply."""
     await validate(load, collection)
-    indexes = await load.read({"listIndexes": collection})
+    indexes = list(filter(_is_ordinary, await load.read({"listIndexes": collection})))
     documents = await load.read({"find": collection})
     for index in [index for index in indexes if index["name"] != "_id_" and set(index["key"].values()) == {1}]:
         [field] = index["key"]
@@ -96,6 +96,11 @@ async def check_indexes(load: MongoLoad, collection: str) -> None:
         find = {"find": collection, "filter": {field: {"$gte": ""}}, "hint": index["name"]}
         found = sorted(str(document["_id"]) for document in await load.read(find))
         expect(found, sorted({one for some in ids.values() for one in some}), f"the index {field} of {collection}")
+
+
+def _is_ordinary(index: Document) -> bool:
+    """Text and wildcard indexes cannot be read as a whole: `validate` checks them."""
+    return "weights" not in index and not any(path.endswith("$**") for path in index["key"])
 
 
 def _values(document: Document, field: str) -> list[str]:

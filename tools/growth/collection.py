@@ -141,7 +141,7 @@ def main() -> int:
         with pymongo.MongoClient(
             cluster.mongos_uri, event_listeners=[inserts], heartbeatFrequencyMS=500, localThresholdMS=1_000
         ) as mongo:
-            users = mongo["growth"]["users"]
+            users: Users = mongo["growth"]["users"]
             users.create_index("mail", unique=True)
             kills = _grow(cluster, users, count, options)
             held, shares = _holders(client, options.within_s), sorted(inserts.counts.values())

@@ -54,10 +54,7 @@ def tune(
     gather: Annotated[
         Literal["on", "off"] | None, typer.Option(help="Move leaders to one of the nodes that compete for cores.")
     ] = None,
-    spread: Annotated[
-        Literal["on"] | None,
-        typer.Option(help="State that no gateway or document client of 0.2.0 is left. This cannot be undone."),
-    ] = None,
+    spread: Annotated[Literal["on"] | None, typer.Option(help="State for good that no 0.2.0 gateway is left.")] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
@@ -92,6 +89,10 @@ def tune(
         requests.append(admin.set_gathering(is_on=gather == "on"))
     if spread is not None:
         requests.append(admin.allow_spreading())
+    _apply(requests, address, timeout, as_json=as_json)
+
+
+def _apply(requests: list[AdminRequest[None]], address: str, timeout: float, *, as_json: bool) -> None:
     with o.connected(address, timeout) as client:
         for request in requests:
             client.ask(request).result()

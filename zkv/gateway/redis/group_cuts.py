@@ -20,8 +20,13 @@ async def keep_cutting(client: AsyncClient) -> None:
     while True:
         await asyncio.sleep(limits.CUT_INTERVAL_S)
         try:
-            for table in [table.name for table in (await client.shard_map()).tables if table.name in TABLES]:
-                for key in await run_async(client.ask, keys_to_cut_at(table, b"/")):
-                    await client.ask(admin.cut_group(table, r.pages_prefix(key, b"")))  # after the heads
+            await _cut_oversized(client)
         except ZkvError as error:
             log.debug("redis: cannot look for large keys: %s", error)
+
+
+async def _cut_oversized(client: AsyncClient) -> None:
+    """The cut lies between the head rows of the slot and its pages."""
+    for table in [table.name for table in (await client.shard_map()).tables if table.name in TABLES]:
+        for key in await run_async(client.ask, keys_to_cut_at(table, b"/")):
+            await client.ask(admin.cut_group(table, r.pages_prefix(key, b"")))

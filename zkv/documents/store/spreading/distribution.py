@@ -14,6 +14,8 @@ from zkv.documents.store.keys import DOCUMENT, TABLE
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 
+Key = bytes  # a field of ShardPart has that name
+
 
 class ShardPart(NamedTuple):
     """A shard with keys of a collection, and its documents. `leader`: a node, or "". `nodes`: those with a replica."""
@@ -21,8 +23,8 @@ class ShardPart(NamedTuple):
     shard: int
     leader: str
     nodes: tuple[str, ...]
-    start: bytes
-    end: bytes
+    start: Key
+    end: Key
     documents: int
     bytes: int
 

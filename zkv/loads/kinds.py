@@ -13,6 +13,7 @@ from zkv.loads import (
     redis_keys,
     redis_messages,
     redis_model,
+    redis_trees,
 )
 from zkv.loads.load import Load, persist
 from zkv.loads.mongo_text import Text
@@ -21,6 +22,7 @@ from zkv.loads.resharding import Resharding
 _CLASSES: Final[Sequence[type[Load]]] = (
     *(redis_keys.Appends, redis_keys.Registers, redis_keys.Pipelines, redis_keys.Bank, redis_keys.HotKeys),
     *(redis_messages.Queue, redis_messages.Flushes, redis_messages.Channel, redis_model.Model),
+    redis_trees.Trees,
     *(mongo_documents.Appends, mongo_documents.Bank, mongo_documents.Queue, mongo_indexes.Indexes, mongo_model.Model),
     mongo_growth.Growth,
     mongo_capped.CappedLog,

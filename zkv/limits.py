@@ -47,6 +47,7 @@ EXPIRE_READ_BYTES = 4 * 1024 * 1024  # of these rows; the next entry has the oth
 GONE_ROWS_MAX = 10_000  # expired rows, not yet deleted, in a range that a transaction has read; more conflict
 EXPIRY_HEAP_KEYS = 100_000  # the earliest expiry times that a node keeps in memory; a scan finds the others
 EXPIRY_SCAN_ROWS = 1_000  # that this scan reads in one turn
+COUNTED_ROWS = 2_000  # for one request, while a leader counts the keys of a Redis database for the first time
 SCAN_TOMBSTONES = 4_000  # about so many deleted rows does a background scan pass in one turn; others 8 times more
 
 # Work queues of the Python client.

@@ -221,6 +221,13 @@ FAULTS = (
         include=("redis pipelines", "resharding", "quiet"),
     ),
     Mutant(
+        "rename of a large key writes no owner row",
+        "66",
+        "the sweeper deletes the pages of a renamed key",
+        (Edit(_REDIS + "data/view.py", "[Put(prefix, head)] if is_moved else []", "[Put(prefix, head)][:0]"),),
+        include=("redis trees", "quiet"),
+    ),
+    Mutant(
         "stored time of expiry is ignored",
         "44",
         "a key lives on after an outage or a restore",

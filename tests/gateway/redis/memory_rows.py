@@ -5,6 +5,7 @@ import asyncio
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.atomic_batch import PutLarge, PutWithTtl
 from zkv.core.shard.commands import Delete
+from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
 from zkv.errors import TooLarge, ValueReplaced
 from zkv.gateway.redis import limits
@@ -132,6 +133,14 @@ class MemoryRows:
         old = self.quota
         order = (old.when_full, old.label) if when_full is None else (when_full, label)
         self.quota = Quota(old.name, old.max_bytes if max_bytes is None else max_bytes, *order)
+
+    async def databases(self):
+        return sorted({one.database for one in self.rows} - {16})
+
+    async def key_counts(self, database):
+        names = (await self.names(database, 0, 0))[0]
+        expiring = [r.expiry_of(self.rows[database, r.head_key(key)].value) > 0 for key, _ in names]
+        return KeyCounts(len(names), sum(expiring), len(names))
 
     async def count(self, database):
         return len((await self.names(database, 0, 0))[0])

@@ -334,3 +334,23 @@ def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
         assert await row_keys(client, table) == []
 
     loop.run_until_complete(run())
+
+
+def test_leaders_keep_the_number_of_keys(on_shards, loop, monkeypatch):
+    one, other, client, table = on_shards
+    monkeypatch.setattr(limits, "COUNTED_ROWS_MAX", 0)
+    monkeypatch.setattr(limits, "INFO_S", 30)
+
+    async def run():
+        await one("MSET", *[word for number in range(4_500) for word in (number, 1)])
+        monkeypatch.setattr("zkv.gateway.redis.cluster_rows.scan_pages", None)
+        async with repeated(lambda number: one("MSET", f"{{a}}{number}", 1, f"{{b}}{number}", 1)) as written:
+            for _ in range(10):
+                assert 4_500 + 2 * len(written) <= await other("DBSIZE") <= 4_502 + 2 * len(written)
+        await one.pipeline(("RPUSH", "list", *LONG), ("EXPIRE", "list", 100), ("DEL", 1, 2), ("WATCH", "absent"))
+        keys = 4_499 + 2 * len(written)
+        assert await other("DBSIZE") == keys
+        await client.split_table(table, b"1000")
+        assert f"db{table[6:]}:keys={keys},expires=1,".encode() in await other("INFO")
+
+    loop.run_until_complete(run())

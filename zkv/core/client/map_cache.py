@@ -13,6 +13,7 @@ from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersio
 from zkv.core.shardmap.shard_map import ShardMap
 
 GRACE_MS: Final = 50
+_SHARDS_PER_MS: Final = 50  # the pause between two requests for an unknown table grows with the map, up to GRACE_MS
 RETRY_MS: Final = 400  # a request for the map without a reply is repeated after this time
 
 
@@ -31,6 +32,7 @@ class MapCache:
         self._needed = 1  # a request with at least this number must be answered
         self._version_seen = 0  # the newest version that a reply has shown
         self._due_ms: int | None = 0  # when to send the next request if a change is missing
+        self._table_needed = 0  # the request for which a caller with an unknown table waits
         self._preferred = ""  # the address that gets the next request
 
     @property
@@ -68,6 +70,16 @@ class MapCache:
         self._schedule(now_ms, address)
         return self._needed
 
+    def look_for_table(self, now_ms: int) -> int:
+        """As `request_refresh`, without the pause if the map is small: a table can be absent for each of many calls."""
+        self._table_needed = self.request_refresh(now_ms)
+        self._hurry(now_ms)
+        return self._table_needed
+
+    def _hurry(self, now_ms: int) -> None:
+        if self._table_needed > self._requested == self.answered and self.map is not None and self._due_ms is not None:
+            self._due_ms = min(self._due_ms, max(now_ms, self._requested_ms + len(self.map.shards) // _SHARDS_PER_MS))
+
     def next_ms(self) -> int | None:
         """When to request the map; None while no change is missing."""
         return self._due_ms if self._due_ms is not None and self._is_stale() else None
@@ -101,6 +113,7 @@ class MapCache:
         if before[0] not in (-1, after[0]):
             self._version_seen = 0  # versions of different coordinator groups are not comparable
         self._due_ms = now_ms + GRACE_MS if self._is_stale() else None
+        self._hurry(now_ms)
 
     def _is_stale(self) -> bool:
         shard_map = self.map

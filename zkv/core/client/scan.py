@@ -45,6 +45,7 @@ class ScanWindow(NamedTuple):
     reverse: bool
     position: bytes | None
     page_size: int = limits.SCAN_PAGE_ROWS_MAX
+    is_count: bool = False  # see CountKeys
 
 
 class ScanPage(NamedTuple):

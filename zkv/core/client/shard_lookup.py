@@ -54,7 +54,7 @@ class ShardRouting:
         shard_map = self._map_cache.follower.map
         table = shard_map.tables_by_name.get(request.table) if shard_map is not None else None
         if shard_map is None or table is None:
-            self.without_table.append((part, self._map_cache.request_refresh(now_ms) if shard_map is not None else 0))
+            self.without_table.append((part, self._map_cache.look_for_table(now_ms) if shard_map is not None else 0))
         elif part.info is not None and part.info.table != table.table and effect_of(part) == "unknown":
             # The new table has no session of this client, so a retry could apply the write twice (rule 12).
             what = f"table {request.table!r} was dropped and recreated during this write"

@@ -332,6 +332,8 @@ class Node:
         if self.quotas.is_active:
             self.quotas.meter.add(effects.changes)
             self.quotas.save(effects.changes)
+        if service.reads.key_counter.counts:
+            service.reads.key_counter.add(effects.changes)
         if service.reads.waiters:
             service.reads.rows_changed(effects.changes)
         for hosted, member in needed_snapshots:

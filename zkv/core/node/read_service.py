@@ -16,6 +16,7 @@ from zkv.core.node.large_rows import LARGE_ROW_BYTES, LargeRows
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.shard_clocks import ShardClocks
+from zkv.core.node.stats.key_counter import KeyCounter
 from zkv.core.node.transactions.locked_reads import LockedReads
 from zkv.core.node.waiting.change_waiters import ChangeWaiters, first_to_expire
 from zkv.core.raft.replica import ReadState
@@ -34,6 +35,7 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.expiry.view import ExpiryView
 from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.groups import ReadingGroup
+from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
 from zkv.core.shard.large_values.messages import StoredValue, decode_header
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, ReadPiece, in_pieces
@@ -55,7 +57,8 @@ class ReadService:
         self.served = 0
         self.waiters = ChangeWaiters(clocks)
         self.changefeeds = ChangeReads(host, pending.answer)
-        self.locked = LockedReads(host, pending.answer, self.accept)
+        self.key_counter = KeyCounter(host)
+        self.locked = LockedReads(host, pending.answer, self.accept, self.key_counter.page)
         self._host = host
         self._clocks = clocks
         self._grants = grants
@@ -105,6 +108,8 @@ class ReadService:
         """Serve a read that accepts stale rows. Returns False if only the leader can serve it."""
         if hosted.installing:
             return False  # the old rows may be deleted already, and the new ones are not visible yet
+        if type(group) is CountKeys:
+            return False
         if hosted.replica.is_hibernating:
             return False  # without heartbeats, its staleness is unknown; the leader serves the read and wakes the group
         machine = hosted.machine
@@ -148,6 +153,9 @@ class ReadService:
         if isinstance(group, ReadGroup):
             assert isinstance(group, ReadPiece)
             self._read_piece(machine, group, route)
+            return
+        if type(group) is CountKeys:
+            self._reply_rows(hosted, group, route, self.key_counter.page(hosted, group))
             return
         view = machine.rows.view() if machine.expirations.has_ttls else None
         page = read_page(machine, self._host.rows, group, view)

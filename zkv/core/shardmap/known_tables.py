@@ -61,6 +61,11 @@ def layout_of(table: str) -> Layout:
     return _DocumentLayout() if table == "documents" else Layout()
 
 
+def is_redis_key(key: bytes, first: bytes) -> bool:
+    """Whether a row of a Redis database is that of a key. `first`: the first byte of its value."""
+    return key.startswith(b"h", _REDIS_KIND_AT) and first != b"w"
+
+
 def is_redis_database(table: str) -> bool:
     """Whether a gateway creates and drops the table as needed. So its quota does not depend on its existence."""
     return _REDIS_DATABASE.fullmatch(table) is not None

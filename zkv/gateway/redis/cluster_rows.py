@@ -8,8 +8,10 @@ from typing import Any, Final, TypeVar
 
 from zkv.budget import Charge, no_memory
 from zkv.client.aio import AsyncClient
+from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
+from zkv.core.client.key_counts import count_keys
 from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, CommitRequest, KeyRequest, ReplyInfo
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
@@ -19,6 +21,7 @@ from zkv.core.client.transactions.waiting import wait_for_row
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
+from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.large_values.rows import value_of
 from zkv.documents.meter import each
@@ -278,8 +281,28 @@ class ClusterRows:
         finally:
             charge.set(0)
 
+    async def databases(self) -> Sequence[int]:
+        """See Rows.databases."""
+        names = {one.name for one in (await self._client.shard_map(timeout_s=limits.INFO_S)).tables}
+        return [database for database in range(DATABASES) if table_name(database) in names]
+
+    async def key_counts(self, database: int) -> KeyCounts:
+        """See Rows.key_counts. While nodes of release 0.2.0 can exist, it reads the keys."""
+        table, total = table_name(database), KeyCounts()
+        if not self.allows_trees:
+            async for page in scan_pages(self._client, table):
+                heads = [row for key, _, row in page.rows if r.name_of(key, row, r.now_ms())]
+                total = total.plus(KeyCounts(len(heads), sum([r.expiry_of(row) > 0 for row in heads]), len(page.rows)))
+            return total
+        try:
+            return await run_async(self._client.ask, count_keys(table), limits.REQUEST_S)
+        except NoSuchTable:
+            return total
+
     async def count(self, database: int) -> int:
         """See Rows.count."""
+        if self.allows_trees and (counts := await self.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
+            return counts.keys
         table, now_ms = table_name(database), r.now_ms()
         async for page in scan_pages(self._client, table):
             if page.position is None:

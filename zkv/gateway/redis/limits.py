@@ -42,6 +42,9 @@ PIPELINE_CONFLICTS_MAX = 2  # then the commands of a pipeline are executed in tw
 READ_CONFLICTS_MAX = 8  # then a command that only reads uses a snapshot
 CONFLICTS_MAX = 30  # then a command fails, if REQUEST_S has passed too
 
+COUNTED_ROWS_MAX = 1_000  # DBSIZE reads a database with so few rows, to see one moment and each expiry
+INFO_S = 0.5  # then INFO shows the last known number of keys
+
 FLUSH_ROWS_MAX = 900  # a flush of more rows drops the tables
 FLUSH_CONFLICTS_MAX = 10  # then a flush of fewer rows does so too
 FLUSH_CLAIM_S = 10.0  # after one to two such intervals, a gateway finishes the FLUSHALL of another

@@ -1,10 +1,12 @@
 """What the gateway says of itself: INFO and CONFIG."""
 
 import os
-from collections.abc import Callable, Set
+from collections.abc import Callable, Mapping, Set
 from typing import Final
 
 import zkv
+from zkv.core.shard.key_counts import KeyCounts
+from zkv.gateway.redis.keyspace import Keyspace
 from zkv.gateway.redis.maxmemory import MaxMemory, Memory
 from zkv.gateway.redis.replies import Verbatim
 from zkv.net import machine
@@ -25,13 +27,14 @@ SETTINGS: Final = {
 class ServerInfo:
     """The figures of INFO. `connections`: the present number of clients."""
 
-    def __init__(self, port: int, connections: Callable[[], int], maxmemory: MaxMemory) -> None:
+    def __init__(self, port: int, connections: Callable[[], int], maxmemory: MaxMemory, keyspace: Keyspace) -> None:
+        self.keyspace = keyspace
         self.maxmemory = maxmemory
         self._port = port
         self._connections = connections
         self._began_s = machine.wall_s()
 
-    def text(self, wanted: Set[str], keys: int, memory: Memory) -> Verbatim:
+    def text(self, wanted: Set[str], keys: Mapping[int, KeyCounts], memory: Memory) -> Verbatim:
         """The sections by name; none: all."""
         uptime_s = int(machine.wall_s() - self._began_s)
         sections: dict[str, dict[str, object]] = {
@@ -58,7 +61,7 @@ class ServerInfo:
             "stats": {"total_connections_received": self._connections()},
             "replication": {"role": "master", "connected_slaves": 0},
             "cluster": {"cluster_enabled": 0},
-            "keyspace": {"db0": f"keys={keys},expires=0,avg_ttl=0"} if keys else {},
+            "keyspace": {f"db{db}": f"keys={one.keys},expires={one.expiring},avg_ttl=0" for db, one in keys.items()},
         }
         chosen = [
             name for name in sections if not wanted or name in wanted or {"all", "default", "everything"} & wanted

@@ -12,6 +12,7 @@ from zkv.gateway.redis.connection import RedisConnection, Start
 from zkv.gateway.redis.data.store import Rows
 from zkv.gateway.redis.execution import Executor
 from zkv.gateway.redis.group_cuts import keep_cutting
+from zkv.gateway.redis.keyspace import Keyspace
 from zkv.gateway.redis.maxmemory import MaxMemory
 from zkv.gateway.redis.peers import Peers
 from zkv.gateway.redis.plain_strings import PlainStrings
@@ -59,7 +60,7 @@ class RedisServer:
         self._short = None if new_short is None else new_short(self._executor)
         self.connections = self._access.connections.of("redis")
         self._sessions = Sessions()
-        self._info = ServerInfo(port, lambda: len(self.connections), MaxMemory(rows))
+        self.info = ServerInfo(port, lambda: len(self.connections), MaxMemory(rows), Keyspace(rows))
 
     def connection(self) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
@@ -82,7 +83,7 @@ class RedisServer:
     def new_session(self, wire: Wire) -> Session:
         """Return the state of a new connection."""
         rights = Rights(self._access, wire.address.rpartition(":")[0])
-        return Session(self._executor, self._channels, self._relay, self._info, self._sessions, wire, rights)
+        return Session(self._executor, self._channels, self._relay, self.info, self._sessions, wire, rights)
 
 
 class RedisService:
@@ -132,4 +133,5 @@ class RedisService:
         await self._server.connections.stop()
         for task in self._tasks:
             task.cancel()
+        self._server.info.keyspace.close()
         self._server.lua.pool.close()

@@ -42,6 +42,7 @@ from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperatio
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
+from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.large_values.read_groups import ReadPiece, asking_for_headers
 from zkv.core.shard.waiting.messages import WaitForChange
 
@@ -213,7 +214,7 @@ class Batcher:
         assert shard_map is not None
         partitioner = shard_map.tables[info.table].partitioner
         low, high = bounds(window, partitioner)
-        return ScanGroup(
+        return (CountKeys if window.is_count else ScanGroup)(
             attempt.id,
             info.shard,
             info.range_version,
@@ -234,7 +235,11 @@ def _needs_protocol(part: SubRequest, stated: int) -> bool:
     the node has stated its protocol.
     """
     request = part.request
-    if part.asks_headers or request.kind == PIECE:
+    if (
+        part.asks_headers
+        or request.kind == PIECE
+        or (request.kind == SCAN and cast(ScanWindow, part.items[0]).is_count)
+    ):
         return stated < LARGE_VALUES_SINCE
     return stated < request.protocol or (not stated and request.kind == READ and request.level & WITH_TTL > 0)
 

@@ -17,12 +17,14 @@ from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
 from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected, ScanGroup
 from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.ids import ShardId
 
 REPEAT_MS: Final = 20  # until a question without a reply is repeated
 ReadAgain = Callable[[LocalReplica[ShardStateMachine], ReadGroup | ScanGroup, ReplyRoute], None]
+Count = Callable[[LocalReplica[ShardStateMachine], ScanGroup], GroupReply]
 
 
 @dataclass(slots=True)
@@ -43,13 +45,18 @@ class LockedReads:
     """The waiting reads of one node. `number` counts the rounds of questions to commit shards."""
 
     def __init__(
-        self, host: MultiRaft[ShardStateMachine], reply: Callable[[ReplyRoute, GroupReply], None], read_again: ReadAgain
+        self,
+        host: MultiRaft[ShardStateMachine],
+        reply: Callable[[ReplyRoute, GroupReply], None],
+        read_again: ReadAgain,
+        count: Count,
     ) -> None:
         self.number = 0
         self.waiting: list[LockedRead] = []
         self._host = host
         self._reply = reply
         self._read_again = read_again
+        self._count = count
         self._not_committed: dict[TransactionId, int] = {}  # number of the last question with that answer
         self._asked: dict[TransactionId, tuple[int, int]] = {}  # number and time of the last question
 
@@ -107,7 +114,10 @@ class LockedReads:
         if rejection is not None or hosted is None or hosted.machine is None:
             self._reply(read.route, rejection or _rejected(read, "the leader has lost the shard"))
             return True
-        if not read.holders <= hosted.machine.transactions.prepared.keys():
+        prepared = hosted.machine.transactions.prepared.keys()
+        if type(read.group) is CountKeys and not read.holders <= prepared:  # it does not wait for later transactions
+            read.holders, read.reply = read.holders & prepared, self._count(hosted, read.group)
+        if not read.holders <= prepared:
             left_ms = max(0, read.deadline_ms - self._host.now_ms)
             self._read_again(hosted, structs.replace(read.group, budget_ms=left_ms), read.route)
             return True

@@ -11,6 +11,7 @@ from msgspec.structs import astuple
 from zkv.core.message import Message
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import EFFECT_NONE, GetWithTtl, ReadGroup, Reason, Rejected, ScanGroup
+from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.large_values.messages import Place, UploadId
 from zkv.core.shard.read_views.messages import SnapshotPage
 
@@ -46,7 +47,7 @@ class ReadPiece(ReadGroup, tag=25, frozen=True, gc=False):
 
 
 HeaderReads = ReadHeaders | ReadHeadersWithTtl | ScanHeaders | ReadHeaderChanges
-KnowsHeaders = HeaderReads | SnapshotHeaders | ReadPiece
+KnowsHeaders = HeaderReads | SnapshotHeaders | ReadPiece | CountKeys
 
 _WITH_HEADERS: Final[dict[type[Message], type[Message]]] = {
     ReadGroup: ReadHeaders,

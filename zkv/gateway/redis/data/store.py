@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 
 if TYPE_CHECKING:
@@ -101,7 +102,13 @@ class Rows(Protocol):
         """
 
     async def count(self, database: int) -> int:
-        """The number of keys at one moment. It needs no memory for each."""
+        """The number of keys: of a small database at one moment, and else as `key_counts`."""
+
+    async def databases(self) -> Sequence[int]:
+        """The databases that have a table in the gateway's shard map."""
+
+    async def key_counts(self, database: int) -> KeyCounts:
+        """The sums of the counts that the leaders of the shards keep."""
 
     async def flush(self, databases: Sequence[int]) -> None:
         """Delete all keys of these databases, however many they have."""

@@ -1,5 +1,6 @@
 """Commands on the server and on whole databases."""
 
+from functools import partial
 from typing import Final
 
 from zkv.errors import NotPossible, ZkvError
@@ -52,7 +53,11 @@ async def _keys(session: Session, words: Words) -> Reply:
 
 @outside_transactions("randomkey")
 async def _randomkey(session: Session, words: Words) -> Reply:
-    found, _ = await session.databases.names(session.database, 0, 0)
+    names = partial(session.databases.names, session.database)
+    found, following = await names(int(machine.random() * SLOTS), _SCAN_KEYS)
+    if not following:
+        found += (await names(0, _SCAN_KEYS))[0]
+    found = found or (await names(0, 0))[0]  # at one moment: a key can have moved
     return found[int(machine.random() * len(found))][0] if found else None
 
 
@@ -83,25 +88,16 @@ async def _dbsize(session: Session, words: Words) -> Reply:
 @session_command("info", -1, "Describe the gateway", right=ANY_USER)
 async def _info(session: Session, words: Words) -> Reply:
     names = {word.decode("latin-1").lower() for word in words}
-    keys = 0
-    if (not names or {"keyspace", "all", "everything"} & names) and session.rights.may_read(0):
-        keys = await _count_keys(session)
+    counts = {}
+    if not names or {"keyspace", "default", "all", "everything"} & names:
+        counts = await session.info.keyspace.counts(session.rights.may_read)
     memory = Memory()
     if not names or {"memory", "default", "all", "everything"} & names:
         memory = await session.info.maxmemory.last_known(session.database)
+    keys = {database: one for database, one in counts.items() if session.rights.may_read(database)}
     return session.info.text(
         names, keys, memory if session.rights.may_read(session.database) else memory._replace(used_bytes=0)
     )
-
-
-async def _count_keys(session: Session) -> int:
-    """The keys of database 0, page by page and without a snapshot."""
-    count, start = 0, 0
-    while True:
-        found, start = await session.databases.names(0, start, limits.SCAN_KEYS)
-        count += len(found)
-        if not start:
-            return count
 
 
 @session_command("config|get", -3, "Read settings", right=ANY_USER)

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from statistics import median
+from typing import Any
 
 import hiredis
 
@@ -23,7 +24,7 @@ _RATIO_MAX = 3.0
 _FILLED_TOGETHER = 5_000
 _TURNS = 3
 
-Words = tuple[str | int, ...]
+Words = Any  # a tuple of texts and numbers; the stubs of hiredis allow only one word
 
 
 def member(number: int) -> str:

@@ -280,5 +280,5 @@ def _is_of_one_shard(wanted: Wanted) -> bool:
 def _ask(wanted: Wanted) -> Steps[Any]:
     if not isinstance(wanted, ScanWindow):
         return (yield requests.read_rows(wanted))
-    start, end, _, limit, reverse, position, _ = wanted
+    start, end, _, limit, reverse, position, *_ = wanted
     return (yield requests.scan_page(start, end, limit=limit, reverse=reverse, position=position))

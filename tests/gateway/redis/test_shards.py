@@ -319,8 +319,10 @@ def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
         await client.ask(admin.cut_group(table, pages[len(pages) // 2]))
         await check("b")
         assert await other("RENAME", "b", "a") == b"OK"
-        assert {*pages[1:-20]} & {*await row_keys(client, table)}
-        assert await Sweeper(client).sweep() == 0
+        renamed = await row_keys(client, table)
+        assert {*pages[1:-20]} & {*renamed}
+        await Sweeper(client).sweep()  # it also deletes what other tests have left in their databases
+        assert await row_keys(client, table) == renamed
         await check("a")
         assert await other("LTRIM", "a", 1_000, 1_099) == b"OK"
         assert await Sweeper(client).sweep() > 40  # as after a crash of the gateway

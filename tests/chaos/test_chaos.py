@@ -14,7 +14,7 @@ import pytest
 from zkv.chaos.history_stats import FINAL
 from zkv.chaos.verdict import RunData, judge_run
 from zkv.checkers.history import Call, Verb, from_lines
-from zkv.loads.kinds import LOADS
+from zkv.loads.kinds import REAL_LOADS
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 
@@ -185,5 +185,5 @@ def test_interrupted_run_leaves_no_process(tmp_path: Path, signal_number: signal
 def test_loads_of_gateways_pass_while_gateways_are_killed(tmp_path: Path) -> None:
     verdict = chaos("--for", "30s", "--gateways", "2", "--faults", "kill-gateway", "--keep", str(tmp_path / "kept"))
     checks = msgspec.convert(verdict["checks"], dict[str, str])
-    assert [checks[name] for name in LOADS] == ["passed"] * len(LOADS)
+    assert [checks[name] for name in REAL_LOADS] == ["passed"] * len(REAL_LOADS)
     assert processes_of(tmp_path) == []

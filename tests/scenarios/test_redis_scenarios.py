@@ -34,4 +34,5 @@ def test_each_command_has_a_scenario() -> None:
         words = [word.decode("latin-1").lower() for word in redis_script.words_of(step)[1]]
         if "wrong number of arguments" not in step.replies.get("", ""):
             names |= {"|".join(words[:1]), "|".join(words[:2])}
-    assert sorted({*COMMANDS} - names) == []
+    of_modes = {"cluster|help", *(name for name in COMMANDS if name.startswith("sentinel|"))}  # see test_modes.py
+    assert sorted({*COMMANDS} - names - of_modes) == []

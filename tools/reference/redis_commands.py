@@ -25,6 +25,8 @@ _TITLES = {
     "pubsub": "Publish and subscribe",
     "connection": "Connection",
     "server": "Server",
+    "cluster": "Redis Cluster",
+    "sentinel": "Sentinel",
 }
 
 

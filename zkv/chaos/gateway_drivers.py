@@ -144,8 +144,9 @@ class RealDriver:
         """See Driver.now_ns."""
         return now_ns()
 
-    async def redis(self, gateway: int) -> RedisConnection:
+    async def redis(self, gateway: int, mode: str = "") -> RedisConnection:
         """See Driver.redis."""
+        assert not mode, "only simulated gateways have these addresses"
         port = self._gateways[gateway].redis_port
         options = {"decode_responses": True, "protocol": 2, "socket_timeout": None}
         connection = _Redis(redis.asyncio.Connection(host=HOST, port=port, **options))

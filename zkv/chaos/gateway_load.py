@@ -53,7 +53,7 @@ async def _main(settings: GatewayLoadSettings) -> None:
     async with zkv.AsyncClient(*settings.addresses) as client:
         driver = RealDriver(client, settings.gateways, Random(settings.seed))
         scale = Scale(_OPERATIONS / settings.rate_per_s, _PADDING, _KEY_USES)
-        loads = [load(driver, Random(f"{settings.seed} {name}"), scale) for name, load in kinds.LOADS.items()]
+        loads = [load(driver, Random(f"{settings.seed} {name}"), scale) for name, load in kinds.REAL_LOADS.items()]
         await kinds.prepare(loads)
         await kinds.run(loads, stopping)
         await kinds.finish(loads)

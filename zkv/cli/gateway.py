@@ -24,6 +24,20 @@ CacheOption = Annotated[
     int | None,
     typer.Option(metavar="N", parser=o.byte_count, help="Size of the read cache; 0: none. The default is 32MiB."),
 ]
+RedisClusterOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="HOST:PORT", help="Serve the Redis protocol here as a node of a Redis Cluster."),
+]
+SentinelOption = Annotated[
+    list[str] | None, typer.Option(metavar="HOST:PORT", help="Answer here as a Redis Sentinel; --redis is its master.")
+]
+MasterNameOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="NAME", help="The name of the master of --sentinel. The default is mymaster."),
+]
+AnnounceOption = Annotated[
+    list[str] | None, typer.Option(metavar="PORT=HOST:PORT", help="How Redis clients reach this port, if differently.")
+]
 
 
 def gateway(
@@ -32,6 +46,10 @@ def gateway(
         list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve HTTP here. Can be repeated, as all of these.")
     ] = None,
     redis: Annotated[list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve the Redis protocol here.")] = None,
+    redis_cluster: RedisClusterOption = None,
+    sentinel: SentinelOption = None,
+    master_name: MasterNameOption = None,
+    announce: AnnounceOption = None,
     mongo: Annotated[
         list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve the MongoDB protocol here.")
     ] = None,
@@ -77,7 +95,8 @@ def gateway(
     from zkv.gateway.run import run, serve
     from zkv.server.audit import AuditLog
 
-    given = {"http": http, "redis": redis, "mongo": [*(mongo or ()), *(mongos or ())], "course": course}
+    given = {"http": http, "redis": [*(redis or ()), *(redis_cluster or ()), *(sentinel or ())]}
+    given |= {"mongo": [*(mongo or ()), *(mongos or ())], "course": course}
     listeners = {name: parse_listeners(texts) for name, texts in given.items() if texts}
     begin_logging("gateway")
     if only_free:
@@ -90,7 +109,11 @@ def gateway(
     audit = AuditLog(audit_log, "gateway") if audit_log is not None else None
     routers = [one for one in parse_listeners(mongos or ()) if one in listeners.get("mongo", ())]
     advertised = parse_listeners(advertise or ())
-    options = {"mongo": {"advertised": advertised, "mongos": routers, "has_test_commands": test_commands}}
+    options: dict[str, dict[str, object]] = {
+        "mongo": {"advertised": advertised, "mongos": routers, "has_test_commands": test_commands}
+    }
+    if redis_cluster or sentinel or master_name or announce:
+        options["redis"] = {"roles": _redis_roles(listeners, redis_cluster, sentinel, master_name, announce)}
     serving = serve(
         address,
         listeners,
@@ -101,6 +124,22 @@ def gateway(
         options=options,
     )
     run(serving)
+
+
+def _redis_roles(
+    listeners: "dict[str, list[Listener]]",
+    cluster: list[str] | None,
+    sentinels: list[str] | None,
+    names: list[str] | None,
+    announced: list[str] | None,
+) -> object:
+    from zkv.gateway.listeners import parse_announced, parse_listeners
+    from zkv.gateway.redis.topology.listeners import MASTER_NAME, Roles
+
+    if (names and not sentinels) or not (cluster or sentinels):
+        raise StartError("--master-name or --announce has no effect", advice="give --sentinel or --redis-cluster, too")
+    nodes, watching = parse_listeners(cluster or ()), parse_listeners(sentinels or ())
+    return Roles(nodes, watching, names or [MASTER_NAME], parse_announced(announced or (), listeners["redis"]))
 
 
 def _possible(listeners: "dict[str, list[Listener]]") -> "dict[str, list[Listener]]":

@@ -7,6 +7,7 @@ from zkv.core.protocol.addresses import PORT_MAX, invalid_listen_address
 from zkv.errors import StartError
 from zkv.gateway.service import Listener
 
+ANY_ADDRESS: Final = ("*", "0.0.0.0", "[::]")
 _ADVICE: Final = "give HOST:PORT, or HOST:FIRST-LAST for several ports"
 
 
@@ -24,3 +25,15 @@ def parse_listeners(texts: Iterable[str]) -> list[Listener]:
         for number in range(int(first), int(last or first) + 1):
             found[Listener(host, number)] = None
     return list(found)
+
+
+def parse_announced(texts: Iterable[str], listeners: Iterable[Listener]) -> dict[int, Listener]:
+    """Return the addresses of PORT=HOST:PORT by their first port, which one of `listeners` has. Raises StartError."""
+    ports, found = {str(listener.port) for listener in listeners}, {}
+    for text in texts:
+        port, _, address = text.partition("=")
+        if port not in ports or len(addresses := parse_listeners([address])) != 1:
+            advice = "give PORT=HOST:PORT, with the port of --redis, --redis-cluster or --sentinel first"
+            raise StartError(f"cannot announce {text!r}", advice=advice)
+        found[int(port)] = addresses[0]
+    return found

@@ -93,8 +93,8 @@ class Driver(Protocol):
     def now_ns(self) -> int:
         """The time of the histories."""
 
-    async def redis(self, gateway: int) -> RedisConnection:
-        """Connect to a gateway. Raises Unanswered."""
+    async def redis(self, gateway: int, mode: str = "") -> RedisConnection:
+        """Connect to a gateway; with `mode`, to its address as a "cluster" node or "sentinel". Raises Unanswered."""
 
     async def mongo(self, gateway: int, *, is_hasty: bool) -> MongoSession:
         """Begin a session at a gateway. A hasty one sends a write again before the first attempt can have ended."""

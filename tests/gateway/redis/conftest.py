@@ -9,17 +9,18 @@ from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 from zkv.gateway.redis.sessions.session import Wire
+from zkv.gateway.redis.topology.modes import STANDALONE
 from zkv.net import machine
 
 
 class RedisClient:
     """Sends commands to a server without a socket, and returns parsed replies."""
 
-    def __init__(self, server, loop):
+    def __init__(self, server, loop, mode=STANDALONE):
         self._loop = loop
         self._reader = hiredis.Reader()
         self.is_open = True
-        self.session = server.new_session(Wire(self._reader.feed, lambda: self.is_open, self._close, "client"))
+        self.session = server.new_session(Wire(self._reader.feed, lambda: self.is_open, self._close, "client"), mode)
 
     def _close(self):
         self.is_open = False

@@ -12,6 +12,7 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import HistoryGone, Timeout, TooLarge, Unavailable
 from zkv.gateway.redis import limits, peers
 from zkv.gateway.redis.commands.registry import Message
+from zkv.gateway.redis.other_subscribers import OtherSubscribers, Report
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 from zkv.limits import VALUE_BYTES_MAX
@@ -130,6 +131,35 @@ def test_a_subscriber_of_a_new_gateway_gets_the_first_message(gateway):
     assert received(subscriber) == ["after"]
 
 
+def test_subscribers_of_all_gateways_are_counted(gateway):
+    first = gateway()
+    early, pattern = subscribed(first()), first()
+    assert pattern("PSUBSCRIBE", "n*") == [b"psubscribe", b"n*", 1]
+    second = gateway()  # it asks for the subscribers from before its start
+    late, asking = subscribed(second()), [first(), second()]
+    for client in asking:
+        assert client("PUBSUB", "NUMSUB", "news", "other") == [b"news", 2, b"other", 0]
+        assert (client("PUBSUB", "CHANNELS"), client("PUBSUB", "NUMPAT")) == ([b"news"], 1)
+        assert (client("PUBLISH", "news", "a"), client("PUBLISH", "none", "b"), client("SPUBLISH", "news", "c")) == (
+            3,
+            1,
+            0,
+        )
+    assert received(early) == received(late) == ["a", "a"]
+    assert [client("PUBSUB", "CHANNELS") for client in asking] == [[], []]
+
+
+def test_an_old_report_and_a_silent_gateway_do_not_count():
+    others = OtherSubscribers()
+    others.add(Report("other", 2, False, [("subscribe", b"news", 2)]), 0.0)
+    others.add(Report("other", 1, False, [("subscribe", b"news", 1)]), 0.0)
+    assert [others.subscribers("subscribe", b"news", now_s) for now_s in (1.0, 11.0)] == [2, 0]
+    others.add(Report("other", 3, False, []), 12.0)
+    assert others.subscribers("subscribe", b"news", 12.0) == 2
+    others.add(Report("other", 4, True, []), 12.0)
+    assert others.names("subscribe", 12.0) == []
+
+
 def test_subscribers_of_all_gateways_get_one_order(gateway, table, loop):
     gateways = [gateway(), gateway()]
     subscribers = [subscribed(connect()) for connect in gateways]
@@ -138,13 +168,13 @@ def test_subscribers_of_all_gateways_get_one_order(gateway, table, loop):
     one, other = map(received, subscribers)
     assert one == other
     assert sorted(map(int, one)) == list(range(100))
-    assert len(table.messages) == 2
+    assert sum(b"news" in row for row in table.messages) <= 4
 
 
 def test_a_message_can_be_larger_than_a_row(gateway, table):
     publisher, subscriber = gateway()(), subscribed(gateway()())
     texts = ["first", "x" * 1_200_000, "last"]
-    assert [publisher("PUBLISH", "news", text) for text in texts] == [0, 0, 0]
+    assert [publisher("PUBLISH", "news", text) for text in texts] == [1, 1, 1]
     assert received(subscriber) == texts
     as_released = msgspec.msgpack.Decoder(tuple[str, list[Message]])
     assert [one.text for row in table.messages for one in as_released.decode(row)[1]] == [b"first", b"last"]

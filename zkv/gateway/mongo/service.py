@@ -12,6 +12,7 @@ from zkv.errors import StartError, ZkvError
 from zkv.gateway import client_log, limits
 from zkv.gateway.access.access import Access
 from zkv.gateway.background import keep_running
+from zkv.gateway.listeners import ANY_ADDRESS
 from zkv.gateway.mongo import limits as mongo_limits
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
@@ -20,7 +21,6 @@ from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.steps import Allowance, run_steps
 from zkv.gateway.service import Listener
 
-_ANY_ADDRESS: Final = ("*", "0.0.0.0", "[::]")
 _REPLY_S: Final = 1.0  # for the replies to interrupted commands
 
 log = logging.getLogger("zkv")
@@ -51,7 +51,7 @@ class MongoService:
                 f"{len(names)} advertised addresses for {len(listeners)} of --mongo",
                 advice="give one --advertise for each address",
             )
-        if any(name.host in _ANY_ADDRESS for name in names):
+        if any(name.host in ANY_ADDRESS for name in names):
             raise StartError(
                 "drivers cannot connect to an address that means all interfaces",
                 advice="give --advertise HOST:PORT, as clients reach this gateway",

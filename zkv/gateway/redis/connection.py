@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, Final
 
 from zkv.errors import InvalidRequest
@@ -154,7 +154,7 @@ class RedisConnection(Connection):
             return
         self.active_s = began_s = machine.monotonic_s()
         try:
-            if self._short is not None and (reply := self._short.hit(self._session, words)) is not None:
+            if self._short is not None and self._serves(words) and (reply := self._short.hit(self._session, words)):
                 self.write(reply)
                 self._metrics.add("get", outcome_of(reply), machine.monotonic_s() - began_s)
             else:
@@ -252,13 +252,18 @@ class RedisConnection(Connection):
         """The commands that may be started together."""
         return self._pending if self._together_max is None else islice(self._pending, self._together_max)
 
+    def _serves(self, words: Words | RedisError) -> bool:
+        """Whether a short or plain command, whose key is its second word, needs no redirection."""
+        mode = self._session.mode
+        return not mode.redirects or (type(words) is list and len(words) > 1 and mode.serves(words[1]))
+
     def _start_short(self) -> bool:
         """Start the only pending command, if it is a short one."""
         short, session, words = self._short, self._session, self._pending[0]
         if len(self._pending) > 1 or short is None or type(words) is not list or not session.is_plain:
             return False
         self._began_s = machine.monotonic_s()
-        self._is_waiting = self.can_write and short.start(session, words, self._short_ended)
+        self._is_waiting = self.can_write and self._serves(words) and short.start(session, words, self._short_ended)
         return self._is_waiting
 
     def _short_ended(self, reply: bytes | None) -> None:
@@ -275,7 +280,8 @@ class RedisConnection(Connection):
         """Start the pending commands that need no execution. They need no task either, which saves a third."""
         if not self._session.is_plain or not self.can_write:
             return False
-        batch = self._start(self._session.database, self._session.version, self._front())
+        front = takewhile(self._serves, self._front()) if self._session.mode.redirects else self._front()
+        batch = self._start(self._session.database, self._session.version, front)
         if batch is None:
             return False
         self._is_waiting = True

@@ -97,6 +97,10 @@ MESSAGE_ROW_BYTES = 256 * 1024  # of the messages of different commands in one r
 MESSAGE_BYTES_MAX = 1_040_000  # of one row; larger messages are sent in parts
 GATEWAY_TTL_S = 60.0  # of the row by which a gateway asks for messages
 GATEWAYS_KNOWN_S = 1.0  # how long the list of gateways is used; the same for all gateways of a cluster
+SUBSCRIBERS_KNOWN_S = 10.0  # how long the subscribers of a gateway are counted after its last report
+CLUSTER_NODE_TTL_S = 1.5  # of the row by which a gateway has slots of the Redis Cluster
+SLOTS_SETTLE_S = 1.0  # after a change of the slots, no client is redirected for so long
+SENTINEL_TTL_S = 6.0  # of the row by which the other Sentinels know a gateway
 
 # The commands between MULTI and EXEC. A further one is refused, and so is EXEC.
 TRANSACTION_COMMANDS_MAX = 100_000

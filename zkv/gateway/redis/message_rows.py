@@ -2,17 +2,19 @@
 
 A value is (text, messages). Its text is the name of the sender, a slash, and a digit for each message: 1 if it is of
 SPUBLISH. A value that is too large is sent in parts. A part has no messages, and its text is `name id number count
-base64`. A gateway of release 0.2.0 ignores digits and parts, and sends neither.
+base64`. A gateway of release 0.2.0 ignores digits and parts, and sends neither. A report of subscribers has no
+messages either, and its text is `#` and base64.
 """
 
-from base64 import b64decode, b64encode
-from collections.abc import Sequence
+from base64 import b64decode, b64encode, urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
 
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Message
+from zkv.gateway.redis.other_subscribers import Report
 from zkv.net import machine
 
 _PARTS_S: Final = 600.0  # how long parts are kept whose sender has not sent the others
@@ -31,10 +33,16 @@ def message_rows(sender: str, messages: Sequence[Message]) -> list[bytes]:
     return [_pack((f"{sender} {name} {number} {len(parts)} {part}", ())) for number, part in enumerate(parts, 1)]
 
 
-class MessageReader:
-    """Decodes the values of the row, in the order of their versions."""
+def report_row(report: Report) -> bytes:
+    """The value to write."""
+    return _pack(("#" + urlsafe_b64encode(_pack(report)).decode(), ()))
 
-    def __init__(self) -> None:
+
+class MessageReader:
+    """Decodes the values of the row, in the order of their versions. `on_report` gets the reports among them."""
+
+    def __init__(self, on_report: Callable[[Report], None] = lambda report: None) -> None:
+        self._on_report = on_report
         self._parts: dict[str, tuple[float, list[bytes]]] = {}  # by id, with the time of the first one
 
     def read(self, value: bytes, now_s: float) -> Sequence[Message] | None:
@@ -48,6 +56,9 @@ class MessageReader:
 
     def _decode(self, value: bytes, now_s: float) -> Sequence[Message] | None:
         text, messages = _unpack(value)
+        if text.startswith("#"):
+            self._on_report(msgspec.msgpack.decode(urlsafe_b64decode(text[1:]), type=Report))
+            return ()
         if " " not in text:
             return _with_kinds(text, messages)
         _, name, number, count, part = text.split(" ")

@@ -21,8 +21,10 @@ from zkv.gateway import client_log
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.key_queues import QUEUED_S
-from zkv.gateway.redis.message_rows import MessageReader, message_rows
+from zkv.gateway.redis.message_rows import MessageReader, message_rows, report_row
+from zkv.gateway.redis.other_subscribers import Report
 from zkv.gateway.redis.pubsub import Channels
+from zkv.gateway.redis.subscriber_reports import SubscriberReports
 from zkv.gateway.redis.tables import CHANNELS_TABLE, create_table, scan_pages
 from zkv.gateway.redis.turns import in_turns
 from zkv.net import machine
@@ -71,6 +73,7 @@ class Peers:
         self._progress = asyncio.Event()  # set and replaced when one of the last two changes
         self._unsent: deque[_Unsent] = deque()
         self._sending: asyncio.Task[None] | None = None
+        self._reports = SubscriberReports(self._name, channels, self._send_report, self._has_others)
 
     async def publish(self, messages: Sequence[Message]) -> None:
         """See Relay.publish."""
@@ -94,6 +97,18 @@ class Peers:
             await self._read_to_end()
         if not self._is_ready():
             raise Unavailable("the gateway has lost messages of other gateways")
+
+    async def report(self) -> None:
+        """See Relay.report."""
+        changes = self._channels.changes
+        if self._reports.reported < changes:
+            await self._until(lambda: self._reports.reported >= changes)
+
+    async def leave(self) -> None:
+        """Tell the other gateways that the subscribers have gone, if that is quick."""
+        with suppress(ZkvError, TimeoutError):
+            async with asyncio.timeout(_RETRY_S):
+                await self.report()
 
     async def all_know_markers(self) -> bool:
         """See Relay.all_know_markers."""
@@ -140,6 +155,12 @@ class Peers:
         except ZkvError as error:
             raise error.with_effect("none") from None  # no gateway delivers a part
         return await self._client.put(_MESSAGES, last, table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
+
+    async def _send_report(self, report: Report) -> None:
+        await self._client.put(_MESSAGES, report_row(report), table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
+
+    async def _has_others(self) -> bool:
+        return bool(await self._other_gateways())
 
     def _is_known(self) -> bool:
         return machine.monotonic_s() - self._others.began_s < limits.GATEWAYS_KNOWN_S
@@ -188,12 +209,14 @@ class Peers:
             tasks.create_task(self._receive(feed))
             tasks.create_task(self._stay_registered())
             if await self._scan_gateways():
+                await self._reports.ask()
                 await asyncio.sleep(limits.GATEWAYS_KNOWN_S * limits.CLOCK_MARGIN)
+            tasks.create_task(self._reports.run(self._notify, _RETRY_S))
             self._has_joined = True
             self._notify()
 
     async def _receive(self, feed: AsyncChangeIterator) -> None:
-        reader = MessageReader()
+        reader = MessageReader(self._reports.receive)
         while True:
             try:
                 change = await anext(feed)

@@ -1,13 +1,17 @@
 """Channels and their subscribers."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Final, Protocol
 
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Message
+from zkv.gateway.redis.other_subscribers import OtherSubscribers, Subscription
 from zkv.gateway.redis.patterns import Glob
 from zkv.gateway.redis.replies import Push, above_limit
 from zkv.gateway.redis.turns import in_turns
+from zkv.net import machine
 
 Receive = Callable[[Push], None]
 
@@ -17,7 +21,8 @@ KINDS: Final = ("subscribe", "psubscribe", "ssubscribe")
 class Channels:
     """The subscriptions of all connections of a gateway: by kind and name.
 
-    `disconnect_subscribers` closes each connection that has a subscription.
+    `disconnect_subscribers` closes each connection that has a subscription. With `on_change`, the names whose
+    counts have changed are kept for a report to the other gateways.
     """
 
     def __init__(self) -> None:
@@ -25,11 +30,53 @@ class Channels:
         self._patterns: dict[bytes, Glob] = {}
         self._cost = 0  # of all patterns; see Glob.cost
         self.disconnect_subscribers: Callable[[], None] = lambda: None
+        self.others = OtherSubscribers()
+        self.on_change: Callable[[], None] | None = None
+        self.changes = 0
+        self._changed: dict[Subscription, None] = {}
+        self._expected = Counter[Subscription]()
 
     @property
     def has_subscribers(self) -> bool:
         """Whether there is any subscription."""
         return any(self._subscribers.values())
+
+    @contextmanager
+    def expecting(self, kind: str, names: Sequence[bytes]) -> Iterator[None]:
+        """Report further subscribers in advance. The block ends with their `subscribe`, or with an error."""
+        expected = [(kind, name) for name in names]
+        self._expected.update(expected)
+        self.report_again(expected)
+        try:
+            yield
+        except BaseException:
+            self.report_again(expected)
+            raise
+        finally:
+            self._expected.subtract(expected)
+            for one in expected:
+                if not self._expected[one]:
+                    del self._expected[one]
+
+    def report_again(self, changed: Iterable[Subscription]) -> None:
+        """Include these names in the next report."""
+        if self.on_change is not None:
+            self._changed.update(dict.fromkeys(changed))
+            self.changes += 1
+            self.on_change()
+
+    def report_all_again(self) -> None:
+        """Include all names in the next report."""
+        self.report_again([*self._expected, *[(kind, name) for kind in KINDS for name in self._subscribers[kind]]])
+
+    def take_changed(self) -> list[Subscription]:
+        """The names for the next report."""
+        changed, self._changed = [*self._changed], {}
+        return changed
+
+    def reported_count(self, kind: str, name: bytes) -> int:
+        """The present and the expected subscribers of one name at this gateway."""
+        return len(self._subscribers[kind].get(name, ())) + self._expected[kind, name]
 
     def subscribe(self, kind: str, name: bytes, receive: Receive) -> None:
         """Add a subscriber. A name of `psubscribe` is a pattern, which `add_patterns` has got just before."""
@@ -51,14 +98,16 @@ class Channels:
         """Remove a subscriber."""
         receivers = self._subscribers[kind].get(name, {})
         receivers.pop(receive, None)
+        self.report_again([(kind, name)])
         if not receivers:
             self._subscribers[kind].pop(name, None)
             if kind == "psubscribe":
                 self._cost -= self._patterns.pop(name).cost
 
     def count(self, message: Message) -> int:
-        """The number of subscribers that a message reaches."""
-        return sum([len(receivers) for _, receivers in self._receivers(message)])
+        """The number of subscribers that a message reaches, at all gateways."""
+        here = sum([len(receivers) for _, receivers in self._receivers(message)])
+        return here + self.others.count(message, machine.monotonic_s())
 
     def publish(self, message: Message) -> None:
         """Send a message to all subscribers."""
@@ -80,17 +129,15 @@ class Channels:
         matching = [name for name, glob in self._patterns.items() if glob.fullmatch(channel)]
         return found + [((b"pmessage", name), by_kind["psubscribe"][name]) for name in matching]
 
-    def names(self, kind: str) -> list[bytes]:
-        """The channels with subscribers."""
-        return [*self._subscribers[kind]]
+    def names(self, kind: str, *, everywhere: bool) -> list[bytes]:
+        """The channels or patterns with subscribers. `everywhere`: also those at other gateways."""
+        others = self.others.names(kind, machine.monotonic_s()) if everywhere else ()
+        return [*dict.fromkeys([*self._subscribers[kind], *others])]
 
-    def subscribers(self, kind: str, name: bytes) -> int:
-        """The number of subscribers of one name."""
-        return len(self._subscribers[kind].get(name, ()))
-
-    def patterns(self) -> int:
-        """The number of patterns with subscribers."""
-        return len(self._patterns)
+    def subscribers(self, kind: str, name: bytes, *, everywhere: bool) -> int:
+        """The number of subscribers of one name; see `names`."""
+        others = self.others.subscribers(kind, name, machine.monotonic_s()) if everywhere else 0
+        return len(self._subscribers[kind].get(name, ())) + others
 
 
 class Relay(Protocol):
@@ -101,6 +148,9 @@ class Relay(Protocol):
 
     async def catch_up(self) -> None:
         """Return when this gateway has delivered all earlier messages, and gets all later ones."""
+
+    async def report(self) -> None:
+        """Return when the other gateways can know all changes of the subscriptions."""
 
     async def all_know_markers(self) -> bool:
         """Whether all gateways can read the markers of watched keys. Those of release 0.2.0 cannot."""
@@ -119,6 +169,9 @@ class LocalRelay:
 
     async def catch_up(self) -> None:
         """No message is on its way."""
+
+    async def report(self) -> None:
+        """There is no other gateway."""
 
     async def all_know_markers(self) -> bool:
         """There is no other gateway."""

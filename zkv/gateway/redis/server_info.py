@@ -34,13 +34,13 @@ class ServerInfo:
         self._connections = connections
         self._began_s = machine.wall_s()
 
-    def text(self, wanted: Set[str], keys: Mapping[int, KeyCounts], memory: Memory) -> Verbatim:
+    def text(self, wanted: Set[str], keys: Mapping[int, KeyCounts], memory: Memory, mode: str) -> Verbatim:
         """The sections by name; none: all."""
         uptime_s = int(machine.wall_s() - self._began_s)
         sections: dict[str, dict[str, object]] = {
             "server": {
                 "redis_version": VERSION,
-                "redis_mode": "standalone",
+                "redis_mode": mode,
                 "zkv_version": zkv.__version__,
                 "arch_bits": 64,
                 "process_id": os.getpid(),
@@ -60,7 +60,7 @@ class ServerInfo:
             "persistence": {"loading": 0, "aof_enabled": 1},
             "stats": {"total_connections_received": self._connections()},
             "replication": {"role": "master", "connected_slaves": 0},
-            "cluster": {"cluster_enabled": 0},
+            "cluster": {"cluster_enabled": int(mode == "cluster")},
             "keyspace": {f"db{db}": f"keys={one.keys},expires={one.expiring},avg_ttl=0" for db, one in keys.items()},
         }
         chosen = [

@@ -26,6 +26,8 @@ from zkv.gateway.redis.sessions.session import Session, Sessions, Wire
 from zkv.gateway.redis.short_commands import ShortCommands
 from zkv.gateway.redis.sweeper import Sweeper
 from zkv.gateway.redis.table_drops import TableDrops
+from zkv.gateway.redis.topology.listeners import Listeners, Roles
+from zkv.gateway.redis.topology.modes import STANDALONE, Mode, SentinelMode
 from zkv.gateway.service import Listener
 
 COMMAND_MODULES = (descriptions,)  # it imports all commands
@@ -62,9 +64,9 @@ class RedisServer:
         self._sessions = Sessions()
         self.info = ServerInfo(port, lambda: len(self.connections), MaxMemory(rows), Keyspace(rows))
 
-    def connection(self) -> asyncio.Protocol:
+    def connection(self, mode: Mode = STANDALONE) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
-        return RedisConnection(self.connections, self.new_session, self._start, self._short)
+        return RedisConnection(self.connections, partial(self.new_session, mode=mode), self._start, self._short)
 
     def close(self) -> None:
         """Close all connections at once."""
@@ -76,14 +78,18 @@ class RedisServer:
 
     def _disconnect_subscribers(self) -> None:
         for session in [*self._sessions.by_number.values()] if self._channels.has_subscribers else ():
-            if any(session.subscriptions.values()):
+            if session.channels is self._channels and any(session.subscriptions.values()):
                 session.close()
                 session.wire.close()
 
-    def new_session(self, wire: Wire) -> Session:
+    def new_session(self, wire: Wire, mode: Mode = STANDALONE) -> Session:
         """Return the state of a new connection."""
         rights = Rights(self._access, wire.address.rpartition(":")[0])
-        return Session(self._executor, self._channels, self._relay, self.info, self._sessions, wire, rights)
+        session = Session(self._executor, self._channels, self._relay, self.info, self._sessions, wire, rights)
+        session.mode = mode
+        if isinstance(mode, SentinelMode):
+            session.channels, session.relay = mode.channels, mode.relay
+        return session
 
 
 class RedisService:
@@ -96,7 +102,9 @@ class RedisService:
         *,
         access: Access | None = None,
         new_worker: Callable[[], Worker] = WorkerProcess,
+        roles: Roles | None = None,
     ) -> None:
+        self._listeners = Listeners(client, listeners, roles or Roles())
         channels, rows = Channels(), ClusterRows(client)
         self._peers = Peers(client, channels)
         self._server = RedisServer(
@@ -119,18 +127,20 @@ class RedisService:
         self._tasks = [keep_running("redis", work) for work in (self._sweeper.run, self._drops.run, self._cut)]
         self._tasks.append(asyncio.create_task(self._rows.await_gate()))
         self._has_peers = False
+        await self._listeners.start()
 
     def connection(self, listener: Listener) -> asyncio.Protocol:
         """Return the protocol object of a new connection. The first one connects this gateway with the others."""
-        del listener
         if not self._has_peers:
             self._has_peers = True
             self._tasks.append(asyncio.create_task(self._peers.run()))
-        return self._server.connection()
+        return self._server.connection(self._listeners.mode_of(listener))
 
     async def stop(self) -> None:
         """Finish the commands in progress, and close all connections."""
+        await self._listeners.stop()
         await self._server.connections.stop()
+        await self._peers.leave()
         for task in self._tasks:
             task.cancel()
         self._server.info.keyspace.close()

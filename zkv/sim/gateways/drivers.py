@@ -194,9 +194,9 @@ class SimDriver:
         latency_us = latency_us or self.rng.choice(_LATENCIES_US)
         self._gateways[gateway].accept(name, self._program.loop, connection, latency_us)
 
-    async def redis(self, gateway: int) -> RedisConnection:
+    async def redis(self, gateway: int, mode: str = "") -> RedisConnection:
         """See Driver.redis."""
-        self.connect("redis", gateway, connection := _Redis())
+        self.connect(f"redis {mode}", gateway, connection := _Redis())
         return connection
 
     async def mongo(self, gateway: int, *, is_hasty: bool) -> MongoSession:

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 
 from zkv.errors import ZkvError
 from zkv.gateway.redis.scripts.workers import LocalWorker
+from zkv.gateway.redis.topology.listeners import Roles
 from zkv.gateway.service import Listener, Service, load_service
 from zkv.loads.driver import Unanswered
 from zkv.sim.gateways.event_loop import SimulatedLoop
@@ -16,12 +17,15 @@ _RESTART_S = 0.5  # after a start that failed
 
 
 class SimGateway(Program):
-    """`protocols`: the names of those that it serves."""
+    """`protocols`: the names of those that it serves. `has_modes`: it is also a Sentinel and a Redis Cluster node."""
 
-    def __init__(self, process: SimClient, fail: Callable[[str], None], protocols: Sequence[str]) -> None:
+    def __init__(
+        self, process: SimClient, fail: Callable[[str], None], protocols: Sequence[str], *, has_modes: bool = False
+    ) -> None:
         super().__init__(process, fail)
         self._protocols = protocols
-        self._listener = Listener(self.name, 1)
+        self._listeners = {mode: Listener(self.name, port) for port, mode in enumerate(("", "cluster", "sentinel"), 1)}
+        self._roles = Roles([self._listeners["cluster"]], [self._listeners["sentinel"]]) if has_modes else None
         self._services: dict[str, Service] = {}  # those that accept connections
         self._transports: list[SimulatedTransport] = []
         self.loop.create_task(self._start_services())
@@ -34,8 +38,8 @@ class SimGateway(Program):
     async def _start_services(self) -> None:
         for name in self._protocols:
             while name not in self._services:
-                options = {"new_worker": LocalWorker} if name == "redis" else {}
-                service = load_service(name)(self.client, [self._listener], **options)
+                options = {"new_worker": LocalWorker, "roles": self._roles} if name == "redis" else {}
+                service = load_service(name)(self.client, [self._listeners[""]], **options)
                 try:
                     await service.start()
                     self._services[name] = service
@@ -43,10 +47,11 @@ class SimGateway(Program):
                     await asyncio.sleep(_RESTART_S)
 
     def accept(self, name: str, loop: SimulatedLoop, protocol: asyncio.Protocol, latency_us: int) -> None:
-        """Accept a client of the protocol with this name. Raises Unanswered."""
+        """Accept a client of the protocol with this name, or with "name mode". Raises Unanswered."""
+        name, _, mode = name.partition(" ")
         if (service := self._services.get(name)) is None:
             raise Unanswered(f"{self.name} refuses the connection", "none")
-        server = (self.loop, lambda: service.connection(self._listener))
+        server = (self.loop, lambda: service.connection(self._listeners[mode]))
         self._transports = [transport for transport in self._transports if not transport.is_closing()]
         self._transports.append(connect(self.process.world, (loop, protocol), server, latency_us))
 

@@ -39,7 +39,10 @@ class Gateways:
         names = [name for name in swarm.kinds if name in kinds.LOADS]
         self._protocols = [one for one in ("redis", "mongo") if any(name.startswith(one) for name in names)]
         self._gateways = [
-            SimGateway(new_process(f"gateway{number}"), report.fail, self._protocols) for number in range(1, count + 1)
+            SimGateway(
+                new_process(f"gateway{number}"), report.fail, self._protocols, has_modes="redis failover" in names
+            )
+            for number in range(1, count + 1)
         ]
         self._program = Program(new_process("loads"), report.fail)
         self._driver = SimDriver(self._program, self._gateways, world.rng("drivers"))

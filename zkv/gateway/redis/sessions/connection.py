@@ -32,7 +32,10 @@ async def _ping(session: Session, words: Words) -> Reply:
 
 @session_command("select", 2, "Use another database", right=ANY_USER)
 async def _select(session: Session, words: Words) -> Reply:
-    session.database = database_number(words[0])
+    database = database_number(words[0])
+    if database and session.mode.name == "cluster":
+        raise RedisError("ERR SELECT is not allowed in cluster mode")
+    session.database = database
     return OK
 
 
@@ -75,7 +78,7 @@ async def _hello(session: Session, words: Words) -> Reply:
         b"version": server_info.VERSION.encode(),
         b"proto": session.version,
         b"id": session.number,
-        b"mode": b"standalone",
+        b"mode": session.mode.name.encode(),
         b"role": b"master",
         b"modules": [],
     }

@@ -41,14 +41,14 @@ async def _scan(session: Session, words: Words) -> Reply:
             raise RedisError(SYNTAX_ERROR)
     found, following = await session.databases.names(session.database, start % SLOTS, min(count, limits.SCAN_KEYS))
     names = [key async for key, one in in_turns(found) if wanted.fullmatch(key) and kind in ("", one)]
-    return [b"%d" % following, names]
+    return [b"%d" % following, [*filter(session.mode.owns, names)]]
 
 
 @outside_transactions("keys")
 async def _keys(session: Session, words: Words) -> Reply:
     wanted = compile_glob(words[0])
     found, _ = await session.databases.names(session.database, 0, 0)
-    return [key async for key, _ in in_turns(found) if wanted.fullmatch(key)]
+    return [key async for key, _ in in_turns(found) if wanted.fullmatch(key) and session.mode.owns(key)]
 
 
 @outside_transactions("randomkey")
@@ -82,7 +82,7 @@ async def _flushall(session: Session, words: Words) -> Reply:
 
 @outside_transactions("dbsize")
 async def _dbsize(session: Session, words: Words) -> Reply:
-    return await session.databases.count(session.database)
+    return session.mode.share(await session.databases.count(session.database))
 
 
 @session_command("info", -1, "Describe the gateway", right=ANY_USER)
@@ -96,7 +96,10 @@ async def _info(session: Session, words: Words) -> Reply:
         memory = await session.info.maxmemory.last_known(session.database)
     keys = {database: one for database, one in counts.items() if session.rights.may_read(database)}
     return session.info.text(
-        names, keys, memory if session.rights.may_read(session.database) else memory._replace(used_bytes=0)
+        names,
+        keys,
+        memory if session.rights.may_read(session.database) else memory._replace(used_bytes=0),
+        session.mode.name,
     )
 
 
@@ -159,23 +162,6 @@ async def _wait(session: Session, words: Words) -> Reply:
     n.integer(words[0])
     n.count(words[1], "ERR timeout is negative")
     return 0  # Redis replicas; a reply to a write already means that a majority of zkv's replicas has it
-
-
-@session_command("readonly", 1, "Do nothing: this is no Redis Cluster", right=ANY_USER)
-@session_command("readwrite", 1, "Do nothing: this is no Redis Cluster", right=ANY_USER)
-async def _readonly(session: Session, words: Words) -> Reply:
-    return OK
-
-
-@session_command("asking", 1, "Fail: this is no Redis Cluster", right=ANY_USER)
-@session_command("cluster", -2, "Fail: this is no Redis Cluster", right=ANY_USER)
-async def _cluster(session: Session, words: Words) -> Reply:
-    raise RedisError("ERR This instance has cluster support disabled")
-
-
-@session_command("role", 1, "Name the role, which is always master", right=ANY_USER)
-async def _role(session: Session, words: Words) -> Reply:
-    return [b"master", 0, []]
 
 
 @session_command("lastsave", 1, "Return the present time", right=ANY_USER)

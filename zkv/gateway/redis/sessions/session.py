@@ -2,11 +2,13 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import cache
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
 from zkv.budget import Charge
+from zkv.errors import ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.command_batch import Call, CommandBatch
@@ -24,6 +26,7 @@ from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions import transfers
 from zkv.gateway.redis.sessions.databases import Databases
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Words
+from zkv.gateway.redis.topology.modes import STANDALONE
 from zkv.gateway.redis.turns import computed, in_slices
 from zkv.net import machine
 
@@ -98,6 +101,7 @@ class Session:
         self._replies = Charge()  # while they are encoded
         self.channels = channels
         self.relay = relay
+        self.mode = STANDALONE
         self.info = info
         self.sessions = sessions
         self.wire = wire
@@ -263,6 +267,9 @@ class Session:
         """See Executor.execute. Large replies count for the process until they are encoded."""
         is_listening = any(self.subscriptions.values()) or self.number in self.sessions.monitors
         batch.may_stream = not is_listening  # no message may come amid a string
+        if batch.flags & PUBLISHES:
+            with suppress(ZkvError):  # so that the reply counts all subscribers; sending the message reports an outage
+                await self.relay.catch_up()
         replies = await self.executor.execute(batch)
         self._is_streamed = batch.is_streamed
         if self.has_uploaded and batch.outage is None:
@@ -305,6 +312,10 @@ class Session:
             return limited(await command.run_in_session(self, arguments))
         return await self._execute_until_ready(Call(command, arguments, self.database))
 
+    async def run(self, command: Command, arguments: Words) -> Reply:
+        """Execute one command on a view. An error is its reply."""
+        return await self._execute_until_ready(Call(command, arguments, self.database))
+
     def _admit(self, words: Words) -> tuple[Command, Words]:
         """(command, arguments), if the client may send this command now. Raises RedisError."""
         command, arguments = find_command(words)
@@ -312,6 +323,8 @@ class Session:
             raise RedisError(_unknown(words))
         command.check_arity(arguments)
         self.rights.require(command, self.database)
+        if self.mode.redirects:
+            self.mode.admit(command, arguments)
         if self.has_refused_value and (refusal := _refusal_of(arguments)):
             raise RedisError(refusal)
         if len(arguments) > limits.KEYS_MAX and len(command.keys(arguments)) > limits.KEYS_MAX:

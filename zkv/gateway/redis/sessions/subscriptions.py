@@ -1,6 +1,7 @@
 """Subscriptions to channels."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from zkv.core.access.rules import Right
 from zkv.errors import ZkvError
@@ -17,8 +18,13 @@ from zkv.gateway.redis.sessions.session import ITEM_BYTES, Session
 from zkv.gateway.redis.turns import in_turns
 
 
-def _channels(session: Session) -> Channels:
-    """The channels, if the client may listen now. Raises RedisError."""
+async def _current_channels(session: Session) -> Channels:
+    """The channels after all earlier messages and subscriptions, if the client may listen then. Raises RedisError."""
+    try:
+        await session.relay.report()
+        await session.relay.catch_up()
+    except ZkvError as error:
+        raise error_reply(error.with_effect("none")) from error
     session.rights.require_channels(Right.READ)
     return session.channels
 
@@ -29,26 +35,23 @@ def _size(name: bytes) -> int:
 
 def _subscribe(kind: str) -> Handler:
     async def run(session: Session, words: Words) -> Reply:
-        try:
-            await session.relay.catch_up()
-        except ZkvError as error:
-            raise error_reply(error) from error
         new = [name for name in dict.fromkeys(words) if name not in session.subscriptions[kind]]
         patterns = await _compiled(session, new) if kind == "psubscribe" else {}
         if kind != "psubscribe":
             check_channel(max(words, key=len))
-        channels, size = _channels(session), sum(map(_size, new))
+        size, confirmations = sum(map(_size, new)), list[Reply]()
         session.hold("subscriptions", size)
-        try:
-            channels.add_patterns(patterns)
-        except RedisError:
-            session.hold("subscriptions", -size)
-            raise
-        confirmations: list[Reply] = []
-        for name in words:
-            session.subscriptions[kind][name] = None
-            channels.subscribe(kind, name, session.receive)
-            confirmations.append(Push([kind.encode(), name, _subscribed(session, kind)]))
+        with session.channels.expecting(kind, new):
+            try:
+                channels = await _current_channels(session)
+                channels.add_patterns(patterns)
+            except RedisError:
+                session.hold("subscriptions", -size)
+                raise
+            for name in words:
+                session.subscriptions[kind][name] = None
+                channels.subscribe(kind, name, session.receive)
+                confirmations.append(Push([kind.encode(), name, _subscribed(session, kind)]))
         _confirm(session, confirmations)
         return NO_REPLY
 
@@ -88,6 +91,8 @@ def _unsubscribe(kind: str) -> Handler:
                 session.channels.unsubscribe(kind, name, session.receive)
             word = kind.replace("subscribe", "unsubscribe").encode()
             confirmations.append(Push([word, name, _subscribed(session, kind)]))
+        with suppress(ZkvError):  # the other gateways learn it later
+            await session.relay.report()
         _confirm(session, confirmations)
         return NO_REPLY
 
@@ -112,7 +117,18 @@ async def _names(session: Session, kind: str, words: Words) -> Reply:
     if len(words) > 1:
         raise RedisError(wrong_arity("pubsub|channels" if kind == "subscribe" else "pubsub|shardchannels"))
     wanted = compile_glob(words[0] if words else b"*")
-    return [name async for name in in_turns(_channels(session).names(kind)) if wanted.fullmatch(name)]
+    names = (await _current_channels(session)).names(kind, everywhere=_is_whole(session))
+    return [name async for name in in_turns(names) if wanted.fullmatch(name)]
+
+
+async def _counts(session: Session, kind: str, names: Words) -> Reply:
+    channels, is_whole = await _current_channels(session), _is_whole(session)
+    return [one for name in names for one in (name, channels.subscribers(kind, name, everywhere=is_whole))]
+
+
+def _is_whole(session: Session) -> bool:
+    """A node of a Redis Cluster counts only its own subscribers, and clients add up the counts."""
+    return session.mode.name != "cluster"
 
 
 @session_command("pubsub|channels", -2, "List the channels with subscribers", right=LISTEN)
@@ -127,16 +143,14 @@ async def _pubsub_shardchannels(session: Session, words: Words) -> Reply:
 
 @session_command("pubsub|numsub", -2, "Count the subscribers of channels", right=LISTEN)
 async def _pubsub_numsub(session: Session, words: Words) -> Reply:
-    channels = _channels(session)
-    return [one for name in words for one in (name, channels.subscribers("subscribe", name))]
+    return await _counts(session, "subscribe", words)
 
 
 @session_command("pubsub|shardnumsub", -2, "Count the subscribers of shard channels", right=LISTEN)
 async def _pubsub_shardnumsub(session: Session, words: Words) -> Reply:
-    channels = _channels(session)
-    return [one for name in words for one in (name, channels.subscribers("ssubscribe", name))]
+    return await _counts(session, "ssubscribe", words)
 
 
 @session_command("pubsub|numpat", 2, "Count the patterns with subscribers", right=LISTEN)
 async def _pubsub_numpat(session: Session, words: Words) -> Reply:
-    return _channels(session).patterns()
+    return len((await _current_channels(session)).names("psubscribe", everywhere=_is_whole(session)))

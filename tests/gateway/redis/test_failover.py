@@ -1,0 +1,126 @@
+"""Stock clients of Sentinels and of a Redis Cluster continue when their gateway is killed. With -s, it prints times."""
+
+import importlib
+import os
+import shutil
+import subprocess
+import sys
+import time
+import zlib
+from contextlib import contextmanager
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+import redis
+
+from tests.gateway.redis.test_celery_long_queue import stop
+from zkv.testing import Cluster
+from zkv.testing.ports import ClaimedPorts
+
+pytestmark = [pytest.mark.cluster, pytest.mark.release, pytest.mark.filterwarnings("default")]
+
+FOLDER = Path(__file__).parent / "queues"
+CLIENTS = {
+    "redis-py": [sys.executable, FOLDER / "redis_py_failover.py"],
+    "ioredis": ["node", FOLDER / "ioredis_failover.js"],
+}
+JOBS = int(os.environ.get("CELERY_JOBS", "5000"))
+STALL_S = 240.0  # longer than Celery takes to deliver a job again
+
+
+@contextmanager
+def gateways_as(mode, count):
+    """A cluster, and the ports at which its gateways answer in this mode."""
+    flag = {"sentinel": "--sentinel", "cluster": "--redis-cluster"}[mode]
+    with ClaimedPorts(count) as claimed:
+        options = {f"gateway{number}": [flag, f"127.0.0.1:{port}"] for number, port in enumerate(claimed.ports, 1)}
+        with Cluster(gateways=count, options=options) as cluster:
+            yield cluster, claimed.ports
+
+
+def served_at(client, count):
+    times_s = [time.monotonic()]
+    for _ in range(count):
+        assert client.stdout.readline() == b"served\n"
+        times_s.append(time.monotonic())
+    return times_s
+
+
+@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
+@pytest.mark.parametrize("name", CLIENTS)
+def test_a_client_is_served_again(name, mode):
+    has_node = shutil.which("node") and not subprocess.run(["node", "-e", "require('ioredis')"], check=False).returncode
+    if name == "ioredis" and not has_node:
+        pytest.skip("ioredis is not installed")
+    with gateways_as(mode, 3) as (cluster, ports):
+        command = [*CLIENTS[name], mode, *map(str, ports)]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client:
+            served_at(client, 200)
+            for gateway in ("gateway1", "gateway2"):
+                cluster.kill(gateway)
+                pause_s = max(later - earlier for earlier, later in pairwise(served_at(client, 300)))
+                sys.stdout.write(f"\n{name}, {mode}: served again {pause_s:.2f} s after {gateway} was killed")
+            client.stdin.close()
+            served = 800 + len(client.stdout.readlines())
+        with redis.from_url(cluster.gateway("gateway3").redis_url) as store:
+            total = sum(map(int, store.mget([f"counter:{number}" for number in range(20)])))
+    assert served <= total <= served + 3  # an increment without a reply at each kill, and at the end
+
+
+def test_clients_of_a_cluster_use_a_gateway_that_has_returned():
+    with gateways_as("cluster", 2) as (cluster, ports):
+        cluster.kill("gateway2")
+        while len(redis.Redis(port=ports[0]).execute_command("CLUSTER", "SLOTS")) > 1:
+            time.sleep(0.05)
+        with redis.RedisCluster("127.0.0.1", ports[0]) as client:
+            cluster.start("gateway2")
+            rounds = 0
+            while len(client.get_primaries()) < 2 or rounds < 3:
+                rounds += 1
+                assert [client.incr(f"key:{number}") for number in range(50)] == [rounds] * 50
+            everywhere = {"target_nodes": client.PRIMARIES}
+            assert len([*client.scan_iter()]) == len(client.keys(**everywhere)) == client.dbsize(**everywhere) == 50
+
+
+def wait_until(count, wanted, log):
+    seen, progress_s = 0, time.monotonic()
+    while (now := count()) < wanted:
+        if now > seen:
+            seen, progress_s = now, time.monotonic()
+        assert time.monotonic() - progress_s < STALL_S, f"stalled at {seen}:\n{log.read_text()[-3_000:]}"
+        time.sleep(0.05 + wanted / 100_000)
+
+
+@pytest.mark.timeout(3_000)
+def test_celery_does_all_jobs_and_a_chord(tmp_path, monkeypatch):
+    celery = pytest.importorskip("celery")
+    pytest.importorskip("redis", minversion="6.1")  # for kombu; arq installs an older one
+    done, log, parts = tmp_path / "done", tmp_path / "worker.log", JOBS // 50
+    done.touch()
+
+    def jobs_done():
+        return len(set(done.read_bytes().split()))
+
+    with gateways_as("sentinel", 2) as (cluster, ports), log.open("wb") as output:
+        monkeypatch.setenv("SENTINEL_URL", ";".join(f"sentinel://127.0.0.1:{port}/0" for port in ports))
+        monkeypatch.setenv("DONE_FILE", str(done))
+        jobs, began_s = importlib.import_module("tests.gateway.redis.queues.celery_chord"), time.monotonic()
+        with jobs.celery.producer_or_acquire() as producer:
+            for number in range(JOBS):
+                jobs.record.apply_async((number,), producer=producer)
+        result = celery.chord([jobs.part.s(number) for number in range(parts)])(jobs.join.s())
+        sys.stdout.write(f"\n{JOBS} jobs and a chord of {parts} queued after {time.monotonic() - began_s:.0f} s\n")
+        command = [sys.executable, "-m", "celery", "-A", jobs.__name__, "worker", "-c", "2"]
+        with subprocess.Popen(command, stdout=output, stderr=output) as worker:
+            try:
+                for share, name in ((0.2, "gateway1"), (0.5, "node1")):
+                    wait_until(jobs_done, JOBS * share, log)
+                    cluster.kill(name)
+                wait_until(jobs_done, JOBS, log)
+                checksum = jobs.celery.AsyncResult(result.id).get(timeout=STALL_S + parts / 5)
+            finally:
+                stop(worker)
+    assert checksum == zlib.crc32("".join(map(jobs.part, range(parts))).encode())
+    twice = len(done.read_bytes().split()) - JOBS
+    sys.stdout.write(f"all done after {time.monotonic() - began_s:.0f} s; {twice} jobs ran twice\n")

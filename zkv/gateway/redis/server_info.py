@@ -30,6 +30,7 @@ class ServerInfo:
     def __init__(self, port: int, connections: Callable[[], int], maxmemory: MaxMemory, keyspace: Keyspace) -> None:
         self.keyspace = keyspace
         self.maxmemory = maxmemory
+        self.blocked: set[int] = set()  # the numbers of the sessions whose command waits for a key
         self._port = port
         self._connections = connections
         self._began_s = machine.wall_s()
@@ -48,7 +49,7 @@ class ServerInfo:
                 "uptime_in_seconds": uptime_s,
                 "uptime_in_days": uptime_s // 86_400,
             },
-            "clients": {"connected_clients": self._connections(), "blocked_clients": 0},
+            "clients": {"connected_clients": self._connections(), "blocked_clients": len(self.blocked)},
             "memory": {
                 "used_memory": memory.used_bytes,
                 "used_memory_human": _human(memory.used_bytes),

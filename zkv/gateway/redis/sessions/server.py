@@ -130,11 +130,13 @@ async def _config_set(session: Session, words: Words) -> Reply:
         raise RedisError(SYNTAX_ERROR)
     settings: dict[bytes, bytes] = {}
     for name, value in zip(words[::2], words[1::2], strict=True):
-        if name.lower() not in (BYTES, POLICY, b"notify-keyspace-events"):
+        if name.lower() not in server_info.SETTINGS:
             shown = name.decode("latin-1")
             raise RedisError(f"ERR Unknown option or number of arguments for CONFIG SET - '{shown}'")
         if name.lower() in settings:
             raise invalid_setting(name, "duplicate parameter")
+        if name.lower() not in (BYTES, POLICY) and value.lower() != server_info.SETTINGS[name.lower()]:
+            raise invalid_setting(name, "can't set immutable config")
         settings[name.lower()] = value
     if BYTES in settings or POLICY in settings:
         session.rights.require_admin("config|set")

@@ -357,14 +357,18 @@ class Session:
             return reply
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (reply.timeout_s or float("inf"))
-        while isinstance(reply, Blocked):
-            await self._wait(batch.awaited, deadline - loop.time())
-            if self.input_ended.is_set():  # as in Redis: the client may be gone, and would lose the element
-                self.is_closing = True
-                return NO_REPLY
-            self.rights.require(call.command, call.database)  # it can have waited long
-            batch.is_last_attempt = loop.time() >= deadline
-            (reply,) = await self.execute(batch)
+        self.info.blocked.add(self.number)
+        try:
+            while isinstance(reply, Blocked):
+                await self._wait(batch.awaited, deadline - loop.time())
+                if self.input_ended.is_set():  # as in Redis: the client may be gone, and would lose the element
+                    self.is_closing = True
+                    return NO_REPLY
+                self.rights.require(call.command, call.database)  # it can have waited long
+                batch.is_last_attempt = loop.time() >= deadline
+                (reply,) = await self.execute(batch)
+        finally:
+            self.info.blocked.discard(self.number)
         return reply
 
     async def _wait(self, versions: Versions, left_s: float) -> None:

@@ -38,38 +38,42 @@ MasterNameOption = Annotated[
 AnnounceOption = Annotated[
     list[str] | None, typer.Option(metavar="PORT=HOST:PORT", help="How Redis clients reach this port, if differently.")
 ]
+HttpOption = Annotated[
+    list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve HTTP here. Can be repeated, as all of these.")
+]
+MongoOption = Annotated[list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve the MongoDB protocol here.")]
+TestCommandsOption = Annotated[
+    bool, typer.Option("--test-commands", help="Allow MongoDB clients to make commands fail, for tests of drivers.")
+]
+CourseOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="HOST:FIRST-LAST", help="Serve the course's HTTP routes here, one port for each node."),
+]
+TlsCertOption = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", envvar="ZKV_TLS_CERT", help="Serve TLS only, with this certificate chain (PEM)."),
+]
+TlsKeyOption = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", envvar="ZKV_TLS_KEY", help="Private key of --tls-cert, if in another file."),
+]
 
 
 def gateway(
     address: o.AddressOption = o.ADDRESS,
-    http: Annotated[
-        list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve HTTP here. Can be repeated, as all of these.")
-    ] = None,
+    http: HttpOption = None,
     redis: Annotated[list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve the Redis protocol here.")] = None,
     redis_cluster: RedisClusterOption = None,
     sentinel: SentinelOption = None,
     master_name: MasterNameOption = None,
     announce: AnnounceOption = None,
-    mongo: Annotated[
-        list[str] | None, typer.Option(metavar="HOST:PORT", help="Serve the MongoDB protocol here.")
-    ] = None,
+    mongo: MongoOption = None,
     mongos: MongosOption = None,
     advertise: AdvertiseOption = None,
-    test_commands: Annotated[
-        bool, typer.Option("--test-commands", help="Allow MongoDB clients to make commands fail, for tests of drivers.")
-    ] = False,
-    course: Annotated[
-        list[str] | None,
-        typer.Option(metavar="HOST:FIRST-LAST", help="Serve the course's HTTP routes here, one port for each node."),
-    ] = None,
-    tls_cert: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", envvar="ZKV_TLS_CERT", help="Serve TLS only, with this certificate chain (PEM)."),
-    ] = None,
-    tls_key: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", envvar="ZKV_TLS_KEY", help="Private key of --tls-cert, if in another file."),
-    ] = None,
+    test_commands: TestCommandsOption = False,
+    course: CourseOption = None,
+    tls_cert: TlsCertOption = None,
+    tls_key: TlsKeyOption = None,
     audit_log: Annotated[
         Path | None,
         typer.Option(metavar="FILE", envvar="ZKV_AUDIT_LOG", help="Append logins, refusals and commands to this file."),

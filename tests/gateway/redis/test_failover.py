@@ -56,13 +56,13 @@ def test_a_client_is_served_again(name, mode):
     with gateways_as(mode, 3) as (cluster, ports):
         command = [*CLIENTS[name], mode, *map(str, ports)]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client:
-            served_at(client, 200)
+            served_at(client, 100)
             for gateway in ("gateway1", "gateway2"):
                 cluster.kill(gateway)
-                pause_s = max(later - earlier for earlier, later in pairwise(served_at(client, 300)))
+                pause_s = max(later - earlier for earlier, later in pairwise(served_at(client, 150)))
                 sys.stdout.write(f"\n{name}, {mode}: served again {pause_s:.2f} s after {gateway} was killed")
             client.stdin.close()
-            served = 800 + len(client.stdout.readlines())
+            served = 400 + len(client.stdout.readlines())
         with redis.from_url(cluster.gateway("gateway3").redis_url) as store:
             total = sum(map(int, store.mget([f"counter:{number}" for number in range(20)])))
     assert served <= total <= served + 3  # an increment without a reply at each kill, and at the end

@@ -1,4 +1,4 @@
-// Increments 20 counters until stdin ends, and prints a line for each increment that was served.
+// Increments 20 counters until stdin ends, and prints a line for each increment that was served. One that fails is repeated.
 // Arguments: "sentinel" or "cluster", and the ports.
 const Redis = require("ioredis");
 
@@ -9,10 +9,11 @@ client.on("error", () => {});
 process.stdin.on("end", () => process.exit(0)).resume();
 
 (async () => {
-  for (let number = 0; ; number++) {
+  for (let number = 0; ; ) {
     try {
       await client.incr(`counter:${number % 20}`);
       console.log("served");
+      number++;
     } catch (error) {
       await new Promise((resolve) => setTimeout(resolve, 20));
     }

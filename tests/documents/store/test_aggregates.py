@@ -47,6 +47,16 @@ def test_count_needs_no_documents(shop: Shop) -> None:
     assert aggregated(shop, group) == [{"_id": 1, "n": 2_000}]
 
 
+@pytest.mark.parametrize("later", [[], [{"$count": "n"}], [{"$out": "totals"}]])
+def test_pipeline_has_the_collation_of_a_collection_that_another_client_has_replaced(shop: Shop, later: Any) -> None:
+    other = shop.new_client()
+    shop.run(other.drop_collection(ORDERS))
+    shop.run(other.create_collection(ORDERS, {"collation": {"locale": "en", "strength": 2}}))
+    shop.run(other.insert(ORDERS, [{"_id": 1, "n": 1, "user": "ADA"}]))
+    found = aggregated(shop, {"$match": {"user": "ada"}}, *later) or aggregated(shop, source=TOTALS)
+    assert [one["n"] for one in found] == [1]
+
+
 def test_group_reads_more_than_it_keeps(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("zkv.documents.limits.STAGE_BYTES_MAX", 10_000)
     shop.client = shop.client.without_disk()

@@ -89,6 +89,12 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
     return Pipeline(pushed, tuple(scope.foreign), output, source, counting, _compile(rest, scope), constants, last)
 
 
+def only_reads(stages: Any) -> bool:
+    """Return whether the pipeline reads the documents of its collection, and stores nothing. It may be invalid."""
+    ends = [*stages[:1], *stages[-1:]] if isinstance(stages, list) else [None]
+    return all(isinstance(stage, Mapping) and _FIRST_ONLY.union(_OUTPUTS).isdisjoint(stage) for stage in ends)
+
+
 def compile_event_stages(stages: Any, names: Iterable[str]) -> Stages:
     """Compile the stages that change the events of a change stream one by one. `names`: the variables."""
     check_depth(stages)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
-from zkv.documents.aggregation.pipeline import compile_pipeline
+from zkv.documents.aggregation.pipeline import compile_pipeline, only_reads
 from zkv.documents.aggregation.stage import Memory
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
@@ -92,6 +92,7 @@ class Aggregation(NamedTuple):
             self.state,
             namespace,
             lambda state: aggregate(state, namespace, self.stages, self.let, self.hint, self.verbosity),
+            only_reads=self.verbosity is None and only_reads(self.stages),
         )
 
 

@@ -14,11 +14,16 @@ class Situation(NamedTuple):
     document: Mapping[str, Any]  # before the update
     environment: Environment
     is_insert: bool
+    rewritten: list[str]  # the paths that count as changed even if they keep their values
 
     @property
     def name(self) -> str:
         """Return what messages call the document."""
         return f"{{_id: {shown(self.document['_id'])}}}" if "_id" in self.document else "{no id}"
+
+
+class Rewritten(dict[str, Any]):
+    """The result of an update that counts as a change even if it equals the document."""
 
 
 class Obstacle(Enum):

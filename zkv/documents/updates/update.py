@@ -17,7 +17,7 @@ from zkv.documents.scalars.sizes import (
 )
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.array_filters import ArrayFilters, check_names, compile_array_filters, resolve
-from zkv.documents.updates.modifiers import Modifier, Situation
+from zkv.documents.updates.modifiers import Modifier, Rewritten, Situation
 from zkv.documents.updates.operators import arrays, fields, numbers
 from zkv.documents.updates.paths import Path, is_dynamic, parse_path
 from zkv.documents.updates.tree import Branch, apply_tree, build_tree
@@ -139,7 +139,7 @@ class _Operators(NamedTuple):
         position: int | None = None,
         is_insert: bool = False,
     ) -> dict[str, Any]:
-        situation = Situation(document, environment, is_insert)
+        situation = Situation(document, environment, is_insert, [])
         meter = CURRENT.get()
         used = meter.used
         try:
@@ -154,7 +154,8 @@ class _Operators(NamedTuple):
             message = "Performing an update on the path '_id' would modify the immutable field '_id'"
             raise DocumentError(message, Code.ImmutableField)
         _check_names(document, result)
-        return _checked(document, result)
+        result = _checked(document, result)
+        return Rewritten(result) if situation.rewritten and not is_insert else result
 
     def _resolved(self, document: dict[str, Any], position: int | None) -> Branch:
         resolved = [

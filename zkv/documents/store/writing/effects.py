@@ -11,6 +11,7 @@ from zkv.documents.store.exact_bson import decode_exactly, exact_result
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.sessions import Answer
 from zkv.documents.store.stored_documents import NewDocument, Stored, changed_document, new_document
+from zkv.documents.updates.modifiers import Rewritten
 
 
 class Updating(Protocol):
@@ -95,7 +96,7 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
             return exact.apply(decode_exactly(stored.row.value), environment, position=position)
 
         content = _exactly(content, again)
-    if content == stored.row.value:
+    if content == stored.row.value and type(document) is not Rewritten:
         return Effect(stored, NewDocument(0, stored.document, content, stored.encoded_id))
     return Effect(stored, changed_document(content, stored.encoded_id), True, update.is_replacement)
 

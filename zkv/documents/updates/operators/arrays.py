@@ -46,6 +46,8 @@ def compile_push(path: str, argument: Any) -> Modifier:
         if value is not MISSING and not isinstance(value, list):
             message = f"The field '{path}' must be an array but is of type {type_name(value)} in document"
             raise DocumentError(f"{message} {situation.name}")
+        if push.sort is not None or (push.values and push.slice is not None):
+            situation.rewritten.append(path)
         return push.apply([] if value is MISSING else value)
 
     return Modifier(change)

@@ -20,13 +20,13 @@ from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 
 
-def count(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
-    """The number of documents that match. Without a filter, it is known without reading any of them."""
+def count(state: StoreState, namespace: Namespace, query: Query, matches: Matches | None = None) -> Steps[int]:
+    """The number of documents that match. `matches`: those of the query without its sort, to see what was read."""
     found: int | None
-    if not query.filter and (not query.hint or is_id_hint(query.hint)):
+    if is_total(query):
         found = yield from _total(state, namespace)
     else:
-        matches = Matches(state, namespace, query._replace(sort={}))
+        matches = matches or Matches(state, namespace, query._replace(sort={}))
         most = query.skip + query.limit if query.limit else None
         nothing: int | None = 0
         read = partial(_count_entries, state, matches, most)
@@ -35,6 +35,11 @@ def count(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
             return (yield from matches.at_one_moment(partial(_count_matches, matches)))
     left = max(0, found - query.skip)
     return min(left, query.limit) if query.limit else left
+
+
+def is_total(query: Query) -> bool:
+    """Whether the query finds all documents. Their number is known without reading any of them."""
+    return not query.filter and (not query.hint or is_id_hint(query.hint))
 
 
 def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]:
@@ -89,6 +94,7 @@ def _count_entries(state: StoreState, matches: Matches, most: int | None, opened
     opened.indexes = plan.indexes
     found = yield from at_one_moment(state, opened, partial(entries_in, state, plan, opened, most), ())
     yield from opened.check()
+    matches.keys_counted = opened.keys_examined
     return found
 
 

@@ -265,7 +265,8 @@ class DocumentStore:
         query = query_of(command)._replace(
             variables=self._variables(command.get("let")), collation=self._state.collation
         )
-        found = explanations.explain(self._state, namespace, query, executes=executes)
+        explain = explanations.explain_count if next(iter(command)) == "count" else explanations.explain
+        found = explain(self._state, namespace, query, executes=executes)
         if next(iter(command)) not in ("find", "count", "distinct"):
             return (yield from found)
         of_query = query_on(self._state, query, let)._replace(verbosity=verbosity)

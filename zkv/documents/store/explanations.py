@@ -11,10 +11,11 @@ from zkv.documents.aggregation.stage import Item, Wait
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
+from zkv.documents.store.counts import count, is_total
 from zkv.documents.store.reading.bounds import hint_of
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.pipeline_cursor import PipelineRun
-from zkv.documents.store.reading.plan_stages import stages
+from zkv.documents.store.reading.plan_stages import count_stages, stages
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState
 
@@ -40,6 +41,8 @@ def explain_pipeline(
     if query is None:
         return {"stages": later}
     executes = verbosity is Verbosity.EXECUTION
+    if pipeline.counting is not None:
+        return {"stages": [{"$cursor": (yield from explain_count(state, namespace, query, executes=executes))}, *later]}
     first = yield from explain(state, namespace, query, executes=executes and not later)
     if not later:
         return first
@@ -78,26 +81,40 @@ def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: 
     collection = yield from state.catalogue.current(namespace)
     matches = Matches(state, namespace, query)
     stage = stages(matches.plan_for(collection), query) if collection is not None else {"stage": "EOF"}
-    result: Document = {
-        "queryPlanner": {
-            "namespace": str(namespace),
-            "parsedQuery": dict(query.filter),
-            "winningPlan": stage,
-            "rejectedPlans": [],
-        }
-    }
+    result = _planned(namespace, query, stage)
     if executes:
         result["executionStats"] = yield from _execute(state, matches)
     return result
 
 
+def explain_count(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
+    """As `explain`, for a count. It returns no documents, and reads them only if no index tells enough."""
+    collection, query = (yield from state.catalogue.current(namespace)), query._replace(sort={})
+    matches, started_ms = Matches(state, namespace, query), state.environment().now_ms
+    stage: Document = {"stage": "EOF" if collection is None else "RECORD_STORE_FAST_COUNT"}
+    if collection is not None and not is_total(query):
+        stage = count_stages(matches.plan_for(collection), query)
+    result = _planned(namespace, query, stage)
+    if executes:
+        counted = {"stage": stage["stage"], "nCounted": (yield from count(state, namespace, query, matches))}
+        statistics = _statistics(matches, 0, state.environment().now_ms - started_ms)
+        result["executionStats"] = statistics | {"executionStages": counted}
+    return result
+
+
+def _planned(namespace: Namespace, query: Query, stage: Document) -> Document:
+    planner = {"namespace": str(namespace), "parsedQuery": dict(query.filter), "winningPlan": stage}
+    return {"queryPlanner": planner | {"rejectedPlans": []}}
+
+
 def query_of(command: Mapping[str, Any]) -> Query:
     """The query of a command that reads documents or chooses them for a change. Raises DocumentError."""
     name = next(iter(command), "")
-    if name == "find":
+    if name in ("find", "count"):
         skip, limit = int(command.get("skip") or 0), abs(int(command.get("limit") or 0))
-        return Query(command.get("filter") or {}, command.get("sort") or {}, max(skip, 0), limit, hint_of(command))
-    if name in ("count", "distinct", "findAndModify", "findandmodify"):
+        spec = command.get("filter" if name == "find" else "query") or {}
+        return Query(spec, command.get("sort") or {}, max(skip, 0), limit, hint_of(command))
+    if name in ("distinct", "findAndModify", "findandmodify"):
         return Query(command.get("query") or {}, command.get("sort") or {}, hint=command.get("hint"))
     if name in ("update", "delete") and (statements := command.get(f"{name}s")):
         if statements[0].get("q") is None:

@@ -92,6 +92,7 @@ class Matches:
             self._filter, self._search = query.compile_filter(), search_of(query.filter)
         self.is_finished = False
         self.examined = 0  # documents that were read
+        self.keys_counted = 0  # index entries that a count has read in place of them
         self.plan: Plan | None = None
         self._state = state
         self._namespace = namespace
@@ -169,7 +170,7 @@ class Matches:
     @property
     def keys_examined(self) -> int:
         """The index entries that were read."""
-        return self._opened.keys_examined if self._opened is not None else 0
+        return self._opened.keys_examined if self._opened is not None else self.keys_counted
 
     @property
     def is_begun(self) -> bool:

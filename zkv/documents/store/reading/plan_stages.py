@@ -18,6 +18,14 @@ def stages(plan: Plan, query: Query) -> Document:
     return {"stage": "LIMIT", "limitAmount": query.limit, "inputStage": stage} if query.limit else stage
 
 
+def count_stages(plan: Plan, query: Query) -> Document:
+    """The stages of a count. If the entries alone tell which documents match, none is fetched."""
+    if not plan.is_covered:
+        return {"stage": "COUNT", "inputStage": stages(plan, query._replace(skip=0, limit=0))}
+    first, *others = inputs = [index_stage(scan) | {"stage": "COUNT_SCAN"} for scan in plan.scans]
+    return {"stage": "COUNT", "inputStage": {"stage": "OR", "inputStages": inputs} if others else first}
+
+
 def index_stage(scan: Scan, *, reverse: bool = False) -> Document:
     """The stage that reads the entries of a scan."""
     return {

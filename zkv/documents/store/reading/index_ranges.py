@@ -107,8 +107,8 @@ def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:
     """1 or -1 if the entries are in this order, forwards or backwards, else 0. `single`: fields with one value."""
     wanted = [(path, direction) for path, direction in sort.items() if path not in single]
     fields = [(path, -1 if is_descending else 1) for path, is_descending in index.fields if path not in single]
-    if not index.is_unique:
-        fields.append(("_id", 1))  # equal entries are in the order of `_id`
+    if not index.is_unique and index.collation is None:
+        fields.append(("_id", 1))  # equal entries are in the order of the bytes of `_id`
     if not wanted or len(wanted) > len(fields):
         return 0 if wanted or not sort else 1
     directions = {
@@ -189,7 +189,7 @@ def _single_conditions(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 
 def _implies(given: tuple[str, Any], path: str, condition: Any) -> bool:
     """Whether each document that satisfies a condition of the query satisfies this condition of a partial index."""
-    if given == (path, condition):
+    if given[0] == path and sort_key(given[1]) == sort_key(condition):  # `==` takes True for 1, and any order of fields
         return not _names_lost_type(condition)
     found = intervals(dict([given])).get(path)
     if found is None:

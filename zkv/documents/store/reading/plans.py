@@ -78,7 +78,7 @@ def _in_insertion_order(plan: Plan, sort: Spec, hint: Hint) -> Plan:
 def _ordinary_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan:
     direction = natural_direction(sort, hint)
     if isinstance(hint, Bounds):
-        return _within_bounds(collection, spec, sort, hint)
+        return _within_bounds(collection, spec, sort, hint, collation)
     if direction:
         is_natural = NATURAL in sort or (not sort and direction < 0)  # {$natural: 1} alone only asks for a scan
         reader = NaturalOrder(direction < 0) if is_natural else None
@@ -192,7 +192,7 @@ def _use(
     return collated_use(index, spec, sort, collation, is_hinted=is_hinted)
 
 
-def _within_bounds(collection: Collection, spec: Mapping[str, Any], sort: Mapping[str, Any], bounds: Bounds) -> Plan:
+def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bounds, collation: Collation | None) -> Plan:
     """Read a part of an index. Raises DocumentError if it has other fields."""
     index = _hinted(collection, bounds.hint) if bounds.hint else None
     if index is not None and index.kind:
@@ -202,6 +202,8 @@ def _within_bounds(collection: Collection, spec: Mapping[str, Any], sort: Mappin
         low, high = (fold(dict(values), index.collation) for values in (bounds.low, bounds.high))
         bounds = Bounds(bounds.hint, low, high)
     ranges = (key_range(fields, bounds),)
+    if collation != (index.collation if index is not None else None):
+        sort = {}  # the keys have another order
     if index is None:
         is_sorted = next(iter(sort), None) == "_id"
         plan = Plan(of_ids=ranges[0], reverse=is_sorted and sort["_id"] == -1, is_sorted=is_sorted)

@@ -53,9 +53,12 @@ class Program(NamedTuple):
 
 
 def program(seed: int, length: int = 100) -> Program:
-    """The program of a seed. Every fifth one has a sharded collection in zkv, and every fourth one odd values."""
-    maker, is_sharded = _Maker(seed, is_odd=seed % 4 == 3), seed % 5 == 4
-    indexes = [one for one in maker.some(maker.index, 0, 3) if not (is_sharded and one.get("unique"))]
+    """The program of a seed. Every fifth one has a sharded collection in zkv, and every fourth one odd values.
+
+    The queries of every third one fit its indexes.
+    """
+    maker, is_sharded = (_PlanMaker if seed % 3 == 2 else _Maker)(seed, is_odd=seed % 4 == 3), seed % 5 == 4
+    indexes = [one for one in maker.indexes() if not (is_sharded and one.get("unique"))]
     return Program(indexes, maker.documents(), maker.some(maker.operation, length, length), is_sharded)
 
 
@@ -68,7 +71,6 @@ class _Maker:
     """`is_odd`: also what applications rarely have: arrays in arrays, NaN, positions in paths."""
 
     def __init__(self, seed: int, *, is_odd: bool) -> None:
-        self.has_joins = seed >= 100  # lower seeds have recorded answers
         self._rng = random.Random(seed)
         self._is_odd = is_odd
 
@@ -140,6 +142,9 @@ class _Maker:
     def order(self) -> Document:
         return {**{self.path(): self.pick(1, -1) for _ in range(self.pick(1, 1, 2))}, "_id": self.pick(1, -1)}
 
+    def indexes(self) -> list[Document]:
+        return self.some(self.index, 0, 3)
+
     def index(self) -> Document:
         condition = self.pick({"$exists": True}, {"$gt": 1}, 1, True, {"$type": "string"}, {"$in": [1, "a"]})
         options = self.pick(
@@ -188,7 +193,7 @@ class _Maker:
         field, path = "$" + self.path(), self.path()
         total = {self.word("$sum $avg $min $max $push $first $last"): "$" + self.path()}
         join = {"from": "c", "localField": path, "foreignField": self.path(), "as": "j"}
-        if self.has_joins and self.chance(0.3):
+        if self.chance(0.3):
             return self.join(field, path)
         return self.pick(
             [{"$match": self.filter()}],
@@ -247,3 +252,60 @@ class _Maker:
             case "take":
                 return {"filter": self.loose_filter(), "sort": self.order(), "update": self.update()}
         return {"filter": self.filter()}
+
+
+class _PlanMaker(_Maker):
+    """Few values, and queries that indexes serve: unions, merges for a sort, hints and counts."""
+
+    def __init__(self, seed: int, *, is_odd: bool) -> None:
+        super().__init__(seed, is_odd=is_odd)
+        self._collation = {"collation": _CASELESS} if self.chance(0.3) else {}
+        self._indexes = self.some(self.index, 2, 4)
+
+    def scalar(self) -> Any:
+        return self.pick(0, 1, 1, 2, 2, 3, True, None, "a", "A", "b") if self.chance(0.9) else super().scalar()
+
+    def documents(self) -> list[Document]:
+        """At most one field has arrays, since an index refuses two. The order of `_id` depends on the collation."""
+        listed = self.pick("", *_FIELDS)
+        return [
+            {"_id": key, **{name: self.value(0.5 * (name == listed)) for name in _FIELDS if self.chance(0.9)}}
+            for key in [*range(12), *"aBcDeF"]
+        ]
+
+    def indexes(self) -> list[Document]:
+        return self._indexes
+
+    def index(self) -> Document:
+        paths = [name + self.pick(*[""] * 5, ".x") for name in self._rng.sample(_FIELDS, self.pick(1, 2, 2, 3))]
+        options = self._collation if self.chance(0.75) else super().index()
+        return {**options, "key": {path: self.pick(1, 1, -1) for path in paths}}
+
+    def condition(self, depth: int = 0) -> Any:
+        bounds = {self.word("$gt $gte"): self.pick(0, 1, "a"), self.word("$lt $lte"): self.pick(2, 3, "b")}
+        points = [self.scalar(), {"$in": self.some(self.scalar, 1, 4)}]
+        return self.pick(*points * 3, bounds, dict([self.pick(*bounds.items())]), super().condition(depth))
+
+    def _branch(self) -> Document:
+        index = self.pick(*self._indexes)
+        paths = list(index["key"])[: self.pick(1, 1, 2)] if self.chance(0.9) else ["_id"]
+        partial = {path: self.pick(one, 1, True) for path, one in index.get("partialFilterExpression", {}).items()}
+        return {path: self.condition() for path in paths} | partial
+
+    def filter(self, depth: int = 0) -> Document:
+        union = {"$or": self.some(self._branch, 2, 3)}
+        return self.pick(self._branch(), self._branch(), union, union, union | {self.path(): self.condition()})
+
+    def order(self) -> Document:
+        direction, fields = self.pick(1, -1), list(self.pick(*self._indexes)["key"].items())
+        return {path: own * direction for path, own in [*fields[self.pick(0, 1, 1) :], ("_id", 1)]}
+
+    def operation(self) -> Document:
+        kind = self.word("find sorted sorted sorted sorted count count aggregate delete take")
+        made = {"kind": kind, **self._arguments(kind), **(self._collation if self.chance(0.8) else {})}
+        if kind == "take":
+            made["update"] = {"$set": {"d": 1}}
+        if kind == "count" and self.chance(0.3):
+            made |= {"skip": self.pick(0, 2), "limit": self.pick(1, 3)}
+        whole = [one["key"] for one in self._indexes if not one.keys() & {"sparse", "partialFilterExpression"}]
+        return made | ({"hint": self.pick(*whole * 2, "_id_", {"$natural": 1})} if self.chance(0.25) else {})

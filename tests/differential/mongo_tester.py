@@ -79,9 +79,9 @@ class _Collection:
                 self._insert()
 
     def _read(self, operation: Document) -> Any:
-        kind, spec, shared = operation["kind"], operation.get("filter"), _options(operation, "collation")
+        kind, spec, shared = operation["kind"], operation.get("filter"), _options(operation, "collation", "hint")
         if kind == "count":
-            return self._done({"count": "c", "query": spec, **shared})["n"]
+            return self._done({"count": "c", "query": spec, **_options(operation, "skip", "limit"), **shared})["n"]
         if kind == "distinct":  # from an index, MongoDB adds null
             values = self._done({"distinct": "c", "key": operation["key"], "query": spec})["values"]
             return sorted([_equal_form(one) for one in values if one is not None], key=show)
@@ -97,7 +97,8 @@ class _Collection:
         return [one["_id"] for one in found] if kind == "sorted" else sorted(found, key=show)
 
     def _write(self, operation: Document) -> Any:
-        kind, spec, shared = operation["kind"], operation["filter"], _options(operation, "collation", "arrayFilters")
+        kind, spec = operation["kind"], operation["filter"]
+        shared = _options(operation, "collation", "arrayFilters", "hint")
         new = []  # MongoDB gives the fields that an upsert takes from its filter in any order
         if kind == "delete":
             result = self._done({"delete": "c", "deletes": [{"q": spec, "limit": 0, **shared}]})["n"]
@@ -237,9 +238,9 @@ def _by_index(real: Server, case: Program, got: Answer) -> str:
         return ""
     with _collection(real, case) as collection:
         stored = [one for at, one in enumerate(case.documents) if at not in collection.refused]
-    return (
-        "index-dependent" if answers(real, case._replace(indexes=[], documents=stored))[1].result == got.result else ""
-    )
+    operations = [{name: value for name, value in one.items() if name != "hint"} for one in case.operations]
+    plain = case._replace(indexes=[], documents=stored, operations=operations)
+    return "index-dependent" if answers(real, plain)[1].result == got.result else ""
 
 
 def _shrunk(real: Server, own: Server, case: Program, seconds: float) -> str:

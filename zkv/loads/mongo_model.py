@@ -10,6 +10,7 @@ from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import partial
+from operator import itemgetter
 from random import Random
 from typing import Any, Final
 
@@ -62,7 +63,7 @@ class Model(MongoLoad):
     async def _step(self) -> None:
         actions = {self._insert: 8, self._update: 6, self._change_and_back: 2, self._delete: 2, self._find: 6}
         actions |= {self._create_indexes: 3, self._drop_index: 1, self._list_indexes: 2, self._drop: 1, self._out: 1}
-        actions |= {self._join: 2, self._read_view: 2}
+        actions |= {self._join: 2, self._read_view: 2, self._find_any: 3, self._create_compound: 1}
         actions |= {self._restore: 2 * self._may_restore}
         try:
             for action in self.rng.choices([*actions], [*actions.values()], k=4):
@@ -132,6 +133,29 @@ class Model(MongoLoad):
         if (found := await self._expect(self.read(command), code, command)) is not None:
             wanted = {number: one for number, one in model.documents.items() if one[name] == like[name]}
             expect(({one["_id"]: one for one in found}, len(found)), (wanted, len(wanted)), command)
+
+    async def _find_any(self) -> None:
+        """Sort or count the documents of an `$in` or `$or`. With the compound index, a sort merges its scans."""
+        likes = [self._document(self.rng.randrange(_IDS)) for _ in range(3)]
+        names = self.rng.choice([("email",) * 3, ("state",) * 3, ("email", "state"), ("_id", "email")])
+        pairs = [(name, like[name]) for name, like in zip(names, likes, strict=False)]
+        spec: Document = {"$or": [dict([pair]) for pair in pairs]}
+        if len(set(names)) == 1 and self.rng.random() < 0.5:
+            spec = {names[0]: {"$in": [value for _, value in pairs]}}
+        wanted = [one for one in self._model.documents.values() if any(pair in one.items() for pair in pairs)]
+        if self.rng.random() < 0.3:
+            command: Document = {"count": self._collection, "query": spec}
+            expect((await self.command(command))["n"], len(wanted), command)
+            return
+        fields, direction = self.rng.choice([("_id",), ("email", "_id")]), self.rng.choice((1, -1))
+        wanted.sort(key=itemgetter(*fields), reverse=direction < 0)
+        command = {"find": self._collection, "filter": spec, "sort": dict.fromkeys(fields, direction), "batchSize": 2}
+        expect(await self.read(command), wanted, command)
+
+    async def _create_compound(self) -> None:
+        index = {"key": {"state": 1, "email": 1}, "name": "state_email"}
+        await self.command({"createIndexes": self._collection, "indexes": [index]})
+        self._model.indexes, self._model.exists = sorted({*self._model.indexes, "state_email"}), True
 
     async def _join(self) -> None:
         """Join the collection with itself, and sort the groups. With small limits, each of these stages spills."""

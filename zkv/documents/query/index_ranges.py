@@ -145,9 +145,14 @@ def _next(character: str) -> str:
 
 
 def _of_element(path: str, operand: Mapping[str, Any]) -> list[Ranges]:
-    """One element satisfies all conditions, so each of them limits the path."""
+    """One element satisfies all conditions, so each of them limits the path.
+
+    An array in an array is one value of an index, so conditions on its elements do not.
+    """
     if is_operators(operand):
-        found = _of_field(path, operand, intersection) if next(iter(operand)) not in ("$and", "$or", "$nor") else []
+        own = {name: value for name, value in operand.items() if name not in ("$elemMatch", "$all")}
+        is_limited = own and next(iter(operand)) not in ("$and", "$or", "$nor")
+        found = _of_field(path, own, intersection) if is_limited else []
         merged: Ranges = {}
         for part in found:
             _merge(merged, part, intersection)

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from zkv.core.access.rules import Right
 from zkv.documents.aggregation.output import Output
 from zkv.documents.aggregation.stage import Batch
+from zkv.documents.collation import Collation, effective
 from zkv.documents.environment import Environment
 from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.store import limits
@@ -33,7 +34,7 @@ from zkv.documents.store.state import StoreState
 from zkv.documents.store.writing.effects import Effect, Modification
 from zkv.documents.store.writing.first_match import modify
 from zkv.documents.store.writing.insert import insert
-from zkv.documents.values import lookup
+from zkv.documents.values import lookup, sort_key
 from zkv.errors import ZkvError
 
 _NO_UNIQUE_INDEX: Final = 51183
@@ -84,9 +85,8 @@ def drop_abandoned_outputs(state: StoreState) -> Steps[None]:
 def merge(state: StoreState, target: Namespace, output: Output, results: Iterator[Document]) -> Steps[None]:
     """Merge each result into the document with the same values."""
     if output.on != ("_id",):
-        state = state._replace(
-            catalogue=state.catalogue.requiring(target, partial(_require_unique, output.on)), queues={}
-        )
+        require = partial(_require_unique, output.on, effective(state.collation, None))
+        state = state._replace(catalogue=state.catalogue.requiring(target, require), queues={})
         yield from state.catalogue.current(target)
     has_written = False
     try:
@@ -145,14 +145,16 @@ def _drop(state: StoreState, namespace: Namespace) -> Steps[None]:
     yield from delete_some(state, [dropped.id] if dropped is not None else [])
 
 
-def _require_unique(paths: Sequence[str], collection: Collection | None) -> None:
+def _require_unique(paths: Sequence[str], collation: Collation | None, collection: Collection | None) -> None:
+    """Values that are unique in a collation are also unique as bytes."""
     indexes = collection.ready_indexes if collection is not None else []
+    indexes = [index for index in indexes if collation in (None, index.collation)]
     if not any(index.is_unique and {path for path, _ in index.fields} == set(paths) for index in indexes):
         raise DocumentError("Cannot find index to verify that join fields will be unique", _NO_UNIQUE_INDEX)
 
 
 def _merge_one(state: StoreState, target: Namespace, output: Output, result: Document) -> Steps[Answer]:
-    if "_id" not in result:
+    if "_id" in output.on and "_id" not in result:
         result["_id"] = state.environment().new_object_id()
     spec = {path: (lookup(result, path) or [None])[0] for path in output.on}
     is_upsert = output.when_not_matched != "discard"
@@ -173,7 +175,13 @@ class _MergedResult(NamedTuple):
     ) -> Document:
         """What to store."""
         merged = self.output.result_for(None if is_insert else document, self.result, environment)
-        return document if merged is None else merged
+        if merged is None or is_insert:
+            return document if merged is None else merged
+        merged = {"_id": document["_id"], **merged}
+        if sort_key(merged["_id"]) != sort_key(document["_id"]):
+            what = "$merge would change the immutable field '_id' of the matching document; remove it from the results"
+            raise DocumentError(what, Code.ImmutableField)
+        return merged
 
 
 def _changed(effect: Effect) -> Answer:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tests.differential import (
     geo_programs,
+    kind_programs,
     mongo_programs,
     mongo_servers,
     mongo_tester,
@@ -23,6 +24,7 @@ FOLDER = Path(__file__).parent / "random"
 REDIS_SEEDS = range(12)
 MONGODB_SEEDS = range(10)
 GEOMETRY_SEEDS = range(1, 4)
+KIND_SEEDS = range(1, 4)
 
 
 def checksum(reply: str) -> str:
@@ -81,3 +83,17 @@ def test_programs_with_shapes_have_the_recorded_answers(rewrite: bool) -> None:
                 operations, answers(own, seed), recorded("geometry.txt", seed), strict=True
             ):
                 assert checksum(got) == wanted, f"seed {seed}: {operation}: {got}"
+
+
+def test_programs_with_text_wildcards_and_caps_have_the_recorded_answers(rewrite: bool) -> None:
+    if rewrite:
+        with real_servers.mongod() as port:
+            write("kinds.txt", KIND_SEEDS, lambda seed: kind_programs.answers(mongo_servers.OnPorts(port), seed))
+    with small_limits(), mongo_servers.in_memory(2) as own:
+        for seed in KIND_SEEDS:
+            answers = kind_programs.answers(own, seed)
+            assert answers.count("error") < len(answers) / 10
+            for command, got, wanted in zip(
+                kind_programs.program(seed), answers, recorded("kinds.txt", seed), strict=True
+            ):
+                assert checksum(got) == wanted, f"seed {seed}: {command}: {got}"

@@ -2,6 +2,7 @@
 
 import random
 import sys
+from datetime import datetime
 from math import dist
 from typing import Any
 
@@ -125,3 +126,11 @@ def test_points_need_no_library(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(DocumentError, match=r"zkv\[geo\]") as refused:
         shop.find({"a": {"$geoIntersects": {"$geometry": {"type": "LineString", "coordinates": [[0, 0], [1, 1]]}}}})
     assert refused.value.code == Code.NotImplemented
+
+
+def test_ttl_of_a_geo_index_does_not_stop_the_expiry() -> None:
+    shop = Shop()
+    specs = [{"key": {"at": 1}, "expireAfterSeconds": 1}, {"key": {"p": "2dsphere"}, "expireAfterSeconds": 1}]
+    shop.run(shop.client.create_indexes(USERS, specs[::-1]))
+    shop.insert({"_id": 1, "at": datetime(2000, 1, 1)})
+    assert shop.run(shop.client.expire()) == 1

@@ -8,9 +8,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import shown, type_name
 
 # Languages with the order of English, and Spanish with its letter \u00f1. They have built-in keys, also where ICU is
-# installed: so all gateways compute the same ones.
+# installed: so all gateways compute the same ones. That includes their variants, as in the indexes of release 0.2.0.
 LANGUAGES: Final = frozenset(("af", "ca", "de", "en", "es", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "zu"))
-_OWN_ORDERS: Final = ("fr_CA", "en_US_POSIX")
 _TERTIARY: Final = 3
 _LEVELS: Final = 5
 _VERSION: Final = "57.1"  # drivers and tools know only that of MongoDB's ICU
@@ -73,12 +72,13 @@ def parse_collation(given: object) -> Collation | None:
         return None
     if not isinstance(given, Mapping):
         raise DocumentError("the field 'collation' must be an object", Code.TypeMismatch)
+    given = {name: value for name, value in given.items() if value is not None}
     _check_fields(given)
     locale = given["locale"]
     if locale == "simple":
         return None
     options = {name: bool(given[name]) if name in _FLAGS else given[name] for name in _DEFAULTS if name in given}
-    is_known = locale.partition("_")[0] in LANGUAGES and "@" not in locale and locale not in _OWN_ORDERS
+    is_known = locale.partition("_")[0] in LANGUAGES and locale != "fr_CA"
     is_plain = all(options.get(name, _DEFAULTS[name]) == _DEFAULTS[name] for name in _ONLY_IN_ICU)
     if is_known and is_plain and options.get("strength", _TERTIARY) <= _TERTIARY:
         return stored_collation({**_DEFAULTS, **given}, is_of_icu=False)

@@ -37,7 +37,7 @@ def expire(state: StoreState, collection: Collection) -> Steps[int]:
 
 
 def _has_ttl(index: Index) -> bool:
-    return index.options.get("expireAfterSeconds") is not None
+    return index.options.get("expireAfterSeconds") is not None and not index.kind  # a location is no date
 
 
 def _require_index(before: Collection, index: Index, collection: Collection | None) -> None:
@@ -53,4 +53,6 @@ def _expired(index: Index, now_ms: int) -> Query:
     given: dict[str, Any] = dict(index.partial_filter or {})
     if path in given:
         given["$and"] = [{path: given.pop(path)}, *given.get("$and", ())]
-    return Query({path: {"$lte": DatetimeMS(limit_ms)}, **given}, hint=index, collation=index.collation or SIMPLE)
+    return Query(
+        {path: {"$lte": DatetimeMS(limit_ms)}, **given}, hint=index, collation=index.filter_collation or SIMPLE
+    )

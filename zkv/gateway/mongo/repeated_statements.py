@@ -6,6 +6,7 @@ from typing import Any, Final
 from zkv.documents.collation import parse_collation
 from zkv.documents.store.capped.options import with_checked_cap
 from zkv.documents.store.validation import IMAGES
+from zkv.documents.values import sort_key
 
 _DEFAULTS: Final = {IMAGES: {"enabled": False}}
 # MongoDB knows these. So one that zkv does not support is refused, not ignored.
@@ -30,5 +31,10 @@ def same_options(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
 
 
 def _meaning(options: Mapping[str, Any]) -> dict[str, Any]:
-    parsed = {**with_checked_cap(options), "collation": parse_collation(options.get("collation"))}
+    collation, pipeline = parse_collation(options.get("collation")), options.get("pipeline")
+    parsed = {
+        **with_checked_cap(options),
+        "collation": collation and (collation, options["collation"]["locale"]),
+        "pipeline": pipeline and sort_key(pipeline),  # the order of fields counts
+    }
     return {name: value for name, value in parsed.items() if value and value != _DEFAULTS.get(name)}

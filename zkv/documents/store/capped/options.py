@@ -32,7 +32,7 @@ def cap_of(collection: Collection) -> Cap | None:
 
 def with_checked_cap(options: Mapping[str, Any]) -> Mapping[str, Any]:
     """The options of `create` as they are stored. Raises DocumentError."""
-    limits = _checked({name: options[name] for name in ("size", "max") if name in options})
+    limits = _checked({name: options[name] for name in ("size", "max") if options.get(name) is not None})
     if not options.get("capped"):
         if limits:
             raise DocumentError(
@@ -41,7 +41,7 @@ def with_checked_cap(options: Mapping[str, Any]) -> Mapping[str, Any]:
         return options
     if "size" not in limits:
         raise DocumentError("the 'size' field is required when 'capped' is true", Code.InvalidOptions)
-    return {**options, "capped": True, **limits}
+    return {**{name: value for name, value in options.items() if value is not None}, "capped": True, **limits}
 
 
 def cap_changes(collection: Collection, command: Mapping[str, Any]) -> dict[str, int]:

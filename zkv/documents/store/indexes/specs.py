@@ -136,7 +136,8 @@ def _identity(index: Index) -> tuple[object, ...]:
     if index.kind == "text":
         return (index.kind,)  # a collection has at most one
     key = *index.key_pattern.items(), index.options.get("wildcardProjection")
-    return key, filter, index.is_unique, index.is_sparse, collation
+    locale = collation and index.options["collation"]["locale"]
+    return key, filter, index.is_unique, index.is_sparse, collation, locale
 
 
 def _meaning(index: Index) -> tuple[object, ...]:

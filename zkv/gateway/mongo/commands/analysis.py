@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import Code, DocumentError, no_javascript
 from zkv.documents.store.aggregates import NO_COLLECTION
 from zkv.documents.store.catalogue import check_name
 from zkv.documents.store.change_streams.options import is_change_stream
@@ -71,6 +71,12 @@ async def distinct(call: Call) -> Reply:
     query, hint = call.document("query"), call.command.get("hint")
     values = await call.run(call.store.distinct(call.namespace, call.text("key"), query, hint=hint))
     return {"values": values, "ok": 1.0}
+
+
+@command("mapReduce", right=Needs.READ, takes_other_fields=True)
+async def map_reduce(call: Call) -> Reply:
+    """Is refused, as by a MongoDB server without JavaScript."""
+    raise no_javascript()
 
 
 @command("explain", right=Needs.READ, value=DOCUMENT, fields={"verbosity": TEXT})

@@ -12,7 +12,7 @@ from zkv.documents.store.collection import Namespace
 from zkv.documents.store.exact_bson import only_id
 from zkv.errors import HistoryGone
 from zkv.moving.mongo.mongo_move import MongoMove
-from zkv.moving.mongo.source import Changes, CollectionGone, Definition, Id
+from zkv.moving.mongo.source import Changed, Changes, CollectionGone, Definition, Id
 from zkv.moving.mongo.target import Target
 from zkv.moving.move import Options, Report, Run, run_move
 
@@ -33,6 +33,8 @@ class Model:
     def __init__(self) -> None:
         self.collections: dict[str, Original] = {}
         self.events: list[tuple[bytes, Id] | None] = []  # None: a change of the catalogue
+        self.inserts: set[int] = set()  # places in `events`
+        self.twins: list[bytes] = []  # on another shard, with the `_id` of a document
         self.oldest = self._goal = 0
         self.before: Callable[[], None] = lambda: None
 
@@ -55,6 +57,8 @@ class Model:
 
     def put(self, name: str, document: dict[str, Any] | bytes) -> None:
         content = document if isinstance(document, bytes) else bson.encode(document)
+        if only_id(content) not in self.collections[name].documents:
+            self.inserts.add(len(self.events))
         self.collections[name].documents[only_id(content)] = content
         self.events.append((self.collections[name].key, only_id(content)))
 
@@ -81,13 +85,15 @@ class Model:
 
     def page(self, collection: Definition, after: Id | None) -> list[bytes]:
         documents = self._documents(collection)
-        return [documents[one] for one in sorted(documents) if one > (after or b"")][:PAGE]
+        ids = [one for one in sorted(documents) if one > (after or b"")][:PAGE]
+        return [*(one for one in self.twins if only_id(one) in ids), *(documents[one] for one in ids)]
 
     def pages(self, collection: Definition, ids: Sequence[Id] | None = None) -> Iterator[list[bytes]]:
-        wanted = list(self._documents(collection)) if ids is None else ids
+        wanted = list(self._documents(collection)) if ids is None else sorted(ids)
         for start in range(0, len(wanted), PAGE):
             documents = self._documents(collection)
-            yield [documents[one] for one in wanted[start : start + PAGE] if one in documents]
+            contents = (documents[one] for one in wanted[start : start + PAGE] if one in documents)
+            yield [*contents, *(one for one in self.twins if only_id(one) in wanted[start : start + PAGE])]
 
     def present_position(self) -> dict[str, Any]:
         return {"at": len(self.events)}
@@ -101,7 +107,9 @@ class Model:
             raise HistoryGone("the oplog has dropped the changes")
         events = self.events[position["at"] : position["at"] + 2 * PAGE]
         end = position["at"] + len(events)
-        return Changes([one for one in events if one], None in events, {"at": end}, end >= self._goal)
+        numbered = enumerate(events, position["at"])
+        documents = [Changed(*one, place in self.inserts) for place, one in numbered if one]
+        return Changes(documents, None in events, {"at": end}, end >= self._goal)
 
     def _documents(self, collection: Definition) -> dict[Id, bytes]:
         self.before()

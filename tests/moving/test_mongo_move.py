@@ -12,6 +12,8 @@ from zkv.documents.store.bson_codec import enclosed
 from zkv.documents.store.collection import Namespace
 from zkv.errors import HistoryGone, NotPossible
 from zkv.moving.mongo import mongo_move
+from zkv.moving.mongo.target import SHARED_ID
+from zkv.moving.move import Report
 
 
 class Killed(BaseException):
@@ -191,3 +193,67 @@ def test_document_that_meets_an_outdated_one_in_a_unique_index_is_read_again() -
     importer.is_stopped = lambda: any(line.startswith("caught up") for line in importer.lines)
     assert importer.run(follows=True).is_complete
     assert importer.stored() == importer.expected()
+
+
+def follow(importer: Importer) -> Report:
+    importer.lines.clear()
+    importer.is_stopped = lambda: any(line.startswith("caught up") for line in importer.lines)
+    return importer.run(follows=True, verifies=True)
+
+
+@pytest.mark.parametrize(
+    "writes",
+    [
+        "-3 +5",  # the delete makes room for the insert
+        "-1 +1",  # the document is the newest one then
+        "+9 -1 +8 -2 +7 -3",  # not in the order of `_id`
+        "-1 -2 +9 +8 -3 -4 +7 +6",
+        "-2 +2 +5 -1 +6 -3",
+    ],
+)
+def test_capped_collection_keeps_its_documents_and_their_order(writes: str) -> None:
+    importer = Importer()
+    source = importer.source
+    source.create("log", capped=True, size=4_096, max=4)
+    for number in range(1, 5):
+        source.put("log", {"_id": number})
+    importer.run()
+    for number in map(int, writes.split()):
+        source.put("log", {"_id": number}) if number > 0 else source.delete("log", -number)
+    report = follow(importer)
+    assert (report.is_complete, report.differences) == (True, [])
+
+
+def test_documents_of_two_shards_with_one_id_are_reported() -> None:
+    importer = with_users()
+    importer.source.twins.append(bson.encode({"_id": 1, "seat": 20}))
+    report = importer.run()
+    assert (report.is_complete, report.refused) == (False, [f"shop.users, _id 1: {SHARED_ID}"])
+    importer.shop.insert({"_id": 1, "seat": 20})
+    assert importer.run(verifies=True).differences == [f"shop.users, _id 1: {SHARED_ID}"]
+
+
+def test_change_of_options_that_was_not_stored_is_undone(monkeypatch: pytest.MonkeyPatch) -> None:
+    importer = with_users()
+    importer.run()
+    importer.source.alter("users").options = {"validator": {"a": 1}}
+
+    def save(name: bytes, value: bytes | None) -> None:
+        if any(one["options"] for one in importer.shop.run(importer.shop.new_client().list_collections("shop"))):
+            raise Killed
+        Importer.save(importer, name, value)
+
+    with monkeypatch.context() as patch, pytest.raises(Killed):  # noqa: PT012
+        patch.setattr(importer, "save", save)
+        follow(importer)
+    importer.source.alter("users").options = {}
+    assert follow(importer).differences == []
+
+
+@pytest.mark.parametrize("other", [{"a": True}, {"b": {"y": 1, "x": 1}}])
+def test_verify_compares_filters_exactly(other: dict) -> None:
+    importer, validator = with_users(), {"a": 1, "b": {"x": 1, "y": 1}}
+    importer.source.alter("users").options = {"validator": validator}
+    importer.run()
+    importer.source.alter("users").options = {"validator": validator | other}
+    assert importer.run(verifies=True).differences == ["shop.users: the option validator differs"]

@@ -109,7 +109,24 @@ def fill_view(database: Database, turn: int) -> None:
     database.command("collMod" if turn else "create", "named", viewOn="places", pipeline=pipeline)
 
 
-@pytest.mark.parametrize("fill", [fill_view])
+def fill_capped(database: Database, turn: int) -> None:
+    if not turn:
+        database.create_collection("log", capped=True, size=10_000, max=4)
+    database.log.insert_many({"_id": -number - 10 * turn} for number in range(5 - 3 * turn))
+    database.log.update_one({}, {"$set": {"turn": turn}})
+
+
+def fill_collated(database: Database, turn: int) -> None:
+    if not turn:
+        database.create_collection("words", collation={"locale": "fr", "strength": 1})
+        database.words.insert_many({"_id": word} for word in ("a", "B", "c", "D"))
+        database.words.create_index("a")
+        database.words.create_index("b", collation={"locale": "simple"})
+    database.words.delete_one({"_id": "ete"})
+    database.words.insert_one({"_id": ["Été", "ete"][turn]})
+
+
+@pytest.mark.parametrize("fill", [fill_view, fill_capped, fill_collated])
 def test_kinds_of_collections_are_copied_and_followed(
     fill: Callable[[Database, int], None],
     port: int,

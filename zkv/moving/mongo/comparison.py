@@ -4,15 +4,16 @@ from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from typing import Any, Final
 
-from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.bson_codec import Document, encode
 from zkv.documents.store.exact_bson import only_id
 from zkv.moving.mongo.copies import MODIFIABLE
 from zkv.moving.mongo.source import VIEW, CollectionGone, Definition, Source
-from zkv.moving.mongo.target import Target, described, digest
+from zkv.moving.mongo.target import SHARED_ID, Target, described, digest, shared_ids
 from zkv.moving.move import Run
 
 _VERSIONS: Final = ("textIndexVersion", "2dsphereIndexVersion")  # of MongoDB's stored form
 _FLAGS: Final = ("unique", "sparse", "hidden", "capped")
+_EXACT: Final = ("validator", "pipeline", "partialFilterExpression")  # for ==, True is 1, and fields have no order
 
 
 def compare(source: Source, target: Target, wanted: Sequence[Definition], run: Run) -> None:
@@ -51,6 +52,7 @@ def _meaning(options: Document) -> dict[str, Any]:
     meant = {name: value for name, value in options.items() if name not in _VERSIONS and name not in _FLAGS}
     meant = {name: value for name, value in meant.items() if name not in MODIFIABLE or value != MODIFIABLE[name]}
     meant |= {name: True for name in _FLAGS if options.get(name)}
+    meant |= {name: encode({name: meant[name]}) for name in _EXACT if name in meant}
     if "key" in meant:
         meant["key"] = list(meant["key"].items())
     if "collation" in meant:
@@ -63,6 +65,7 @@ def _of_documents(source: Source, target: Target, collection: Definition, run: R
     for page in source.pages(collection):
         wanted = {only_id(one): digest(one) for one in page}
         found = target.digests(namespace, wanted)
+        yield from (f"{described(namespace, identity)}: {SHARED_ID}" for identity in shared_ids(page))
         shared += len(wanted.keys() & found.keys())
         order.update(b"".join(wanted.values()))
         for identity in [identity for identity in wanted if found.get(identity) != wanted[identity]]:

@@ -135,6 +135,8 @@ class Copies:
         if encode(options) != encode(copy.applied.options):
             removed = {name: value for name, value in MODIFIABLE.items() if name in copy.applied.options}
             command = removed | {name: options[name] for name in MODIFIABLE if name in options}
+            copy.applied = copy.applied._replace(options=copy.applied.options | dict.fromkeys(command))  # unknown
+            self.save(copy)
             self._target.run(self._target.store.modify_collection(copy.namespace, command))
             copy.applied = copy.applied._replace(options=options)
             self.save(copy)

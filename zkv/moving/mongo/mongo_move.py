@@ -5,8 +5,9 @@ and is written before the next one. So any step can be repeated, and a later eve
 Documents of different ages can collide in a unique index; the refused one is read again later.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 
 from zkv.documents.store.bson_codec import Document, decode, encode
@@ -14,7 +15,7 @@ from zkv.documents.store.exact_bson import only_id
 from zkv.errors import HistoryGone, NotPossible
 from zkv.moving.mongo.comparison import compare
 from zkv.moving.mongo.copies import Copies, Copy
-from zkv.moving.mongo.source import VIEW, CollectionGone, Definition, Id, Source
+from zkv.moving.mongo.source import VIEW, Changed, CollectionGone, Definition, Id, Source
 from zkv.moving.mongo.support import Support
 from zkv.moving.mongo.target import Target, described
 from zkv.moving.move import LISTED_MAX, Run
@@ -183,13 +184,12 @@ class MongoMove:
         changes = self._source.changes(self._position)
         if changes.changes_catalogue:
             self._follow_definitions()
-        changed: dict[bytes, dict[Id, None]] = {}
-        for key, identity in changes.documents:
-            changed.setdefault(key, {})[identity] = None
-        for key, ids in changed.items():
-            copy = self._copies.by_key.get(key)
-            if copy is not None and (copy.is_copied or not copy.applied.is_capped):
-                self._refresh(copy, list(ids))
+        changed: dict[bytes, list[Changed]] = {}
+        for event in changes.documents:
+            changed.setdefault(event.key, []).append(event)
+        for key, events in changed.items():
+            if (copy := self._copies.by_key.get(key)) is not None:
+                self._apply_events(copy, events)
                 self._limit_refused(copy)
         self._run.report.changes += len(changes.documents)
         if changes.position != self._position:
@@ -200,12 +200,35 @@ class MongoMove:
             self._source.set_goal()
         return changes.has_reached_goal
 
-    def _refresh(self, copy: Copy, ids: Sequence[Id]) -> None:
-        """Give these documents their present state."""
+    def _apply_events(self, copy: Copy, events: Sequence[Changed]) -> None:
+        """In a capped collection, a document has the place of its last insert, and each insert can evict another."""
+        ids = list(dict.fromkeys(event.identity for event in events))
+        if not copy.applied.is_capped:
+            self._refresh(copy, ids, self._source.pages(copy.applied, ids))
+        elif copy.is_copied:
+            inserted = dict.fromkeys(event.identity for event in reversed(events) if event.is_insert)
+            self._delete(copy, inserted)
+            self._refresh_in_order(copy, [*(one for one in ids if one not in inserted), *reversed(inserted)])
+
+    def _refresh_in_order(self, copy: Copy, ids: Sequence[Id]) -> None:
+        """The source returns documents in any order, and only one page is sorted in memory."""
+        pages = list(islice(self._source.pages(copy.applied, ids), 2))
+        if len(pages) > 1:
+            self._refresh_in_order(copy, ids[: len(ids) // 2])
+            self._refresh_in_order(copy, ids[len(ids) // 2 :])
+        else:
+            self._delete(copy, set(ids) - {only_id(one) for page in pages for one in page})  # before the inserts
+            self._refresh(copy, ids, pages)
+
+    def _delete(self, copy: Copy, ids: Iterable[Id]) -> None:
+        self._target.delete(copy.namespace, list(self._target.digests(copy.namespace, sorted(ids))))
+
+    def _refresh(self, copy: Copy, ids: Sequence[Id], pages: Iterable[list[bytes]]) -> None:
+        """Give these documents their present state. `pages`: those of them that the source has."""
         places = {identity: place for place, identity in enumerate(ids)}
         refused = {identity: reason for identity, reason in copy.refused.items() if identity not in places}
         found: set[Id] = set()
-        for page in self._source.pages(copy.applied, ids):
+        for page in pages:
             found.update(map(only_id, page))
             refused |= self._target.put(copy.namespace, sorted(page, key=lambda one: places.get(only_id(one), 0)))
         if absent := [identity for identity in ids if identity not in found]:
@@ -216,8 +239,8 @@ class MongoMove:
             self._copies.save(copy)
 
     def _retry(self, copy: Copy) -> None:
-        if copy.refused:
-            self._refresh(copy, list(copy.refused))
+        if ids := list(copy.refused):
+            self._refresh(copy, ids, self._source.pages(copy.applied, ids))
 
     def _limit_refused(self, copy: Copy) -> None:
         """Raises NotPossible if too many documents are refused also without unique indexes."""

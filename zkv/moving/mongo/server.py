@@ -21,7 +21,7 @@ from zkv.documents.errors import Code
 from zkv.documents.store.bson_codec import Document, decode
 from zkv.documents.store.exact_bson import only_id
 from zkv.errors import AccessDeniedError, HistoryGone, InvalidRequest, Unavailable, ZkvError
-from zkv.moving.mongo.source import VIEW, Changes, CollectionGone, Definition, Id, definition_of
+from zkv.moving.mongo.source import VIEW, Changed, Changes, CollectionGone, Definition, Id, definition_of
 
 T = TypeVar("T")
 _RAW: Final = CodecOptions(RawBSONDocument, datetime_conversion=DatetimeConversion.DATETIME_AUTO)
@@ -91,7 +91,11 @@ class Server:
         if after is not None:
             command |= {"min": RawBSONDocument(after), "filter": {"_id": {"$ne": _value(after)}}}
         with _translated():
-            return list(self._find(collection, command))
+            page = list(self._find(collection, command))
+        if self._is_router and page:  # another shard can have the last `_id`, too; the next page then has both
+            last = only_id(page[-1])
+            return [one for one in page if only_id(one) != last] or page
+        return page
 
     def pages(self, collection: Definition, ids: Sequence[Id] | None = None) -> Iterator[list[bytes]]:
         """See Source."""
@@ -148,9 +152,9 @@ class Server:
         self._position = {"start_after": dict(token)} if token else position
         self._seen = max([self._seen, *(_time_of(event["_id"]) for event in events[-1:])])
         documents = [
-            (bytes(event["collectionUUID"]), only_id(bytes(event["documentKey"].raw)))
+            Changed(bytes(event["collectionUUID"]), only_id(bytes(event["documentKey"].raw)), kind == "insert")
             for event in events
-            if event["operationType"] in _OF_DOCUMENTS
+            if (kind := event["operationType"]) in _OF_DOCUMENTS
         ]
         # Several events can share one time. A router holds them back until all shards have passed it.
         has_reached_goal = time > self._goal or (time == self._goal and is_drained and not self._is_router)

@@ -28,13 +28,21 @@ class Definition(NamedTuple):
         return bool(self.options.get("capped"))
 
 
+class Changed(NamedTuple):
+    """An event of one document. `key`: that of its collection."""
+
+    key: bytes
+    identity: Id
+    is_insert: bool
+
+
 class Changes(NamedTuple):
     """A part of the change stream. It says only what has changed; the import then reads the present state.
 
-    `documents`: the keys of collections with ids, in order. `position`: where the stream continues.
+    `documents`: in the order of the events. `position`: where the stream continues.
     """
 
-    documents: list[tuple[bytes, Id]]
+    documents: list[Changed]
     changes_catalogue: bool
     position: Document
     has_reached_goal: bool

@@ -1,5 +1,6 @@
 """Writes exact copies of documents to zkv, and reads what it has."""
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from hashlib import blake2b
@@ -17,6 +18,7 @@ from zkv.moving.mongo.source import VIEW, Definition, Id, definition_of
 
 T = TypeVar("T")
 Refusals = dict[Id, str]  # with the reason
+SHARED_ID: Final = "several documents of the source have this _id"  # each shard of MongoDB can have one
 _PAGE_DOCUMENTS: Final = 1_000
 
 
@@ -88,15 +90,16 @@ class Target:
 
         So a refused document keeps no value of a unique index from another one.
         """
-        wanted = {only_id(one): one for one in documents}
+        wanted, shared = {only_id(one): one for one in documents}, dict.fromkeys(shared_ids(documents), SHARED_ID)
         found = self.digests(namespace, wanted)
         changed = [identity for identity in found if identity in wanted and found[identity] != digest(wanted[identity])]
         if changed:
             self.run(self.store.update(namespace, [_replacement(one, wanted[one]) for one in changed], ordered=False))
             found |= self.digests(namespace, changed)
         exact = {identity for identity in found if identity in wanted and found[identity] == digest(wanted[identity])}
-        self.delete(namespace, [identity for identity in found if identity not in exact])
-        return self.insert(namespace, [one for identity, one in wanted.items() if identity not in exact])
+        self.delete(namespace, [identity for identity in found if identity not in exact or identity in shared])
+        missing = [one for identity, one in wanted.items() if identity not in exact and identity not in shared]
+        return self.insert(namespace, missing) | shared
 
     def delete(self, namespace: Namespace, ids: Sequence[Id]) -> None:
         """Delete stored documents. Raises DocumentError."""
@@ -104,6 +107,11 @@ class Target:
             answer = self.run(self.store.delete(namespace, [{"q": decode(one), "limit": 1} for one in ids]))
             for error in answer.get("writeErrors", ()):
                 raise DocumentError(f"{namespace}: {error['errmsg']}", error["code"])
+
+
+def shared_ids(documents: Iterable[bytes]) -> list[Id]:
+    """The ids that several of the documents have."""
+    return [identity for identity, count in Counter(map(only_id, documents)).items() if count > 1]
 
 
 def digest(content: bytes) -> bytes:

@@ -98,7 +98,7 @@ class DocumentStore:
         return self._with(self._state._replace(allows_disk=False))
 
     def keeping_timestamps(self) -> "DocumentStore":
-        """The same store. Its inserts keep `Timestamp(0, 0)`, as a copy of documents must."""
+        """The same store. Its inserts and replacements keep `Timestamp(0, 0)`, as a copy of documents must."""
         return self._with(self._state._replace(fills_timestamps=False))
 
     def with_collation(self, collation: Mapping[str, Any]) -> "DocumentStore":
@@ -136,7 +136,9 @@ class DocumentStore:
         let: Mapping[str, Any] = _EMPTY,
     ) -> Steps[Document]:
         """Run the statements of `update`. Returns `n`, `nModified` and, if there are any, `upserted`, `writeErrors`."""
-        parse = partial(statements.parse_update, variables=self._variables(let))
+        parse = partial(
+            statements.parse_update, variables=self._variables(let), fills_timestamps=self._state.fills_timestamps
+        )
         answers, errors = yield from statements.run_statements(
             self._writing(namespace), namespace, parse, updates, retry, ordered=ordered
         )

@@ -36,7 +36,7 @@ class StoreState(NamedTuple):
     is_in_transaction: bool = False
     reads: Reads | None = None  # gets what the queries of the command read
     allows_disk: bool = True
-    fills_timestamps: bool = True  # an insert stores the time in place of Timestamp(0, 0)
+    fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)
 
     @property
     def disk(self) -> Disk | None:

@@ -71,8 +71,12 @@ def compile_update(
     array_filters: Sequence[Mapping[str, Any]] = (),
     *,
     constants: Mapping[str, Any] | None = None,
+    fills_timestamps: bool = True,
 ) -> Update:
-    """Return the update that the `u` of an update statement means. `constants` are variables of a pipeline (`c`)."""
+    """Return the update that the `u` of an update statement means. `constants` are variables of a pipeline (`c`).
+
+    `fills_timestamps`: a replacement stores the time in place of `Timestamp(0, 0)`.
+    """
     if isinstance(spec, list):
         if array_filters:
             raise DocumentError("arrayFilters may not be specified for pipeline-style updates", Code.FailedToParse)
@@ -84,7 +88,7 @@ def compile_update(
     if next(iter(spec), "").startswith("$"):
         return _compile_operators(spec, compile_array_filters(array_filters))
     check_depth(spec)
-    return _Replacement(spec)
+    return _Replacement(spec, fills_timestamps)
 
 
 class _Pipeline(NamedTuple):
@@ -109,6 +113,7 @@ class _Pipeline(NamedTuple):
 
 class _Replacement(NamedTuple):
     replacement: Mapping[str, Any]
+    fills_timestamps: bool
     is_replacement: bool = True
 
     def apply(
@@ -120,7 +125,8 @@ class _Replacement(NamedTuple):
         is_insert: bool = False,
     ) -> dict[str, Any]:
         kept = {"_id": document["_id"]} if "_id" in document else {}
-        result = kept | with_timestamps(self.replacement, environment)
+        fields = with_timestamps(self.replacement, environment) if self.fills_timestamps else self.replacement
+        result = {**kept, **fields}
         _check_names({}, result)
         return _checked(document, result)
 

@@ -79,12 +79,14 @@ def run_statements(
     return answers, errors
 
 
-def parse_update(statement: Mapping[str, Any], variables: Variables = NO_VARIABLES) -> Statement:
+def parse_update(
+    statement: Mapping[str, Any], variables: Variables = NO_VARIABLES, *, fills_timestamps: bool = True
+) -> Statement:
     """Compile a statement of `update`: `q`, `u`, `upsert`, `multi`, `arrayFilters`, `c`, `sort`, `hint`."""
     query = _query(_filter(statement), statement, variables)
     if "u" not in statement:
         raise DocumentError("BSON field 'update.updates.u' is missing but a required field", _MISSING_FIELD)
-    update = _update_of(statement, "q", "u", variables)
+    update = _update_of(statement, "q", "u", variables, fills_timestamps=fills_timestamps)
     if statement.get("multi") and update.is_replacement:
         raise DocumentError("multi update is not supported for replacement-style update", Code.FailedToParse)
     modification = Modification(query, update, _update_answer, bool(statement.get("upsert")))
@@ -101,10 +103,12 @@ def parse_delete(statement: Mapping[str, Any], variables: Variables = NO_VARIABL
     return Statement(Modification(query, None, _delete_answer), not limit)
 
 
-def _update_of(statement: Mapping[str, Any], filter_name: str, name: str, variables: Variables) -> Updating:
+def _update_of(
+    statement: Mapping[str, Any], filter_name: str, name: str, variables: Variables, *, fills_timestamps: bool
+) -> Updating:
     """Compile the update in the field `name` of a statement or command."""
     array_filters, constants = statement.get("arrayFilters"), statement.get("c")
-    update = _compile_update(statement[name], array_filters, variables, constants)
+    update = _compile_update(statement[name], array_filters, variables, constants, fills_timestamps)
     if type(statement) is not Inexact:
         return update
 
@@ -114,18 +118,24 @@ def _update_of(statement: Mapping[str, Any], filter_name: str, name: str, variab
         change = sent[name]
         if isinstance(change, dict) and "$pull" in change:  # it has filters, and stores nothing
             change["$pull"] = without_bytes(change["$pull"])
-        return _compile_update(change, array_filters, variables, constants), sent.get(filter_name) or {}
+        return _compile_update(change, array_filters, variables, constants, fills_timestamps), sent.get(
+            filter_name
+        ) or {}
 
     return InexactUpdate(update, exact)
 
 
-def _compile_update(update: Any, array_filters: Any, variables: Variables, constants: Any = None) -> Updating:
+def _compile_update(
+    update: Any, array_filters: Any, variables: Variables, constants: Any, fills_timestamps: bool
+) -> Updating:
     """Compile an update. A pipeline can use the variables of the command and `constants`."""
     if constants is not None and not isinstance(constants, Mapping):
         raise DocumentError("the field 'c' of the statement must be a document", Code.TypeMismatch)
     if isinstance(update, list):
         constants = {**variables, **(constants or {})}
-    compile = partial(compile_update, update, array_filters or (), constants=constants)
+    compile = partial(
+        compile_update, update, array_filters or (), constants=constants, fills_timestamps=fills_timestamps
+    )
     compares = array_filters or not isinstance(update, Mapping) or not _COMPARING_UPDATES.isdisjoint(update)
     return ComparingUpdate(for_each_collation(compile)) if compares else compile()
 
@@ -188,7 +198,7 @@ def find_and_modify(
         raise DocumentError("Cannot specify both new=true or upsert=true and remove=true", Code.FailedToParse)
     changed = None
     if not is_removal:
-        changed = _update_of(command, "query", "update", variables)
+        changed = _update_of(command, "query", "update", variables, fills_timestamps=state.fills_timestamps)
     fields = command.get("fields") or {}
     project = Matches(state, namespace, query).compile_projection(fields) if fields else None
     answer = partial(_found_answer, project, is_new=bool(command.get("new")))

@@ -93,6 +93,10 @@ def test_a_client_without_a_login_adds_no_further_user(secured: Secured) -> None
     assert secured.run("", {"createUser": "ada", "pwd": "secret", "roles": []})["code"] == Code.Unauthorized
 
 
+def test_credentials_are_refused(secured: Secured) -> None:
+    assert secured.run("admin", {"usersInfo": 1, "showCredentials": True})["code"] == Code.NotImplemented
+
+
 def test_a_user_sees_only_its_own_roles(secured: Secured) -> None:
     asked = {"rolesInfo": ["reader", "writer"], "showPrivileges": True, "$db": "admin"}
     [role] = secured.ok("reader", asked)["roles"]

@@ -1,4 +1,4 @@
-"""MongoDB's roles as roles of zkv. A role is refused if the nearest right of zkv would permit more.
+"""MongoDB's roles as roles of zkv. A role is refused if the nearest right of zkv would permit more reads or writes.
 
 The built-in role `read` of the database `shop` is the role `read@shop`. Other roles of zkv are of the database `admin`.
 """

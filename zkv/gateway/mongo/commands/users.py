@@ -161,6 +161,7 @@ async def _change(call: Call, request: AdminRequest[None]) -> Reply:
 )
 async def users_info(call: Call) -> Reply:
     """The named users or all, without credentials. Without admin on the cluster, a user sees only itself."""
+    call.refuse("showCredentials")
     policy, own = call.gateway.access.rules.policy, call.peer.login.user if call.peer.login is not None else ""
     sees_all, names = call.caller.may(Right.ADMIN, CLUSTER), _asked(call)
     wanted = None if names is None else {roles.named(one, "user", "")[0] for one in names}

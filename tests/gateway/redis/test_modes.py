@@ -1,6 +1,7 @@
 """Gateways as the nodes of a Redis Cluster, and as Sentinels."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
@@ -134,3 +135,18 @@ def test_addresses_that_clients_cannot_use_are_refused():
         "a",
         1,
     )
+
+
+def test_the_rights_of_redis_clients_do_not_cover_the_addresses(loop):
+    """Otherwise a user that may publish could send the others, with their passwords, to an address of its choice."""
+    client = AsyncMock(scan=MagicMock(), ask=lambda *_, **__: loop.create_future())  # no change arrives
+    plain, *others = [Listener("a", port) for port in (1, 2, 3)]
+    listeners = Listeners(client, [plain, *others], Roles(others[:1], others[1:]))
+
+    async def join_and_leave():
+        await listeners.start()
+        await listeners.stop()
+
+    loop.run_until_complete(join_and_leave())
+    [table] = {call.kwargs["table"] for call in client.method_calls if "table" in call.kwargs}
+    assert not table.startswith("redis")

@@ -149,6 +149,20 @@ def test_subscribers_of_all_gateways_are_counted(gateway):
     assert [client("PUBSUB", "CHANNELS") for client in asking] == [[], []]
 
 
+def test_the_only_subscriber_of_a_gateway_is_reported_again_and_again(gateway, table, loop, monkeypatch):
+    monkeypatch.setattr(limits, "SUBSCRIBERS_KNOWN_S", 0.01)
+    gateway()
+    subscribed(gateway()())
+    wanted = len(table.messages) + 3
+
+    async def reported():
+        async with asyncio.timeout(10):
+            while len(table.messages) < wanted:
+                await asyncio.sleep(0.002)
+
+    loop.run_until_complete(reported())
+
+
 def test_an_old_report_and_a_silent_gateway_do_not_count():
     others = OtherSubscribers()
     others.add(Report("other", 2, False, [("subscribe", b"news", 2)]), 0.0)

@@ -41,6 +41,11 @@ class Channels:
         """Whether there is any subscription."""
         return any(self._subscribers.values())
 
+    @property
+    def has_counts(self) -> bool:
+        """Whether there is a present or an expected subscription."""
+        return self.has_subscribers or bool(self._expected)
+
     @contextmanager
     def expecting(self, kind: str, names: Sequence[bytes]) -> Iterator[None]:
         """Report further subscribers in advance. The block ends with their `subscribe`, or with an error."""

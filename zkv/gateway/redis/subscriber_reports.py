@@ -38,6 +38,7 @@ class SubscriberReports:
     async def ask(self) -> None:
         """Begin anew, and ask the other gateways for their counts. Raises ZkvError."""
         self._channels.others = OtherSubscribers()
+        self._channels.report_all_again()  # of subscribers that are still expected
         await self._write([], is_first=True)
 
     def receive(self, report: Report) -> None:
@@ -54,7 +55,7 @@ class SubscriberReports:
         is_heard = False
         while True:
             with suppress(TimeoutError):
-                must_repeat = is_heard and self._channels.has_subscribers
+                must_repeat = is_heard and self._channels.has_counts
                 async with asyncio.timeout(limits.SUBSCRIBERS_KNOWN_S / 5 if must_repeat else None):
                     await self._is_due.wait()
             try:

@@ -7,10 +7,11 @@ from typing import Any
 
 from tests.documents.store.memory import MemoryStore
 from zkv.core.client.changefeeds.changefeed import ChangePage
-from zkv.core.client.request import WATCH, KeyRequest, Request
+from zkv.core.client.request import WATCH, CommitRequest, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
 from zkv.core.client.shard_lookup import SeveralShards
 from zkv.core.protocol.messages import SplitTable
+from zkv.core.shard.atomic_batch import ExtendTtl
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shardmap.messages import Partitioner
 
@@ -40,6 +41,8 @@ class CutMemory(MemoryStore):
         operations = request.items if isinstance(request, KeyRequest) and request.is_atomic else ()
         if len({bisect_right(self.cuts, one.key) for one in operations}) > 1:
             raise SeveralShards("the keys lie in several shards")
+        if isinstance(request, CommitRequest):  # nodes refuse that in several shards or parts
+            assert not any(isinstance(operation, ExtendTtl) for _, operation in request.items)
         return super().on_rows(request)
 
     def page(self, window: ScanWindow) -> ScanPage:

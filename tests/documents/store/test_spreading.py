@@ -1,22 +1,26 @@
 """A collection that is cut into several shards does all that it did in one, also for clients that knew it before."""
 
 import random
+from contextlib import nullcontext
+from itertools import product
 from typing import Any
 
 import pytest
 
 from tests.documents.store.cut_memory import CutMemory
+from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.test_change_streams import events, kinds, watch
 from tests.documents.store.test_transactions import found, move
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Namespace
-from zkv.documents.store.keys import COPIES, HAS_HEAD, TABLE, kind_of
+from zkv.documents.store.keys import COPIES, HAS_HEAD, PIECE, TABLE, kind_of
 from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
 from zkv.documents.store.sessions import RetryId
 
 BY_MAIL = [{"key": {"mail": 1}, "name": "by_mail", "unique": True}]
+CASELESS = {"collation": {"locale": "en", "strength": 2}}
 
 
 def users(numbers: range) -> list[dict[str, Any]]:
@@ -25,11 +29,15 @@ def users(numbers: range) -> list[dict[str, Any]]:
 
 @pytest.fixture
 def shop() -> Shop:
+    return new_shop(range(20))
+
+
+def new_shop(numbers: range) -> Shop:
     shop = Shop()
     shop.memory = CutMemory()
     shop.memory.wait = shop.wait
     shop.run(shop.client.create_indexes(USERS, BY_MAIL))
-    shop.insert(*users(range(20)))
+    shop.insert(*users(numbers))
     return shop
 
 
@@ -152,3 +160,83 @@ def test_nothing_is_spread_while_a_gateway_of_the_last_release_can_run(shop: Sho
         shop.run(shop.client.shard_collection(USERS, {"mail": 1}))
     assert not shop.memory.cuts
     assert not shop.run(shop.client.collection_stats(USERS))["sharded"]
+
+
+def test_a_transaction_does_not_miss_half_of_a_commit_in_a_unique_index() -> None:
+    shop = Shop()
+    shop.run(shop.client.create_collection(USERS, is_sharded=True))
+    shop.run(shop.client.create_indexes(USERS, BY_MAIL))
+    for number in range(1, 4):
+        shop.insert({"_id": number, "mail": number})
+        transaction = shop.client.begin_transaction()
+        assert found(shop, transaction, filter={"mail": -number}) == []
+        shop.run(shop.client.update(USERS, [{"q": {"_id": number}, "u": {"$set": {"mail": -number}}}]))
+        with pytest.raises(DocumentError) as refused:
+            found(shop, transaction, filter={"mail": number})
+        assert refused.value.code == Code.WriteConflict
+
+
+@pytest.mark.parametrize("key", [{"_id": "hashed"}, {"mail": 1}, None])
+def test_a_default_collation_holds_across_buckets(key: dict[str, Any] | None) -> None:
+    shop = Shop()
+    shop.run(shop.client.create_collection(USERS, CASELESS, is_sharded=key is None))
+    if key is not None:
+        shop.run(shop.client.shard_collection(USERS, key, collation={"locale": "simple"}))
+    assert any(kind_of(row) == HAS_HEAD for row in shop.memory.keys)
+    shop.insert(*({"_id": name} for name in "abcd"))
+    assert shop.insert(*({"_id": name} for name in "ABCD"), ordered=False)["n"] == 0
+    assert shop.find({"_id": "C"}) == [{"_id": "c"}]
+
+
+def test_the_order_of_writes_is_refused_after_a_cut(shop: Shop) -> None:
+    spread(shop)
+    shop.insert({"_id": "z", "mail": "z"})
+    assert [user["_id"] for user in shop.find(sort={"$natural": -1}, limit=2)] == ["z", 19]
+    shop.insert({"_id": "a", "mail": "a"})
+    assert len(shop.find(hint={"$natural": 1})) == 22
+    for options in ({"sort": {"$natural": 1}}, {"sort": {"$natural": -1}, "limit": 1}, {"hint": {"$natural": -1}}):
+        with pytest.raises(DocumentError, match="sort by a field"):
+            shop.find(**options)
+
+
+def test_a_transaction_conflicts_only_with_what_it_has_found_while_shards_split(shop: Shop) -> None:
+    spread(shop)
+    for money, commits in ((1, True), (7, False)):
+        transaction = shop.client.begin_transaction()
+        assert found(shop, transaction, filter={"money": 7}) == []
+        move(shop, transaction, 0, 1, 1)
+        shop.memory.cuts = sorted({*shop.memory.cuts, *[key for key in shop.memory.keys if key[16:18] == b"/d"][::3]})
+        shop.run(shop.client.update(USERS, [{"q": {"_id": 17}, "u": {"$set": {"money": money}}}]))
+        with nullcontext() if commits else pytest.raises(DocumentError, match="WriteConflict"):
+            shop.run(transaction.commit())
+    assert shop.find({"_id": 1})[0]["money"] == 1
+
+
+def test_an_index_build_notices_a_cut_and_updates_between_its_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "BUILD_PAGE_ROWS", 2)
+    for is_cut_first, requests in product((False, True), range(0, 60, 3)):
+        shop = new_shop(range(6))
+        if is_cut_first:
+            spread(shop)
+        build = Paused(shop, shop.new_client().create_indexes(USERS, [{"key": {"money": 1}}])).advance(requests)
+        if build.request is not None:
+            spread(shop)
+            shop.run(shop.client.update(USERS, [{"q": {}, "u": {"$inc": {"money": 1}}, "multi": True}]))
+            build.finish()
+            assert shop.run(shop.client.validate(USERS))["valid"]
+    assert build.request is None
+
+
+def test_a_client_that_knew_the_collection_in_one_shard_writes_a_large_document(shop: Shop) -> None:
+    spread(shop)
+    document = {"_id": 35, "mail": 35, "text": "x" * limits.ROW_BYTES}
+    assert shop.insert(document) == {"n": 1}
+    assert shop.find({"_id": 35}) == [document]
+
+
+def test_a_large_document_can_have_more_entries_than_one_log_entry(shop: Shop) -> None:
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"tags": 1}}]))
+    document = {"_id": 35, "mail": 35, "text": "x" * limits.ROW_BYTES, "tags": list(range(limits.READ_ROWS))}
+    assert shop.insert(document) == {"n": 1}
+    assert shop.find({"tags": 7}) == [document]
+    assert not any(kind_of(key) == PIECE and ttl_ms for key, ttl_ms in shop.memory.ttls.items())

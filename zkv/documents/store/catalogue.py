@@ -332,7 +332,7 @@ class Catalogue:
         namespace = collection.namespace
         self.authority.require(Right.WRITE, namespace)
         try:
-            outcome: requests.Outcome = yield requests.write([*operations, *name_rows(collection, renames=renames)])
+            outcome = yield from requests.written([*operations, *name_rows(collection, renames=renames)])
         except NoSuchTable:
             return False
         finally:
@@ -350,20 +350,19 @@ class Catalogue:
         return outcome
 
     def _new_like(self, namespace: Namespace, like: Collection) -> Collection:
-        """A collection without rows. With a shard key it has all buckets, and heads if an index spans them."""
+        """A collection without rows. With a shard key it has all buckets."""
         new = self._new(namespace, like.options, like.ready_indexes, is_sharded=like.shard_key is not None)
-        new = new._replace(declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique)
-        return new.with_heads() if new.is_sharded and any(index.is_unique for index in new.indexes) else new
+        return new._replace(declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique)
 
     def _new(
         self, namespace: Namespace, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
     ) -> Collection:
-        """A collection that has no rows yet."""
+        """A collection that has no rows yet. It has heads if an index spans its buckets."""
         indexes = [*indexes, *id_index(options, max((index.number for index in indexes), default=0) + 1)]
         uuid = random_bytes(self._environment(), 16)
         collection_id = uuid[:8].hex().encode()
         prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
-        return Collection(
+        new = Collection(
             namespace,
             collection_id,
             uuid,
@@ -376,6 +375,7 @@ class Catalogue:
             versions=(0,) * len(prefixes),
             validation=validation_of(options),
         )
+        return new.with_heads() if is_sharded and any(index.is_unique for index in indexes) else new
 
 
 def _listed(prefix: bytes) -> Steps[list[Collection]]:

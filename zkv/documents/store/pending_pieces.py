@@ -1,4 +1,4 @@
-"""The pieces of large documents between the removal of their TTL and a commit over several shards.
+"""The pieces of large documents between the removal of their TTL and a commit over several shards or in parts.
 
 Such a commit cannot change a TTL. So a mark in the catalogue names the pieces before they lose it, and the commit
 deletes the mark on condition of its version. A mark that stays becomes garbage, and the commit then fails.

@@ -24,7 +24,7 @@ from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.shard_lookup import SeveralShards
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.transaction import operation_bytes, require_transaction_size
-from zkv.core.shard.atomic_batch import AtomicOperation, pieces_bytes
+from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, pieces_bytes
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
 from zkv.core.shard.key_layout import Row, unpack_row
 from zkv.core.shard.large_values.rows import has_header, value_of
@@ -101,17 +101,26 @@ def write_in_parts(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     return commit(operations, size)
 
 
+def is_one_entry(operations: Sequence[AtomicOperation]) -> bool:
+    """Whether the operations fit into one log entry of one key group."""
+    return (
+        len(operations) <= limits.PART_OPERATIONS_MAX
+        and sum(map(operation_bytes, operations)) <= limits.BATCH_BYTES_MAX
+        and len({group_of(operation.key) for operation in cast(Sequence[PutIf], operations)}) == 1
+    )
+
+
 def commit(operations: Sequence[AtomicOperation], size: int) -> Request[Outcome]:
     """A transaction with any conditions and writes. `size`: that of all operations."""
     return CommitRequest(tuple([(TABLE, operation) for operation in each(operations)]), _outcome, size)
 
 
 def written(operations: Sequence[AtomicOperation], *, in_parts: bool = False) -> Steps[Outcome]:
-    """Do `write` or `write_in_parts`, also if the keys are of one bucket that was cut."""
+    """Do `write` or `write_in_parts`, also in a bucket that was cut. There, an ExtendTtl raises SeveralShards."""
     try:
         outcome: Outcome = yield (write_in_parts if in_parts else write)(operations)
     except SeveralShards as error:
-        if error.effect != "none":
+        if error.effect != "none" or any(isinstance(operation, ExtendTtl) for operation in operations):
             raise
         items = tuple([(TABLE, operation) for operation in operations])
         outcome = yield CommitRequest(items, _outcome, sum(map(operation_bytes, operations)))

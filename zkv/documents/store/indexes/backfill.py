@@ -119,11 +119,11 @@ class Backfill:
     def _add_before_writers(self, stored: Stored) -> Steps[None]:
         """Add a document that changes all the time. A new version of the index row delays its writers."""
         name = name_rows(self.collection)[self._bucket : self._bucket + 1]
-        outcome = yield requests.write([index_rows(self.collection)[self._bucket], *name])
+        outcome = yield from requests.written([index_rows(self.collection)[self._bucket], *name])
         if outcome.failed is not None:
             raise ChangedCollection
         versions = list(self.collection.versions)
-        versions[self._bucket] = outcome.results[0]
+        versions[self._bucket] = cast(int, outcome.results[0])
         self.collection = self.collection._replace(versions=tuple(versions))
         page = yield from read_documents(self.collection, [(self._bucket, stored.encoded_id)])
         if page:

@@ -2,12 +2,13 @@
 
 Documents are stored by `_id`. Numbers, dates and ObjectIds usually rise with each insert, so they give the order. A
 string, object or binary `_id` says nothing about it: these documents are in the order of their last writes.
+The shards of a cut collection have no common order of writes, so it refuses to order these documents.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import Hold, each, ordered
 from zkv.documents.query import compile_sort
 from zkv.documents.scalars.sizes import OBJECT_BYTES
@@ -100,4 +101,12 @@ class _ByWrites:
                 self._hold.add(sum([len(stored.encoded_id) + OBJECT_BYTES for stored in page]))
                 self._opened.passed += len(page)
                 found += [(stored.row.version, stored.encoded_id) for stored in page]
+                self._require_order(len(found))
         return [encoded for _, encoded in each(ordered(found, reverse=self._reverse))]
+
+    def _require_order(self, documents: int) -> None:
+        """With 16 buckets, the order holds within each, as it does within each shard of MongoDB."""
+        collection = self._opened.collection
+        if documents > 1 and collection.has_heads and not collection.is_sharded:
+            what = f"string, object and binary _ids have no $natural order in the cut collection {collection.namespace}"
+            raise DocumentError(f"{what}; sort by a field", Code.IllegalOperation)

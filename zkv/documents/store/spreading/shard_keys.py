@@ -5,7 +5,7 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
-from zkv.documents.store.collection import HASHED_ID, Collection, Index, Namespace
+from zkv.documents.store.collection import HASHED_ID, ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.gate import require_new_forms
 from zkv.documents.store.indexes.builds import create_indexes
 from zkv.documents.store.requests import Steps
@@ -88,7 +88,7 @@ def _check_collection(collection: Collection, key: ShardKey) -> None:
         what = "Collection has a default collation. Must specify collation {locale: 'simple'}"
         raise DocumentError(what, Code.BadValue)
     paths = list(key.pattern)
-    for index in collection.indexes:
+    for index in [index for index in collection.indexes if index.name != ID_INDEX]:
         if index.is_unique and list(index.key_pattern)[: len(paths)] != paths:
             what = f"can't shard collection '{collection.namespace}' with the unique index {index.name}"
             raise DocumentError(f"{what}: the shard key must be its prefix; zkv needs no key", Code.InvalidOptions)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, TypeVar, cast
 
+from zkv.core.client.shard_lookup import SeveralShards
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row
@@ -226,10 +227,12 @@ def commit(
     recorded: Sequence[Recorded] = (),
     *,
     in_parts: bool = False,
+    is_cut: bool = False,
 ) -> Steps[bytes | None]:
     """Write to these buckets. The result: None, or a key that had to be new and is not, or AGAIN.
 
     `in_parts`: it may exceed one log entry. Several changes may not: smaller commits need no locks.
+    `is_cut`: a bucket is in several shards, although `collection` has no heads.
     """
     conditions = [check(collection, bucket) for bucket in buckets]
     rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
@@ -239,12 +242,16 @@ def commit(
     marks: list[Delete] = []
     try:
         if any(isinstance(one, _WITH_VALUE) and len(one.value) > limits.ROW_BYTES for one in batch):
-            batch, marks = yield from _in_pieces(state, batch)
+            batch, marks = yield from _in_pieces(state, batch, is_cut=is_cut)
         if not all(one.write.is_newest for one in recorded):
             yield from discard_pieces(state, marks)
             return AGAIN
         copies = copy_rows(batch) if collection.has_heads and not state.is_in_transaction else ()
         outcome = yield from requests.written([*batch, *copies] if copies else batch, in_parts=in_parts)
+    except SeveralShards as error:
+        if is_cut or error.effect != "none":
+            raise
+        return (yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts, is_cut=True))
     except NoSuchTable:  # it was dropped with all documents: begin again in a new one
         state.catalogue.forget(collection.namespace)
         return AGAIN
@@ -300,7 +307,7 @@ def _prefix(key: bytes) -> bytes:
 
 
 def _in_pieces(
-    state: StoreState, batch: Sequence[AtomicOperation]
+    state: StoreState, batch: Sequence[AtomicOperation], *, is_cut: bool
 ) -> Steps[tuple[list[AtomicOperation], list[Delete]]]:
     """Write the pieces of large values, and put headers in their place. Raises Interfered.
 
@@ -323,8 +330,9 @@ def _in_pieces(
             kept.append(piece_keys(operation.key, header))
         else:
             changed.append(operation)
-    if not kept or len({group_of(cast(PutIf, operation).key) for operation in batch}) == 1:
-        return [*changed, *[ExtendTtl(key, 0) for keys in kept for key in keys]], []
+    whole = [*changed, *[ExtendTtl(key, 0) for keys in kept for key in keys]]
+    if not kept or (not is_cut and requests.is_one_entry(whole)):
+        return whole, []
     marks = yield from keep_pieces(state, kept)
     if marks is None:
         raise Interfered

@@ -240,3 +240,19 @@ def test_a_large_document_can_have_more_entries_than_one_log_entry(shop: Shop) -
     assert shop.insert(document) == {"n": 1}
     assert shop.find({"tags": 7}) == [document]
     assert not any(kind_of(key) == PIECE and ttl_ms for key, ttl_ms in shop.memory.ttls.items())
+
+
+def test_documents_count_twice_in_a_transaction_after_a_cut(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    def commit(number: int) -> None:
+        transaction = shop.client.begin_transaction()
+        document = {"_id": number, "mail": number, "text": "x" * 60_000}
+        shop.run(transaction.within(transaction.store.insert(USERS, [document])))
+        shop.run(transaction.commit())
+
+    monkeypatch.setattr("zkv.limits.TRANSACTION_BYTES_MAX", 100_000)
+    commit(30)
+    spread(shop)
+    shop.client = shop.new_client()
+    with pytest.raises(DocumentError) as refused:
+        commit(31)
+    assert (refused.value.code, refused.value.effect) == (Code.TransactionTooLarge, "none")

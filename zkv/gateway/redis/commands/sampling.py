@@ -1,9 +1,4 @@
-"""Random members of a collection, and the pages of HSCAN, SSCAN and ZSCAN.
-
-A cursor names the leaf that comes next in the order of members. No item leaves a leaf for an earlier one while the leaf
-exists, so the scan misses none. If the leaf is gone, the scan continues at an earlier leaf that the cursor names too,
-or else at the beginning.
-"""
+"""Random members of a collection, and the pages of HSCAN, SSCAN and ZSCAN."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
@@ -15,23 +10,22 @@ from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.data.collections import Collection
 from zkv.gateway.redis.data.missing import together
 from zkv.gateway.redis.data.paged_list import PagedList
+from zkv.gateway.redis.data.scan_cursors import next_items
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply, above_limit
 
 T = TypeVar("T")
 _SCAN_ITEMS: Final = 10
 _SCANNED_WHOLE_BYTES: Final = 64 * 1024
-_NUMBERS: Final = 1 << 26  # two lower numbers fit into a cursor, which stays exact as a double
-_TWO_LEAVES: Final = _NUMBERS**2
 
 
 def sample(items: PagedList[T] | None, count: int, random: Callable[[], float]) -> list[T]:
     """Return `count` different items, or as many as there are. If it is negative, items can repeat."""
+    if -count > n.INT_MAX // 2:
+        raise RedisError("ERR value is out of range")
     if not items:
         return []
     length = len(items)
-    if count == n.INT_MIN:
-        raise RedisError("ERR value is out of range")
     if -count > limits.RANDOM_MEMBERS_MAX:
         raise above_limit("the count", limits.RANDOM_MEMBERS_MAX, "repeating members")
     everything = [*items] if 4 * abs(count) >= length else None
@@ -72,19 +66,6 @@ def scan_page(
     if len(value) <= limits.SCANNED_WHOLE_ITEMS and value.size <= _SCANNED_WHOLE_BYTES:
         items, following = value.scanned_whole(), 0
     else:
-        items, following = _next_items(value.lists[-1], start, count)
+        items, following = next_items(value, start, count)
     found = [reply for item in each(items) if matches((reply := shown(item))[0])]
     return [b"%d" % following, [one for reply in found for one in reply]]
-
-
-def _next_items(items: PagedList[T], cursor: int, count: int) -> tuple[list[T], int]:
-    """The items from a cursor on, and the next cursor."""
-    numbers = divmod(cursor - _TWO_LEAVES, _NUMBERS) if _TWO_LEAVES <= cursor < 2 * _TWO_LEAVES else (cursor - 1,)
-    starts = (items.index_of_leaf(one) for one in numbers if one >= 0)
-    start = next((one for one in starts if one is not None), 0)
-    last, _, stop = items.leaf_at(min(start + count, len(items)) - 1)
-    found = items.slice(start, stop)
-    if stop == len(items):
-        return found, 0
-    following = items.leaf_at(stop)[0]
-    return found, _TWO_LEAVES + following * _NUMBERS + last if max(following, last) < _NUMBERS else following + 1

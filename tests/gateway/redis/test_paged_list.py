@@ -1,7 +1,7 @@
 """Collections in trees of tiny pages against plain models, and the rows that commands on large ones use."""
 
 import random
-from itertools import count
+from itertools import count, product
 
 import msgspec
 import pytest
@@ -153,7 +153,7 @@ def test_a_scan_returns_each_member_that_stays(redis, remote, seed):
     for calls in count(1):
         cursor, found = (redis if calls % 2 else remote)("SSCAN", "set", int(cursor), "COUNT", 8)
         seen |= {one.decode() for one in found}
-        assert len(found) < 16
+        assert len(found) < 24 or not 0 < int(cursor) < 2**50  # after a restart
         assert int(cursor) < 2**53
         if cursor == b"0":
             break
@@ -161,6 +161,86 @@ def test_a_scan_returns_each_member_that_stays(redis, remote, seed):
         remote("SADD", "set", *rng.sample(members, 3))
     assert seen >= kept
     assert calls < 150
+
+
+@pytest.mark.usefixtures("tiny", "clock")
+def test_pending_entries_are_the_same_with_and_without_their_list_by_consumer(redis, rows, loop, monkeypatch):
+    rng, depths = random.Random(1), []
+    commands = [
+        "XADD {key} {step} f v|XADD {key} {step}-1 f v|XREADGROUP GROUP {group} {consumer} COUNT 3 STREAMS {key} >",
+        "XACK {key} {group} {id} {id}-1|XDEL {key} {id}|XREADGROUP GROUP {group} {consumer} STREAMS {key} {id}",
+        "XCLAIM {key} {group} {consumer} 0 {id}-1 FORCE|XAUTOCLAIM {key} {group} {consumer} 0 {id} COUNT 2",
+        "XGROUP DELCONSUMER {key} {group} {consumer}",
+        "XGROUP DESTROY {key} {group}|XGROUP CREATE {key} {group} 0",
+    ]
+    reads = "|XPENDING {key} {group}|XPENDING {key} {group} {id} + 3 {consumer}|XINFO CONSUMERS {key} {group}"
+    for key, group in product(("plain", "indexed"), ("g", "g\0")):
+        redis("XGROUP", "CREATE", key, group, 0, "MKSTREAM")
+    for step in range(1, 30):
+        names = {"group": rng.choice(["g", "g\0"]), "consumer": rng.choice(["c", "c\0", "d"]), "step": step}
+        names["id"], (chosen,), replies = rng.randrange(step), rng.choices(commands, [12, 4, 4, 1, 1]), []
+        for key, least in (("plain", 1_000), ("indexed", 8)):
+            monkeypatch.setattr(limits, "INDEXED_PENDING_MIN", least)
+            found = [redis(*one.split(" ")) for one in (chosen + reads).format(key=key, **names).split("|")]
+            replies.append(repr([found, redis("XINFO", "STREAM", key, "FULL", "COUNT", 2)[-1]]).replace(key, ""))
+        assert replies[0] == replies[1]
+        depths.append(check_rows(rows, loop, "indexed"))
+    assert [len(stored_lists(rows, key)) for key in ("plain", "indexed")] == [2, 3]
+    assert max(depths) >= 2
+
+
+def test_a_stream_has_no_third_list_beside_gateways_of_the_last_release(redis, rows, monkeypatch):
+    monkeypatch.setattr(limits, "INDEXED_PENDING_MIN", 1)
+    rows.allows_trees = False
+    redis("XADD", "stream", 1, "f", "v")
+    redis("XGROUP", "CREATE", "stream", "group", 0)
+    redis("XREADGROUP", "GROUP", "group", "ada", "STREAMS", "stream", ">")
+    assert len(stored_lists(rows, "stream")) == 2
+
+
+def test_the_lag_of_a_group_that_the_last_release_has_counted_from_0_is_corrected(redis):
+    redis("XADD", "stream", 1, "f", "v")
+    redis("XGROUP", "CREATE", "stream", "group", "$", "ENTRIESREAD", 0)
+    redis("XADD", "stream", 2, "f", "v")
+    redis("XREADGROUP", "GROUP", "group", "ada", "STREAMS", "stream", ">")
+    assert redis("XINFO", "GROUPS", "stream")[0][-4:] == [b"entries-read", 2, b"lag", 0]
+
+
+def scanned(client, command, key, between):
+    """The replies of a scan as one set. It calls `between` after each page, at most 100 times."""
+    cursor, seen = 0, set()
+    for _ in range(100):
+        cursor, found = client(command, key, int(cursor), "COUNT", 1)
+        assert int(cursor) < 2**53
+        seen |= {one.decode() for one in found}
+        if cursor == b"0":
+            return seen
+        between()
+    raise AssertionError("the scan does not end")
+
+
+@pytest.mark.usefixtures("tiny")
+@pytest.mark.parametrize("piece_bytes", [10_000, 30], ids=["small", "in pieces"])
+def test_a_scan_ends_although_the_leaves_of_its_cursor_are_always_deleted(redis, monkeypatch, piece_bytes):
+    monkeypatch.setattr(limits, "PIECE_BYTES", piece_bytes)
+    kept, jobs = {f"{letter}{number}" for letter in "az" for number in range(20)}, count()
+
+    def replace_jobs():
+        old = [one.decode() for one in redis("SMEMBERS", "set") if one.startswith(b"job")]
+        redis("SADD", "set", *[f"job {next(jobs):030}" for _ in range(6)])
+        redis("SREM", "set", "", *old)
+
+    redis("SADD", "set", *kept)
+    replace_jobs()
+    assert scanned(redis, "SSCAN", "set", replace_jobs) >= kept
+
+
+@pytest.mark.usefixtures("tiny")
+def test_a_scan_misses_no_member_of_a_value_that_is_replaced_meanwhile(redis):
+    members = [f"member {number:02}" for number in range(60)]
+    redis("SADD", "set", *members[::-1])  # so the leaves of the copy have other numbers
+    copies = iter([1])
+    assert scanned(redis, "SSCAN", "set", lambda: next(copies, 0) and redis("SUNIONSTORE", "set", "set")) == {*members}
 
 
 @pytest.fixture
@@ -176,7 +256,8 @@ def large(remote, monkeypatch):
     remote("GEOADD", "zset", *[word for one in names for word in (int(one) % 30, int(one) // 30, one)])
     remote("EVAL", "for id = 1, 600 do redis.call('XADD', 'stream', id, 'f', 'v') end", 0)
     remote("XGROUP", "CREATE", "stream", "group", 0)
-    remote("XREADGROUP", "GROUP", "group", "ada", "STREAMS", "stream", ">")
+    remote("XREADGROUP", "GROUP", "group", "ada", "COUNT", 598, "STREAMS", "stream", ">")
+    remote("XREADGROUP", "GROUP", "group", "eve", "STREAMS", "stream", ">")
 
 
 SMALL_COMMANDS = """LPUSH list x|RPOP list|LINDEX list 300|LREM list 1 x|LPOS list 000000000000598 RANK -1
@@ -186,7 +267,9 @@ HRANDFIELD hash 2|HSCAN hash 0|HGET hash 000000000000300|RENAME hash other|DEL o
 ZADD zset 5 000000000000300|ZRANK zset 000000000000301|ZCOUNT zset 1 1e18|ZRANDMEMBER zset|ZSCAN zset 0|ZPOPMAX zset
 GEOSEARCH zset FROMLONLAT 9 9 BYRADIUS 50 km|ZREMRANGEBYRANK zset 1 -1|XREVRANGE stream + - COUNT 1
 XPENDING stream group 300 + 2|XAUTOCLAIM stream group bob 0 300 COUNT 1
-XREADGROUP GROUP group ada COUNT 1 STREAMS stream 9
+XREADGROUP GROUP group ada COUNT 1 STREAMS stream 9|XREADGROUP GROUP group eve STREAMS stream 0
+XPENDING stream group|XPENDING stream group - + 9 eve|XINFO CONSUMERS stream group|XINFO STREAM stream FULL COUNT 1
+XGROUP DELCONSUMER stream group eve
 XINFO GROUPS stream|XGROUP DESTROY stream group|XTRIM stream MAXLEN 3"""
 
 
@@ -198,7 +281,7 @@ def test_a_small_command_reads_and_writes_few_rows(redis, rows):
     for command in SMALL_COMMANDS.replace("\n", "|").split("|"):
         used.clear()
         assert not isinstance(redis(*command.split()), str), command
-        assert len(used) < 60, command
+        assert len(used) < 80, command
 
 
 @pytest.mark.usefixtures("large")

@@ -24,7 +24,7 @@ from zkv.net import machine
 log = logging.getLogger("zkv")
 
 _RESTORE_S: Final = 10.0  # a restore can write a page shortly before its head row
-_PARTS: Final = 2  # the most paged lists of a value
+_PARTS: Final = 3  # the most paged lists of a value
 
 
 class Sweeper:

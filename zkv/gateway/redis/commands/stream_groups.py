@@ -1,7 +1,6 @@
 """Consumer groups of streams."""
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
@@ -30,15 +29,16 @@ from zkv.gateway.redis.commands.streams import (
 )
 from zkv.gateway.redis.data.collections import StreamValue
 from zkv.gateway.redis.data.missing import together
+from zkv.gateway.redis.data.pending_entries import Pending, PendingEntries
 from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
 # A group is [last delivered id, number of entries read, {consumer: [time of the last request, of the last delivery]}].
 Group = list[Any]
-Pending = tuple[bytes, int, int, bytes, int, int]  # group, id, consumer, time of the delivery, number of deliveries
 
 _UNKNOWN = -1  # as the number of entries that a group has read
 _SEEN_MS = 5_000  # requests that deliver nothing are noted this rarely: each note is a write, and wakes all consumers
 _EXAMINED = 10  # pending entries that XAUTOCLAIM looks at, for each one that it may claim
+_ID_BYTES = 16  # Redis refuses a COUNT of XAUTOCLAIM whose ids would overflow an allocation
 _SHOWN = 10  # entries in the reply of XINFO STREAM FULL
 _NO_KEY = (
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option "
@@ -128,7 +128,7 @@ def xgroup_destroy(c: Context, key: bytes, name: bytes) -> Reply:
         raise RedisError(_NO_KEY)
     if state_of(stream)["groups"].pop(name, None) is None:
         return 0
-    stream.lists[1].delete(*_pending_range(stream, name))
+    _pending(c, stream, name).clear()
     _changed(stream)
     return 1
 
@@ -147,9 +147,8 @@ def xgroup_createconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) 
 def xgroup_delconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     """XGROUP DELCONSUMER key group consumer"""
     stream, group = _managed_group(c, key, name)
-    owned = [one for one in _pending(stream, name) if one[3] == consumer]
-    for one in owned:
-        stream.lists[1].remove(one[:3])
+    pending = _pending(c, stream, name)
+    owned = together(pending.remove, [one[1:3] for one in pending.walk(consumer=consumer)])
     group[2].pop(consumer, None)
     _changed(stream)
     return len(owned)
@@ -162,25 +161,8 @@ def _seen(c: Context, stream: StreamValue, group: Group, consumer: bytes, *, is_
     _changed(stream)
 
 
-def _pending_range(stream: StreamValue, group: bytes, start: EntryId = FIRST_ID) -> tuple[int, int]:
-    """The indexes [start, stop) of the pending entries of a group from an id on."""
-    (first, _), (after, _) = together(stream.lists[1].find, ((group, *start), (group + b"\0", 0, 0)))
-    return first, after
-
-
-def _pending_count(stream: StreamValue, group: bytes) -> int:
-    first, after = _pending_range(stream, group)
-    return after - first
-
-
-def _pending(stream: StreamValue, group: bytes) -> list[Pending]:
-    """All pending entries of a group."""
-    return stream.lists[1].slice(*_pending_range(stream, group))
-
-
-def _pending_from(stream: StreamValue, group: bytes, start: EntryId) -> Iterator[Pending]:
-    """The same from an id on, for a loop that ends early and changes none."""
-    return stream.lists[1].walk(*_pending_range(stream, group, start))
+def _pending(c: Context, stream: StreamValue, group: bytes) -> PendingEntries:
+    return PendingEntries(stream, group, may_index=c.allows_trees)
 
 
 @command("xreadgroup", -7, stream_keys, "Read entries as a consumer of a group", right=WRITE, flags=BLOCKS)
@@ -199,10 +181,11 @@ def xreadgroup(c: Context, *words: bytes) -> Reply:
         new = entries(stream, EntryId(*group[0]).following, LAST_ID, wanted.limit) if after is None else []
         if new or consumer not in group[2] or (c.now_ms - group[2][consumer][0] >= _SEEN_MS and not has_waited(c)):
             _seen(c, stream, group, consumer, is_active=bool(new) and wanted.acknowledges)
+        pending = _pending(c, stream, name)
         for ms, number, _ in new:
             _advance(stream, group, EntryId(ms, number))
             if wanted.acknowledges:
-                stream.lists[1].put((name, ms, number, consumer, c.now_ms, 1))
+                pending.put((ms, number), consumer, c.now_ms, 1)
         if after is not None:
             found.append((key, _deliver_again(c, stream, name, consumer, after, wanted.limit)))
         elif new:
@@ -224,9 +207,10 @@ def _history_start(text: bytes) -> EntryId | None:
 
 
 def _advance(stream: StreamValue, group: Group, delivered: EntryId) -> None:
-    """Count the next entry as read."""
+    """Count the next entry as read. The last one corrects the count, which release 0.2.0 began at 0 for any start."""
     last = EntryId(*group[0])
     is_counted = group[1] != _UNKNOWN and last >= first_id(stream) and not _has_gaps(stream, last)
+    is_counted = is_counted and delivered != last_id(stream)
     group[0], group[1] = delivered, group[1] + 1 if is_counted else _entries_until(stream, delivered)
 
 
@@ -257,13 +241,13 @@ def _lag(stream: StreamValue, group: Group) -> int | None:
 
 def _deliver_again(c: Context, stream: StreamValue, group: bytes, consumer: bytes, after: EntryId, count: int) -> Reply:
     """The entries that are pending for a consumer. A deleted one has no fields."""
-    found = (one for one in _pending_from(stream, group, after.following) if one[3] == consumer)
-    owned = [*islice(found, None if count < 0 else count)]
+    pending = _pending(c, stream, group)
+    owned = [*islice(pending.walk(after.following, consumer), None if count < 0 else count)]
     replies: list[Reply] = []
     for one, entry in zip(owned, together(stream.lists[0].get, [one[1:3] for one in owned]), strict=True):
         replies.append(shown(entry) if entry is not None else [b"%d-%d" % one[1:3], NULL_ARRAY])
         if entry is not None:
-            stream.lists[1].put((*one[:4], c.now_ms, min(one[5] + 1, n.INT_MAX)))
+            pending.put(one[1:3], consumer, c.now_ms, min(one[5] + 1, n.INT_MAX))
     return replies
 
 
@@ -273,23 +257,20 @@ def xack(c: Context, key: bytes, name: bytes, *ids: bytes) -> Reply:
     stream = c.read(key, StreamValue)
     if stream is None or name not in state_of(stream)["groups"]:
         return 0
-    wanted = [parse_id(one) for one in ids]
-    return sum(together(lambda one: stream.lists[1].remove((name, *one)) is not None, wanted))
+    return sum(together(_pending(c, stream, name).remove, [parse_id(one) for one in ids]))
 
 
 @command("xpending", -3, first_key, "List the entries that are not acknowledged", right=READ)
 def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
     """XPENDING key group [[IDLE ms] start end count [consumer]]"""
     if not words:
-        stream, _ = _group(c, key, name)
-        found = _pending(stream, name)
-        if not found:
+        stream, group = _group(c, key, name)
+        pending = _pending(c, stream, name)
+        counts = pending.counts(group[2])
+        if not counts:
             return [0, None, None, NULL_ARRAY]
-        counts: dict[bytes, int] = {}
-        for one in found:
-            counts[one[3]] = counts.get(one[3], 0) + 1
         consumers = [[consumer, b"%d" % count] for consumer, count in sorted(counts.items())]
-        return [len(found), b"%d-%d" % found[0][1:3], b"%d-%d" % found[-1][1:3], consumers]
+        return [counts.total(), b"%d-%d" % pending.first(1)[0][1:3], b"%d-%d" % pending.last()[1:3], consumers]
     idle_ms, rest = 0, words
     if words[0].upper() == b"IDLE":
         idle_ms, rest = n.integer(words[1] if len(words) > 1 else b""), words[2:]
@@ -299,8 +280,8 @@ def xpending(c: Context, key: bytes, name: bytes, *words: bytes) -> Reply:
     stream, _ = _group(c, key, name)
     shown_entries = (
         [b"%d-%d" % one[1:3], one[3], max(c.now_ms - one[4], 0), one[5]]
-        for one in takewhile(lambda one: one[1:3] <= end, _pending_from(stream, name, start))
-        if _is_idle(c, one, idle_ms) and one[3] in (rest[3:] or (one[3],))
+        for one in takewhile(lambda one: one[1:3] <= end, _pending(c, stream, name).walk(start, *rest[3:]))
+        if _is_idle(c, one, idle_ms)
     )
     return [*islice(shown_entries, count)]
 
@@ -314,14 +295,15 @@ def xclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, *w
     wanted, claim = [parse_id(one) for one in words[:at]], _parse_claim(Options(words[at:]), c.now_ms)
     group[0] = max(EntryId(*group[0]), claim.last)
     claimed: list[Reply] = []
-    together(lambda one: (stream.lists[1].get((name, *one)), stream.lists[0].get(one)), wanted)
+    pending = _pending(c, stream, name)
+    together(lambda one: (pending.get(one), stream.lists[0].get(one)), wanted)
     for one in wanted:
-        old, entry = stream.lists[1].get((name, *one)), stream.lists[0].get(one)
+        old, entry = pending.get(one), stream.lists[0].get(one)
         if entry is None:
-            stream.lists[1].remove((name, *one))
+            pending.remove(one)
         elif claim.forces if old is None else _is_idle(c, old, least_ms):
             count = claim.deliveries if claim.deliveries >= 0 else (old[5] if old else 1) + (not claim.only_ids)
-            stream.lists[1].put((name, *one, consumer, claim.delivered_ms, min(count, n.INT_MAX)))
+            pending.put(one, consumer, claim.delivered_ms, min(count, n.INT_MAX))
             claimed.append(bytes(one) if claim.only_ids else shown(entry))
     _seen(c, stream, group, consumer, is_active=bool(claimed))
     return claimed
@@ -371,7 +353,7 @@ def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes
         word = options.word()
         if word == "COUNT":
             count = n.integer(options.value(), "ERR COUNT must be > 0")
-            if count < 1:
+            if not 1 <= count <= n.INT_MAX // _ID_BYTES:
                 raise RedisError("ERR COUNT must be > 0")
         elif word == "JUSTID":
             only_ids = True
@@ -381,19 +363,19 @@ def xautoclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes
     claimed: list[Reply] = []
     deleted: list[Reply] = []
     following = b"0-0"
-    at, after = _pending_range(stream, name, first)
-    pending = stream.lists[1].slice(at, min(after, at + count * _EXAMINED + 1))
-    together(stream.lists[0].get, [one[1:3] for one in pending[:count]])
-    for examined, one in enumerate(pending):
+    pending = _pending(c, stream, name)
+    found = pending.first(count * _EXAMINED + 1, first)
+    together(stream.lists[0].get, [one[1:3] for one in found[:count]])
+    for examined, one in enumerate(found):
         if len(claimed) + len(deleted) == count or examined == count * _EXAMINED:
             following = b"%d-%d" % one[1:3]
             break
         entry = stream.lists[0].get(one[1:3])
         if entry is None:
-            stream.lists[1].remove(one[:3])
+            pending.remove(one[1:3])
             deleted.append(b"%d-%d" % one[1:3])
         elif _is_idle(c, one, least_ms):
-            stream.lists[1].put((*one[:3], consumer, c.now_ms, min(one[5] + (not only_ids), n.INT_MAX)))
+            pending.put(one[1:3], consumer, c.now_ms, min(one[5] + (not only_ids), n.INT_MAX))
             claimed.append(b"%d-%d" % one[1:3] if only_ids else shown(entry))
     _seen(c, stream, group, consumer, is_active=bool(claimed))
     return [following, claimed, deleted]
@@ -429,19 +411,16 @@ def _full(stream: StreamValue, words: Sequence[bytes]) -> dict[Reply, Reply]:
     most = _SHOWN if most < 0 else most or len(stream) + len(stream.lists[1])
     groups: list[Reply] = []
     for row, (name, group) in zip(_group_rows(stream), sorted(state_of(stream)["groups"].items()), strict=True):
-        pending = _pending(stream, name)
-        by_consumer: dict[bytes, list[Pending]] = {}
-        for one in pending:
-            by_consumer.setdefault(one[3], []).append(one)
+        pending = PendingEntries(stream, name)
+        counts, owned = pending.counts(group[2]), pending.first_of_each(group[2], most)
         consumers: list[Reply] = []
         for consumer, (seen_ms, active_ms) in sorted(group[2].items()):
-            own = by_consumer.get(consumer, [])
-            pel = [[b"%d-%d" % one[1:3], one[4], one[5]] for one in own[:most]]
+            pel = [[b"%d-%d" % one[1:3], one[4], one[5]] for one in owned[consumer]]
             times: dict[Reply, Reply] = {b"name": consumer, b"seen-time": seen_ms, b"active-time": active_ms}
-            consumers.append(times | {b"pel-count": len(own), b"pending": pel})
+            consumers.append(times | {b"pel-count": counts[consumer], b"pending": pel})
         del row[b"pending"], row[b"consumers"]
-        shown_pending = [[b"%d-%d" % one[1:3], one[3], one[4], one[5]] for one in pending[:most]]
-        groups.append(row | {b"pel-count": len(pending), b"pending": shown_pending, b"consumers": consumers})
+        shown_pending = [[b"%d-%d" % one[1:3], one[3], one[4], one[5]] for one in pending.first(most)]
+        groups.append(row | {b"pel-count": counts.total(), b"pending": shown_pending, b"consumers": consumers})
     return {b"entries": [shown(entry) for entry in stream.lists[0].slice(0, most)], b"groups": groups}
 
 
@@ -459,7 +438,7 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
         {
             b"name": name,
             b"consumers": len(group[2]),
-            b"pending": _pending_count(stream, name),
+            b"pending": PendingEntries(stream, name).count(),
             b"last-delivered-id": bytes(EntryId(*group[0])),
             b"entries-read": None if group[1] == _UNKNOWN else group[1],
             b"lag": _lag(stream, group),
@@ -472,7 +451,7 @@ def _group_rows(stream: StreamValue) -> list[dict[Reply, Reply]]:
 def xinfo_consumers(c: Context, key: bytes, name: bytes) -> Reply:
     """XINFO CONSUMERS key group"""
     stream, group = _managed_group(c, key, name, "ERR no such key")
-    owners = Counter([one[3] for one in _pending(stream, name)])
+    owners = _pending(c, stream, name).counts(group[2])
     return [
         {
             b"name": consumer,

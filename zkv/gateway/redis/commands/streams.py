@@ -144,7 +144,7 @@ def _new_id(ms: int | None, number: int | None, last: EntryId, now_ms: int) -> E
 class Trim(NamedTuple):
     """Keep `length` entries, or those from `lowest` on. `limit`: the most entries that are removed; 0: all.
 
-    An approximate trim removes entries by the hundred, as Redis does.
+    An approximate trim ends where a hundred of the added entries ends, as in Redis.
     """
 
     length: int
@@ -183,7 +183,8 @@ def trim_stream(stream: StreamValue, trim: Trim) -> int:
     count = len(items) - trim.length if trim.lowest is None else _index_of(stream, trim.lowest)
     count = max(min(count, trim.limit or count), 0)
     if trim.is_approximate and count < len(items):
-        count -= count % _TRIMMED_TOGETHER
+        removed = state_of(stream)["added"] - len(items) if len(items) > _TRIMMED_TOGETHER else 0
+        count = max(count - (removed + count) % _TRIMMED_TOGETHER, 0)
     items.delete(0, count)
     return count
 
@@ -314,7 +315,7 @@ def parse_read(c: Context, name: str, options: Options) -> ReadOptions:
 def _items(c: Context, key: bytes) -> int:
     """The number of entries and of pending entries."""
     stream = c.find(key)
-    return sum(map(len, stream.lists)) if isinstance(stream, StreamValue) else 0
+    return sum(map(len, stream.lists[:2])) if isinstance(stream, StreamValue) else 0
 
 
 def _read_after(c: Context, key: bytes, stream: StreamValue | None, text: bytes) -> EntryId:

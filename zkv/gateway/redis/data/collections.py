@@ -172,10 +172,10 @@ class SortedSet(Collection):
 
 
 class StreamValue(Collection):
-    """Entries in the order of their ids, and the pending entries of consumer groups. `extra`: see `streams`."""
+    """Entries in the order of their ids, and two lists of `pending_entries`. `extra`: see `streams`."""
 
     name = "stream"
-    keys = (itemgetter(0, 1), itemgetter(0, 1, 2))
+    keys = (itemgetter(0, 1), itemgetter(0, 1, 2), lambda item: item)
 
     @property
     def is_empty(self) -> bool:

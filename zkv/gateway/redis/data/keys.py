@@ -31,6 +31,11 @@ class Keys:
             self._unchecked = None
         return self._view
 
+    @property
+    def allows_trees(self) -> bool:
+        """See View."""
+        return self._view.allows_trees
+
     def _entry(self, key: bytes) -> Entry:
         return self._opened().entry(self.database, key)
 

@@ -215,12 +215,15 @@ def decode_head(row: bytes, source: Callable[[bytes, int], Source]) -> Head:
     kind = _TYPES[row[0]]
     generation, lists, extra = _unpack_head(row[HEADER_BYTES:])
     decoded = [_decode_list(one, source(generation, part), kind.keys[part]) for part, one in enumerate(lists)]
+    decoded += [
+        PagedList(key, 0, None, source(generation, part)) for part, key in enumerate(kind.keys) if part >= len(lists)
+    ]
     return Head(kind(decoded, extra), expires_ms, generation)
 
 
 def encode_collection(value: Collection, expires_ms: int, generation: bytes) -> bytes:
-    """Return the head row of a collection."""
-    lists = [_encode_list(one) for one in value.lists]
+    """Return the head row of a collection. A third paged list is left out until it is used: 0.2.0 has none."""
+    lists = [_encode_list(one) for part, one in enumerate(value.lists) if part < 2 or one.next_number]
     return (
         _TYPE_BYTES[type(value)].to_bytes(1, "big")
         + expires_ms.to_bytes(8, "big")

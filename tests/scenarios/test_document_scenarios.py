@@ -36,6 +36,8 @@ def real() -> Iterator[OnPorts]:
 def test_replies_equal_those_of_mongodb(path: Path, rewrite: bool, request: pytest.FixtureRequest) -> None:
     if path.stem.endswith("_of_icu"):
         pytest.importorskip("icu")
+    if path.stem == "geometry":
+        pytest.importorskip("s2geometry")
     if rewrite:
         scenario = recorded.read(path)
         documents_script.record(scenario, request.getfixturevalue("real"))

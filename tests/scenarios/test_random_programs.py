@@ -8,6 +8,8 @@ import zlib
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from tests.differential import (
     geo_programs,
     kind_programs,
@@ -70,6 +72,8 @@ def test_mongodb_programs_have_the_recorded_answers(rewrite: bool) -> None:
 
 
 def test_programs_with_shapes_have_the_recorded_answers(rewrite: bool) -> None:
+    pytest.importorskip("s2geometry")
+
     def answers(server: mongo_servers.Server, seed: int) -> list[str]:
         return [answer.result for answer in mongo_tester.answers(server, geo_programs.program(seed))]
 

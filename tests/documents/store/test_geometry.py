@@ -3,6 +3,7 @@
 import random
 import sys
 from datetime import datetime
+from importlib.util import find_spec
 from math import dist
 from typing import Any
 
@@ -19,6 +20,7 @@ from zkv.documents.store import limits
 from zkv.documents.store.collection import Index
 from zkv.documents.store.indexes.geo import SPHERE
 
+needs_s2 = pytest.mark.skipif(find_spec("s2geometry") is None, reason="needs the extra geo")
 PLACES = [(0, 0), (180, 10), (-180, -60), (30, 90), (0, -90), (8.5, 47.4)]
 
 
@@ -49,6 +51,7 @@ def geometry(chance: random.Random, kinds: tuple[str, ...] = ("Point", "LineStri
 
 
 @pytest.mark.parametrize(("key", "is_sharded"), [({"a": "2dsphere"}, False), ({"k": -1, "a": "2dsphere"}, True)])
+@needs_s2
 def test_an_index_finds_what_a_scan_finds(
     key: dict[str, Any], is_sharded: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -99,6 +102,7 @@ def test_a_flat_index_is_right_at_the_date_line() -> None:
     assert ids(shop, {"a": {"$nearSphere": [179, 0]}}) == [2, 1]
 
 
+@needs_s2
 def test_entries_follow_the_documents() -> None:
     chance = random.Random(1)
     shop = indexed({"a": "2dsphere"}, [{"_id": number, "a": geometry(chance)} for number in range(10)])
@@ -107,6 +111,7 @@ def test_entries_follow_the_documents() -> None:
     assert not [key for key in shop.memory.rows if key.partition(b"/")[2].startswith(b"i")]
 
 
+@needs_s2
 def test_stored_cells_never_change() -> None:
     index = Index(1, "place", (("a", False),), {"key": {"a": "2dsphere"}}, kind="2dsphere")
     line = {"type": "LineString", "coordinates": [[170, 50], [-170, 60]]}

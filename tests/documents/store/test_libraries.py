@@ -1,5 +1,6 @@
 """Indexes whose entries depend on the version of a library, and documents with very many entries."""
 
+import sys
 from typing import Any
 
 import pytest
@@ -52,3 +53,15 @@ def test_document_has_thousands_of_entries(shop: Shop) -> None:
     shop.run(shop.client.create_indexes(USERS, [{"key": {"t": "text"}}, {"key": {"t": 1}}]))
     assert not codes(shop.insert({"_id": 1, "t": words}))
     assert len(shop.find({"$text": {"$search": "w2999"}})) == len(shop.find({"t": "w2999"})) == 1
+
+
+@pytest.mark.parametrize("locale", ["en_US_POSIX", "de_AT@collation=phonebook"])
+def test_variant_of_a_built_in_language_needs_no_icu(locale: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Release 0.2.0 has accepted these, and has stored indexes with them."""
+    monkeypatch.setitem(sys.modules, "icu", None)
+    icu._collator.cache_clear()
+    shop, collation = Shop(), {"locale": locale, "strength": 2}
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1}, "unique": True, "collation": collation}]))
+    assert shop.insert({"_id": 1, "a": "ada"}, {"_id": 2, "a": "ADA"})["n"] == 1
+    shop.client = shop.client.with_collation(collation)
+    assert shop.find({"a": "Ada"}) == [{"_id": 1, "a": "ada"}]

@@ -43,13 +43,6 @@ def fold_filter(spec: Mapping[str, Any], collation: Collation) -> FoldedFilter:
     return FoldedFilter(folded, is_weaker)
 
 
-def compares_strings(spec: Any) -> bool:
-    """Return whether a collation can change which documents a filter matches."""
-    if isinstance(spec, Mapping):
-        return any(name not in _UNAWARE and compares_strings(value) for name, value in spec.items())
-    return any(map(compares_strings, spec)) if isinstance(spec, list) else isinstance(spec, str)
-
-
 def _is_value(operand: Any) -> bool:
     items = operand if isinstance(operand, list) else [operand]
     return not any(isinstance(item, Regex) or is_operators(item) for item in each(items))

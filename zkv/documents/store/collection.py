@@ -6,7 +6,6 @@ from typing import Any, NamedTuple
 from bson.binary import UUID_SUBTYPE, Binary
 
 from zkv.documents.collation import Collation
-from zkv.documents.collation.filters import compares_strings
 from zkv.documents.collation.options import stored_collation
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.keys import HEAD, INDEXES, bucket_of, bucket_prefixes, index_prefix
@@ -38,7 +37,6 @@ class Index(NamedTuple):
     `library`: the version of Snowball or ICU that the entries depend on, if any.
     `array_places`: the places in `fields` at which the entries of one document can differ; None: any. A gateway of
     release 0.2.0 would not maintain them, so an index has them only if `allows_new_forms` held at its creation.
-    `has_byte_filter`: the partial filter compares strings by their bytes, despite the collation, as in release 0.2.0.
     """
 
     number: int
@@ -52,7 +50,6 @@ class Index(NamedTuple):
     kind: str = ""
     library: str = ""
     array_places: tuple[int, ...] | None = None
-    has_byte_filter: bool = False
 
     def has_array(self, place: int) -> bool:
         """Whether a document may have several values in the field at this place."""
@@ -85,11 +82,6 @@ class Index(NamedTuple):
         """How the index compares strings; None: by their bytes."""
         given = self.options.get("collation")
         return stored_collation(given, is_of_icu=bool(self.library)) if given else None
-
-    @property
-    def filter_collation(self) -> Collation | None:
-        """How the partial filter compares strings."""
-        return None if self.has_byte_filter else self.collation
 
     @property
     def prefix(self) -> bytes:
@@ -252,16 +244,12 @@ def _stored_options(index: Index) -> Document:
 
     So it finds a collation that it refuses, and a filter, which makes it compute the entries for each write.
     """
-    is_new_collation = index.name == ID_INDEX or (_has_collated_filter(index.options) and not index.has_byte_filter)
+    is_new_collation = index.name == ID_INDEX or {"collation", "partialFilterExpression"} <= index.options.keys()
     if not (index.kind or index.library or is_new_collation):
         return dict(index.options)
     refused = {"collation": {"locale": f"of the index {index.name} (use a gateway of zkv 0.3.0)"}}
     own = {"kind": index.kind, "library": index.library, "own": dict(index.options)}
     return {**refused, "partialFilterExpression": {}, **own}
-
-
-def _has_collated_filter(options: Mapping[str, Any]) -> bool:
-    return "collation" in options and compares_strings(options.get("partialFilterExpression"))
 
 
 def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) -> Collection:
@@ -280,7 +268,6 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             row["options"].get("kind", ""),
             row["options"].get("library", ""),
             tuple(row["arrays"]) if "arrays" in row else None,
-            _has_collated_filter(row["options"]),  # that of a later release is in `own`
         )
         for row in content["indexes"]
     )

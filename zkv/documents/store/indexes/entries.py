@@ -51,8 +51,9 @@ def entries_of(index: Index, document: Document) -> Entries:
     tick()
     if index.library:
         require_readable(index)
-    spec = index.partial_filter
-    if spec is not None and not _filter_of(encode(spec), index.filter_collation).matches(document):
+    if index.partial_filter is not None and not _filter_of(encode(index.partial_filter), index.collation).matches(
+        document
+    ):
         return NO_ENTRIES
     if (plain := plain_entry(index, document)) is not None:
         return Entries(frozenset((plain,)), False)

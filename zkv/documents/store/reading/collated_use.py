@@ -21,7 +21,7 @@ def collated_use(
     seen = index
     if index.partial_filter is not None:
         partial = fold_filter(index.partial_filter, collation)
-        if partial.is_weaker or (index.has_byte_filter and not options.get("is_hinted")):
+        if partial.is_weaker:
             return None
         seen = index._replace(options={**index.options, "partialFilterExpression": partial.folded})
     found = use_index(seen, folded, sort, **options)

@@ -130,10 +130,14 @@ class Command:
         """Whether neither a transaction nor a script can contain it."""
         return self.run is without_session
 
+    def accepts(self, arguments: Sequence[bytes]) -> bool:
+        """Whether the number of arguments is right."""
+        words = len(arguments) + 1 + self.name.count("|")
+        return words == self.arity if self.arity > 0 else words >= -self.arity
+
     def check_arity(self, arguments: Sequence[bytes]) -> None:
         """Raise RedisError for a wrong number of arguments."""
-        words = len(arguments) + 1 + self.name.count("|")
-        if words != self.arity if self.arity > 0 else words < -self.arity:
+        if not self.accepts(arguments):
             raise RedisError(wrong_arity(self.name))
 
 

@@ -1,5 +1,6 @@
 """EVAL and its kin, and the libraries of functions. SCRIPT LOAD and FUNCTION LOAD store the text for all gateways."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -15,7 +16,8 @@ from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED, Scripts
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, Members, RedisError, Reply
 from zkv.gateway.redis.scripts.messages import Function
-from zkv.gateway.redis.scripts.runner import Code, ScriptContext, code_of
+from zkv.gateway.redis.scripts.runner import READ_ONLY, Code, Library, ScriptContext, code_of
+from zkv.gateway.redis.scripts.values import one_line
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
 
 _FUNCTIONS: Final = b"functions"  # the key of all libraries: name -> text
@@ -23,6 +25,7 @@ _NO_WRITES: Final = b"no-writes"
 # The others permit what a gateway always permits, or concern a Redis Cluster.
 _FLAGS: Final = (_NO_WRITES, b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 _SHEBANG_BYTES: Final = 4_096  # more of the first line is not read
+_NAME: Final = re.compile(rb"\w+")  # of a new library or function
 
 
 def _split(words: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]]:
@@ -75,7 +78,8 @@ async def _run_stored(c: ScriptContext, digest: bytes, words: Sequence[bytes], *
 
 async def _run(c: ScriptContext, code: Code, words: Sequence[bytes], *, read_only: bool) -> Reply:
     keys, arguments = _split(words)
-    return await c.runner.run(c, code, None, keys, arguments, read_only=_NO_WRITES in _flags(code.source) or read_only)
+    is_read_only = _NO_WRITES in _flags(code.source) or read_only
+    return await c.runner.run(c, code, None, keys, arguments, write_error=READ_ONLY if is_read_only else None)
 
 
 def _shebang(source: bytes) -> list[bytes]:
@@ -188,25 +192,42 @@ def _library_name(source: bytes) -> bytes:
     if words[0].lower() != b"#!lua":
         raise RedisError(f"ERR Engine '{words[0][2:].decode(errors='replace')}' not found")
     names = [word.partition(b"=")[2] for word in words[1:] if word.startswith(b"name=")]
-    if len(names) != 1 or not names[0]:
+    if len(names) > 1:
+        raise RedisError("ERR Invalid metadata value, name argument was given multiple times")
+    if not names or not names[0]:
         raise RedisError("ERR Library name was not given")
     return names[0].strip(b"\"'")
 
 
-async def _add(c: ScriptContext, libraries: dict[bytes, bytes], source: bytes, *, replaces: bool) -> bytes:
-    name = _library_name(source)
-    if name in libraries and not replaces:
-        raise RedisError(f"ERR Library '{name.decode(errors='replace')}' already exists")
+async def _check_new(c: ScriptContext, name: bytes, source: bytes) -> None:
+    """Refuse what Redis refuses. Release 0.2.0 did not, so stored and restored libraries are not checked."""
+    for word in _shebang(source)[1:]:
+        if not word.startswith(b"name="):
+            raise RedisError(f"ERR Invalid metadata value given: {word.decode(errors='replace')}")
+    library = await c.runner.library(c, source)
+    if library.objection is not None:
+        raise RedisError(f"ERR Error registering functions: ERR {one_line(library.objection)}")
+    if not all(map(_NAME.fullmatch, (name, *library.functions))):
+        raise RedisError(
+            "ERR Library names can only contain letters, numbers, or underscores(_) "
+            "and must be at least one character long"
+        )
+
+
+async def _add(c: ScriptContext, libraries: dict[bytes, bytes], name: bytes, source: bytes) -> None:
     functions = (await c.runner.library(c, source)).functions
     if not functions:
         raise RedisError("ERR No functions registered")
     if any(flag.lower() not in _FLAGS for function in functions.values() for flag in function.flags):
         raise RedisError("ERR Error registering functions: ERR unknown flag given")
     for other, text in libraries.items():
-        if other != name and functions.keys() & (await c.runner.library(c, text)).functions.keys():
-            raise RedisError("ERR Function already exists in another library")
+        if other != name and (taken := functions.keys() & (await c.runner.library(c, text)).functions.keys()):
+            raise RedisError(f"ERR Function {min(taken).decode(errors='replace')} already exists")
     libraries[name] = source
-    return name
+
+
+def _too_many_arguments(subcommand: str) -> RedisError:
+    return RedisError(f"ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try FUNCTION HELP.")
 
 
 @command("function|load", -3, no_keys, "Store a library of functions", right=WRITE_FUNCTIONS, flags=RUNS_SCRIPT)
@@ -215,9 +236,14 @@ async def function_load(c: ScriptContext, *words: bytes) -> Reply:
     replaces = len(words) == 2 and words[0].upper() == b"REPLACE"
     if len(words) > 1 and not replaces:
         raise RedisError("ERR Unknown option given")
-    libraries = _libraries(c)
-    name = await _add(c, libraries, words[-1], replaces=replaces)
-    _store(c, libraries)
+    libraries, source = _libraries(c), words[-1]
+    name = _library_name(source)
+    if name in libraries and not replaces:
+        raise RedisError(f"ERR Library '{name.decode(errors='replace')}' already exists")
+    if libraries.get(name) != source:  # many programs load their library at each start
+        await _check_new(c, name, source)
+        await _add(c, libraries, name, source)
+        _store(c, libraries)
     return name
 
 
@@ -234,7 +260,9 @@ def function_delete(c: Context, name: bytes) -> Reply:
 @command("function|flush", -2, no_keys, "Delete all libraries", right=WRITE_FUNCTIONS)
 def function_flush(c: Context, *mode: bytes) -> Reply:
     """FUNCTION FLUSH [ASYNC | SYNC]"""
-    if len(mode) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in mode):
+    if len(mode) > 1:
+        raise _too_many_arguments("flush")
+    if mode and mode[0].upper() not in (b"SYNC", b"ASYNC"):
         raise RedisError("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     c.other_database(SYSTEM_DATABASE).delete(_FUNCTIONS)
     return OK
@@ -243,18 +271,20 @@ def function_flush(c: Context, *mode: bytes) -> Reply:
 @command("function|list", -2, no_keys, "List the libraries and their functions", right=READ, flags=RUNS_SCRIPT)
 async def function_list(c: ScriptContext, *words: bytes) -> Reply:
     """FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]"""
-    options, wanted, with_code = Options(words), compile_glob(b"*"), False
+    options, wanted, with_code = Options(words), None, False
     while options:
         word = options.value()
-        if word.upper() == b"WITHCODE":
+        if word.upper() == b"WITHCODE" and not with_code:
             with_code = True
-        elif word.upper() == b"LIBRARYNAME" and options:
+        elif word.upper() == b"LIBRARYNAME" and wanted is None:
+            if not options:
+                raise RedisError("ERR library name argument was not given")
             wanted = compile_glob(options.value().lower())
         else:
             raise RedisError(f"ERR Unknown argument {word.decode('latin-1')}")
     shown: list[Reply] = []
     for name, source in sorted(_libraries(c).items()):
-        if not wanted.fullmatch(name.lower()):
+        if wanted is not None and not wanted.fullmatch(name.lower()):
             continue
         functions: list[Reply] = [
             {
@@ -288,11 +318,16 @@ def function_dump(c: Context) -> Reply:
 async def function_restore(c: ScriptContext, payload: bytes, *words: bytes) -> Reply:
     """FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]"""
     policy = words[0].upper() if words else b"APPEND"
-    if len(words) > 1 or policy not in (b"FLUSH", b"APPEND", b"REPLACE"):
+    if len(words) > 1:
+        raise _too_many_arguments("restore")
+    if policy not in (b"FLUSH", b"APPEND", b"REPLACE"):
         raise RedisError("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
     libraries = {} if policy == b"FLUSH" else _libraries(c)
     for source in load_functions(payload):
-        await _add(c, libraries, source, replaces=policy == b"REPLACE")
+        name = _library_name(source)
+        if name in libraries and policy != b"REPLACE":
+            raise RedisError(f"ERR Library {name.decode(errors='replace')} already exists")
+        await _add(c, libraries, name, source)
     _store(c, libraries)
     return OK
 
@@ -310,10 +345,25 @@ async def fcall_ro(c: ScriptContext, name: bytes, *words: bytes) -> Reply:
 
 
 async def _call_function(c: ScriptContext, name: bytes, words: Sequence[bytes], *, read_only: bool) -> Reply:
+    library, function = await _find_function(c, name)
+    n.integer(words[0], "ERR Bad number of keys provided")
     keys, arguments = _split(words)
+    write_error = "ERR Can not execute a script with write flag using *_ro command." if read_only else None
+    if _NO_WRITES in _known_flags(function):
+        write_error = READ_ONLY
+    return await c.runner.run(c, library.code, function.name, keys, arguments, write_error=write_error)
+
+
+async def _find_function(c: ScriptContext, name: bytes) -> tuple[Library, Function]:
+    """The function with this name, or else one whose name differs only in case."""
+    libraries = []
     for source in _libraries(c).values():
-        library = await c.runner.library(c, source)
+        libraries.append(library := await c.runner.library(c, source))
         if name in library.functions:
-            read_only = read_only or _NO_WRITES in _known_flags(library.functions[name])
-            return await c.runner.run(c, library.code, name, keys, arguments, read_only=read_only)
+            return library, library.functions[name]
+    wanted = name.lower()
+    for library in libraries:
+        for function in library.functions.values():
+            if function.name.lower() == wanted:
+                return library, function
     raise RedisError("ERR Function not found")

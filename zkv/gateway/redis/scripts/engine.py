@@ -59,8 +59,11 @@ class _State:
             attribute_filter=_no_attributes,
         )
         state = LuaState(lupa, lua, lua.eval("newproxy()"))
+        self._json_settings: dict[str, Any] = {}
         host = {
-            b"execute": _executor(lua, ask),
+            b"execute": _asking(lua, ask, m.Command),
+            b"permits": _asking(lua, ask, lambda words, _: m.Permits(words)),
+            b"log": lambda text: ask(m.Log(text)).value,
             b"sha1hex": lambda text: sha1(_argument(text)).hexdigest().encode(),
             b"error_text": _error_text,
             b"is_late": is_late,
@@ -69,7 +72,7 @@ class _State:
             b"item_bytes": m.ITEM_BYTES,
             b"depth_max": m.DEPTH_MAX,
             b"null": state.null,
-            b"cjson": _functions(JsonLibrary(state)),
+            b"cjson": _functions(JsonLibrary(state, self._json_settings)),
             b"cmsgpack": _functions(MessagePackLibrary(state)),
             b"bit": _functions(BitLibrary()),
             b"struct": _functions(StructLibrary()),
@@ -78,6 +81,7 @@ class _State:
 
     def handle(self, request: m.Request) -> m.Outcome:
         """See Engine.handle."""
+        self._json_settings.clear()
         is_library = request.is_library if isinstance(request, m.Load) else request.name is not None
         code = (b"library " if is_library else b"script ") + request.digest
         if isinstance(request, m.Load) or not self._is_loaded(code):
@@ -91,12 +95,15 @@ class _State:
         return m.Returned(kinds, _items(values))
 
     def _loaded(self, code: bytes, *, is_library: bool) -> m.Outcome:
-        limit, error, functions = self._load(code, self._ask(m.NeedSource()).value, is_library)
+        limit, error, found = self._load(code, self._ask(m.NeedSource()).value, is_library)
         if limit is not None:
             return m.Exceeded(limit.decode())
         if error is not None:
             return m.NotLoaded(error)
-        return m.Loaded([m.Function(one[1], one[2], _items(one[3])) for one in _items(functions)])
+        if self._json_settings:
+            return m.NotLoaded(b"ERR a setting of cjson lasts for one call, so change it in the function")
+        functions = [m.Function(one[1], one[2], _items(one[3])) for one in _items(found[b"listed"])]
+        return m.Loaded(functions, found[b"objection"])
 
     def shrink(self) -> bool:
         """Collect garbage if there is much. Returns whether the state is small enough to be kept."""
@@ -106,11 +113,11 @@ class _State:
         return bool(self._lua.get_memory_used() <= self._settings.state_bytes // 2)
 
 
-def _executor(lua: Any, ask: m.Ask) -> Callable[..., tuple[bool, Any]]:
+def _asking(lua: Any, ask: m.Ask, question: Callable[[list[bytes], int], m.Question]) -> Callable[..., tuple[bool, Any]]:
     def execute(version: int, *words: Any) -> tuple[bool, Any]:
         """(whether the script must end, the reply of the command)."""
         try:
-            answer = ask(m.Command([word if type(word) is bytes else _argument(word) for word in words], version))
+            answer = ask(question([word if type(word) is bytes else _argument(word) for word in words], version))
         except RedisError as error:
             answer = m.Answer({b"err": str(error).encode()})
         value = answer.value

@@ -12,7 +12,7 @@ import msgspec
 
 HEADER: Final = struct.Struct("<If")  # bytes of the message; seconds of CPU time that it grants or reports
 ITEM_BYTES: Final = 64  # what a word of a command or an item of a result counts besides its text
-DEPTH_MAX: Final = 100  # of the tables of a result
+DEPTH_MAX: Final = 100  # of the tables of a result; an error stands for a deeper one
 OUT_OF_MEMORY_STATUS: Final = 12  # the exit status of a worker whose script has used too much memory
 
 
@@ -60,6 +60,18 @@ class NeedSource(_Message, tag=4):
     """Question: the worker has not compiled the source of the request."""
 
 
+class Permits(_Message, tag=10):
+    """Question: redis.acl_check_cmd."""
+
+    words: list[bytes]
+
+
+class Log(_Message, tag=11):
+    """Question: redis.log."""
+
+    text: bytes
+
+
 class Answer(_Message, tag=5):
     """`value`: the source, or a reply as Lua has it. `is_aborted`: the script must end; its outcome is not used."""
 
@@ -92,19 +104,20 @@ class Function(_Message):
 
 
 class Loaded(_Message, tag=8):
-    """Outcome of Load. A script has no functions."""
+    """Outcome of Load. A script has no functions. `objection`: why Redis would refuse the library."""
 
     functions: list[Function]
+    objection: bytes | None = None
 
 
 class Exceeded(_Message, tag=9):
     """Outcome: the script was ended."""
 
-    limit: Literal["time", "memory", "message", "depth"]
+    limit: Literal["time", "memory", "message"]
 
 
 Request = Run | Load
-Question = Command | NeedSource
+Question = Command | NeedSource | Permits | Log
 Outcome = Returned | NotLoaded | Loaded | Exceeded
 Ask = Callable[[Question], Answer]
 

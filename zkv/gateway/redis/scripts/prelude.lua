@@ -43,13 +43,14 @@ end
 
 -- Read-only tables -----------------------------------------------------------------------------------------------------
 
-local is_read_only = {}
+local is_read_only, shown_metatable = {}, {}
 local function refuse() error('Attempt to modify a readonly table', 2) end
-local function read_only(values)
-  local proxy = setmetatable({}, {__index = values, __newindex = refuse, __metatable = false})
+local function read_only(values, proxy)
+  proxy = setmetatable(proxy or {}, {__index = values, __newindex = refuse, __metatable = shown_metatable})
   is_read_only[proxy] = true
   return proxy
 end
+read_only({}, shown_metatable)
 
 local function raw_writer(write)
   return function(target, ...)
@@ -86,32 +87,88 @@ end
 
 -- The table redis ------------------------------------------------------------------------------------------------------
 
-local execute = host.execute
-local function call(...)
-  if registered then return {err = 'ERR redis.call can only be called inside a script invocation'} end
+local function nonexistent(name) return "Script attempted to access nonexistent global variable '" .. tostring(name) .. "'" end
+
+-- Redis refuses the library that is being loaded. It goes on, because release 0.2.0 can have stored it.
+local function object(reason) registered.objection = registered.objection or reason:sub(1, 400) end
+
+local function asked(ask, ...)
   local words, count = {...}, select('#', ...)
   local bytes = count * item_bytes
   for place = 1, count do
     if type(words[place]) == 'string' then bytes = bytes + #words[place] end
   end
   if ending or bytes > message_bytes then stop('message') end
-  local is_aborted, reply = of_python(pcall(execute, version, ...))
+  local is_aborted, reply = of_python(pcall(ask, version, ...))
   if is_aborted then stop('aborted') end
   return reply
 end
 
-local function register(name, callback)
-  if not registered then error('redis.register_function can only be called on FUNCTION LOAD command', 0) end
-  local description, given, flags = nil, {}, {}
-  if type(name) == 'table' then
-    name, callback, description, given = name.function_name, name.callback, name.description, name.flags or {}
+local function unless_error(reply)
+  if type(reply) == 'table' and reply.err ~= nil then error(reply, 0) end
+  return reply
+end
+
+local execute, permits, write_log, sha1hex = host.execute, host.permits, wrapped(host.log), wrapped(host.sha1hex)
+local function call(...)
+  if not registered then return asked(execute, ...) end
+  object(nonexistent('call'))
+  return {err = 'ERR redis.call can only be called inside a script invocation'}
+end
+
+local function log(level, ...)
+  if select('#', ...) == 0 then error('redis.log() requires two arguments or more.', 0) end
+  if not tonumber(level) then error('First argument must be a number (log level).', 0) end
+  level = floor(level)
+  if not (level >= 0 and level <= 3) then error('Invalid log level.', 0) end
+  if level < 2 then return end -- the default of Redis, notice
+  local words, parts = {...}, {}
+  for place = 1, select('#', ...) do
+    local kind = type(words[place])
+    if kind == 'string' or kind == 'number' then parts[#parts + 1] = words[place] end
   end
-  if type(name) ~= 'string' then error('the name given to redis.register_function must be a string', 0) end
-  if type(callback) ~= 'function' then error('the callback given to redis.register_function must be a function', 0) end
-  if type(given) ~= 'table' then error('the flags given to redis.register_function must be a table', 0) end
+  write_log(concat(parts, ' '):sub(1, 400))
+end
+
+local function named_arguments(given)
+  if type(given) ~= 'table' then
+    error('calling redis.register_function with a single argument is only applicable to Lua table ' ..
+          '(representing named arguments).', 0)
+  end
+  local name, callback, description, flags = given.function_name, given.callback, given.description, given.flags or {}
+  if name == nil then error('redis.register_function must get a function name argument', 0) end
+  if callback == nil then error('redis.register_function must get a callback argument', 0) end
+  if type(name) ~= 'string' then error('function_name argument given to redis.register_function must be a string', 0) end
+  if type(callback) ~= 'function' then error('callback argument given to redis.register_function must be a function', 0) end
+  if type(flags) ~= 'table' then
+    error('flags argument to redis.register_function must be a table representing function flags', 0)
+  end
+  if description ~= nil and type(description) ~= 'string' then
+    object('description argument given to redis.register_function must be a string')
+    description = nil
+  end
+  for key in next, given do
+    if key ~= 'function_name' and key ~= 'callback' and key ~= 'description' and key ~= 'flags' then
+      object('unknown argument given to redis.register_function')
+    end
+  end
+  return name, callback, description, flags
+end
+
+local function registration(...)
+  local count, name, callback = select('#', ...), ...
+  if count == 0 or count > 2 then object('wrong number of arguments to redis.register_function') end
+  if count == 1 or type(name) == 'table' then return named_arguments(name) end
+  if type(name) ~= 'string' then error('first argument to redis.register_function must be a string', 0) end
+  if type(callback) ~= 'function' then error('second argument to redis.register_function must be a function', 0) end
+  return name, callback, nil, {}
+end
+
+local function register(...)
+  if not registered then error('redis.register_function can only be called on FUNCTION LOAD command', 0) end
+  local name, callback, description, given = registration(...)
   if registered.by_name[name] then error('Function already exists in the library', 0) end
-  description = type(description) == 'string' and description or nil
-  local bytes = registered.bytes + 3 * item_bytes + #name + #(description or '')
+  local flags, bytes = {}, registered.bytes + 3 * item_bytes + #name + #(description or '')
   for place, flag in ipairs(given) do
     flags[place] = type(flag) == 'string' and flag or type(flag)
     bytes = bytes + item_bytes + #flags[place]
@@ -122,14 +179,15 @@ local function register(name, callback)
 end
 
 local redis = read_only({
-  sha1hex = wrapped(host.sha1hex), LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_ALL = 3, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_NONE = 0, REDIS_VERSION = '7.2.4',
   REDIS_VERSION_NUM = 0x00070204,
   pcall = call,
-  call = function(...)
-    local reply = call(...)
-    if type(reply) == 'table' and reply.err ~= nil then error(reply, 0) end
-    return reply
+  call = function(...) return unless_error(call(...)) end,
+  log = log,
+  sha1hex = function(...)
+    if select('#', ...) ~= 1 then error('wrong number of arguments', 0) end
+    return sha1hex(...)
   end,
   status_reply = function(text) return {ok = text} end,
   error_reply = function(text)
@@ -137,14 +195,29 @@ local redis = read_only({
     return {err = text}
   end,
   setresp = function(wanted)
+    if registered then return object(nonexistent('setresp')) end
     if wanted ~= 2 and wanted ~= 3 then error('RESP version must be 2 or 3.', 0) end
     version = wanted
   end,
-  log = function() end, set_repl = function() end, replicate_commands = function() return true end,
-  breakpoint = function() return false end, debug = function() end,
-  acl_check_cmd = function() return true end,
-  register_function = register,
+  set_repl = function(flags)
+    if registered then return object(nonexistent('set_repl')) end
+    if flags ~= 0 and flags ~= 1 and flags ~= 2 and flags ~= 3 then
+      error('Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.', 0)
+    end
+  end,
+  acl_check_cmd = function(...)
+    if registered then return object(nonexistent('acl_check_cmd')) end
+    return unless_error(asked(permits, ...))
+  end,
+  replicate_commands = function() return true end, breakpoint = function() return false end, debug = function() end,
 })
+
+-- What a library sees as `redis` while it is loaded. It can keep the table for its functions.
+local redis_of_libraries = read_only(function(_, name)
+  local value = name == 'register_function' and register or redis[name]
+  if value == nil and registered then object(nonexistent(name)) end
+  return value
+end)
 
 -- The global variables -------------------------------------------------------------------------------------------------
 
@@ -165,22 +238,20 @@ local function with_error_text(is_done, ...)
 end
 
 local globals = {
-  redis = redis, server = redis, cjson = library(host.cjson, {null = host.null}), cmsgpack = library(host.cmsgpack, {}),
+  cjson = library(host.cjson, {null = host.null}), cmsgpack = library(host.cmsgpack, {}),
   bit = library(host.bit, {}), struct = library(host.struct, {}), os = read_only({clock = os.clock, time = os.time}),
   string = read_only(string), table = read_only(table), math = read_only(math), coroutine = read_only(coroutine),
-  rawset = raw_writer(rawset),
+  rawset = raw_writer(rawset), setmetatable = raw_writer(setmetatable),
   pcall = function(...) return with_error_text(unless_ending(pcall(...))) end,
   xpcall = function(run, handle)
     return unless_ending(xpcall(run, function(failure) return ending or handle(failure) end))
   end,
 }
 for _, name in ipairs({'_VERSION', 'assert', 'collectgarbage', 'error', 'getmetatable', 'ipairs', 'next', 'pairs',
-                       'rawequal', 'rawget', 'select', 'setmetatable', 'tonumber', 'tostring', 'type', 'unpack'}) do
+                       'rawequal', 'rawget', 'select', 'tonumber', 'tostring', 'type', 'unpack'}) do
   globals[name] = _G[name]
 end
-setmetatable(globals, {__index = function(_, name)
-  error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
-end})
+setmetatable(globals, {__index = function(_, name) error(nonexistent(name), 2) end})
 local environment = read_only(globals)
 globals._G = environment
 
@@ -221,9 +292,10 @@ end
 local function flatten(value, depth)
   local kind = type(value)
   if kind == 'string' then return put('$', value) end
+  if kind == 'boolean' and version == 3 then return put('#', value and 1 or 0) end
   if kind == 'number' or value == true then return put(':', value == true and 1 or value) end
   if kind ~= 'table' then return put('_', 0) end
-  if depth > host.depth_max then stop('depth') end
+  if depth > host.depth_max then return put('-', 'ERR reached lua stack limit') end
   if field(value, 'err', 'string') then return put('-', value.err) end
   if field(value, 'ok', 'string') then return put('+', value.ok) end
   if field(value, 'double', 'number') then return put(',', value.double) end
@@ -265,7 +337,7 @@ local function guarded(handle)
     if host.is_late then sethook(function() if host.is_late() then stop('time') end end, '', 100000) end
     local is_done, first, second = pcall(handle, ...)
     sethook()
-    kinds, values = nil, nil
+    kinds, values, globals.KEYS, globals.ARGV = nil, nil, nil, nil
     if not is_done and not ending then pcall(stop, 'memory') end -- the handlers catch all other errors
     if ending == 'aborted' then return nil, '_', {0} end
     return ending, first, second
@@ -275,22 +347,26 @@ end
 local function load(code, source, is_library)
   local text = source:sub(1, 2) == '#!' and (source:match('\n.*') or '') or source
   local run, message = load_text(is_library and text or 'local KEYS, ARGV = ...; ' .. text, '@user_script')
-  if not run then return error_text('ERR Error compiling script (new function): ' .. message) end
+  if not run then
+    return error_text('ERR Error compiling ' .. (is_library and 'function: ' or 'script (new function): ') .. message)
+  end
   if not is_library then
     loaded[code] = run
-    return nil, {}
+    return nil, {listed = {}}
   end
   registered = {by_name = {}, listed = {}, bytes = 0}
+  globals.redis, globals.server = redis_of_libraries, redis_of_libraries
   math.randomseed(0) -- each worker must get the same functions
   local is_done, failure = unless_ending(pcall(run))
-  if not is_done then return error_text(failure) end
+  if not is_done then return error_text(registered.objection or failure) end
   loaded[code] = registered.by_name
-  return nil, registered.listed
+  return nil, registered
 end
 
 local function run(code, name, keys, arguments, seed)
   local callback = loaded[code]
-  if name then callback = callback[name] end
+  if name then callback = callback[name] else globals.KEYS, globals.ARGV = keys, arguments end
+  globals.redis, globals.server = redis, redis
   math.randomseed(seed)
   local is_done, result = unless_ending(pcall(callback, keys, arguments))
   kinds, values, count, bytes = {}, {}, 0, 0

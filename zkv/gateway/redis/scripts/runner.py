@@ -26,8 +26,8 @@ _REASONS: Final = {  # by Exceeded.limit
     "time": "it ran for too long",
     "memory": "it used too much memory",
     "message": "its result, one of its commands or the reply to one is too large",
-    "depth": f"its result has more than {m.DEPTH_MAX} levels, or contains itself",
 }
+READ_ONLY: Final = "ERR Write commands are not allowed from read-only scripts."
 _DAMAGED: Final = "it has sent a damaged message"
 
 
@@ -39,10 +39,11 @@ class Code(NamedTuple):
 
 
 class Library(NamedTuple):
-    """A library with its functions by name."""
+    """A library with its functions by name. `objection`: see Loaded."""
 
     code: Code
     functions: dict[bytes, m.Function]
+    objection: bytes | None
 
 
 def code_of(source: bytes) -> Code:
@@ -113,10 +114,10 @@ class Runner:
         library = self.lua.libraries.get(source)
         if library is None:
             code = code_of(source)
-            functions = await self._load(c, code, is_library=True)
-            library = Library(code, {one.name: one for one in functions})
-            items = sum([5 + len(one.flags) for one in functions])
-            self.lua.libraries.add(source, library, len(m.encode(functions)) + m.ITEM_BYTES * items)
+            loaded = await self._load(c, code, is_library=True)
+            library = Library(code, {one.name: one for one in loaded.functions}, loaded.objection)
+            items = sum([5 + len(one.flags) for one in loaded.functions])
+            self.lua.libraries.add(source, library, len(m.encode(loaded)) + m.ITEM_BYTES * items)
         return library
 
     async def run(
@@ -127,22 +128,25 @@ class Runner:
         keys: Sequence[bytes],
         arguments: Sequence[bytes],
         *,
-        read_only: bool,
+        write_error: str | None,
     ) -> Reply:
-        """Run a script, or a function of a library. Raises RedisError only if the source has an error."""
+        """Run a script, or a function of a library. Raises RedisError only if the source has an error.
+
+        `write_error`: the reply to its commands that write; None: they run.
+        """
         self._runs += 1
         request = m.Run(self.user, code.digest, name, [*keys], [*arguments], self._first_seed + self._runs)
-        reply, size = await self._request(request, _Calls(c, code, read_only=read_only), is_function=name is not None)
+        reply, size = await self._request(request, _Calls(c, code, write_error), is_function=name is not None)
         c.used.bytes += size
         _check_memory(c)
         return reply
 
-    async def _load(self, c: ScriptContext, code: Code, *, is_library: bool) -> list[m.Function]:
-        calls = _Calls(c, code, read_only=True, is_loading=True)
+    async def _load(self, c: ScriptContext, code: Code, *, is_library: bool) -> m.Loaded:
+        calls = _Calls(c, code, READ_ONLY, is_loading=True)
         loaded: m.Loaded = await self._request(
             m.Load(self.user, code.digest, is_library), calls, is_function=is_library
         )
-        return loaded.functions
+        return loaded
 
     async def _request(self, request: m.Request, calls: "_Calls", *, is_function: bool) -> Any:
         """The result of `reply_of` for Run, and Loaded for Load."""
@@ -165,7 +169,8 @@ class Runner:
         if calls.interruption is not None:
             raise calls.interruption
         if isinstance(outcome, m.Exceeded):
-            raise ScriptEnded(f": {_REASONS[outcome.limit]}", self)
+            is_load_timeout = is_function and isinstance(request, m.Load) and outcome.limit == "time"
+            raise ScriptEnded(f": {_REASONS[outcome.limit]}{' (FUNCTION LOAD timeout)' * is_load_timeout}", self)
         if isinstance(outcome, m.NotLoaded):
             raise RedisError(one_line(outcome.error))
         return outcome
@@ -175,7 +180,7 @@ class Runner:
         try:
             outcome = await worker.run(request, calls.answer, self._left_s)
             result = _checked(request, outcome)
-            is_intact = not isinstance(outcome, m.Exceeded) or outcome.limit in ("message", "depth")
+            is_intact = not isinstance(outcome, m.Exceeded) or outcome.limit == "message"
             return result
         finally:
             self._left_s -= worker.used_s
@@ -189,11 +194,11 @@ class Runner:
 class _Calls:
     """Answers the questions of one request. `interruption`: why the script was aborted."""
 
-    def __init__(self, c: ScriptContext, code: Code, *, read_only: bool, is_loading: bool = False) -> None:
+    def __init__(self, c: ScriptContext, code: Code, write_error: str | None, *, is_loading: bool = False) -> None:
         self._c = c
         self.held_bytes = c.used.with_rows
         self._code = code
-        self._is_read_only = read_only
+        self._write_error = write_error
         self._is_loading = is_loading
         self.interruption: Exception | None = None
 
@@ -201,6 +206,13 @@ class _Calls:
         """The source, or the reply of a command."""
         if isinstance(question, m.NeedSource):
             return m.Answer(self._code.source)
+        if isinstance(question, m.Log):
+            client_log.warn("lua log", f"a script logs: {question.text.decode(errors='replace')}")
+            return m.Answer(None)
+        if self._is_loading or len(question.words) * m.ITEM_BYTES > limits.SCRIPT_MESSAGE_BYTES_MAX:
+            raise WorkerFailed(_DAMAGED)
+        if isinstance(question, m.Permits):
+            return m.Answer(LuaValues(2).value(self._permits(question.words)))
         try:
             if self.interruption is None:
                 return m.Answer(LuaValues(question.version).value(self._reply(question)))
@@ -210,22 +222,34 @@ class _Calls:
             self.interruption = ScriptEnded(f": {_REASONS['message']}", self._c.runner)
         return m.Answer(None, is_aborted=True)
 
+    def _permits(self, words: list[bytes]) -> bool | RedisError:
+        command, arguments = find_command(words) if words else (None, ())
+        if command is None:
+            return RedisError("ERR Invalid command passed to redis.acl_check_cmd()")
+        if not command.accepts(arguments):
+            return RedisError("ERR Wrong number of args for redis.acl_check_cmd()")
+        try:
+            if self._c.rights is not None:
+                self._c.rights.require(command, self._c.database)
+        except RedisError:
+            return False
+        return True
+
     def _reply(self, question: m.Command) -> Reply:
         c, words = self._c, question.words
-        if self._is_loading or len(words) * m.ITEM_BYTES > limits.SCRIPT_MESSAGE_BYTES_MAX:
-            raise WorkerFailed(_DAMAGED)
         if not words:
-            return RedisError("ERR Please specify at least one argument for this redis.call")
+            return RedisError("ERR Please specify at least one argument for this redis lib call")
         command, arguments = find_command(words)
         if command is None:
-            return RedisError("ERR Unknown command called from script")
+            return RedisError("ERR Unknown Redis command called from script")
+        if not command.accepts(arguments):
+            return RedisError("ERR Wrong number of args calling Redis command from script")
         if command.needs_session or command.flags & (RUNS_SCRIPT | NOT_IN_SCRIPTS):
-            return RedisError("ERR This command is not allowed from script")
-        if command.writes and self._is_read_only:
-            return RedisError("ERR Write commands are not allowed from read-only scripts.")
+            return RedisError("ERR This Redis command is not allowed from script")
+        if command.writes and self._write_error is not None:
+            return RedisError(self._write_error)
         c.version, c.is_last_attempt = 3 if question.version == 3 else 2, True
         try:
-            command.check_arity(arguments)
             if c.rights is not None:
                 c.rights.require(command, c.database)
             reply = command.run(c, *arguments)

@@ -64,6 +64,8 @@ def _reply(items: Iterator[tuple[str, bytes | int | float]], depth: int) -> Repl
             return text
         case ":", int(number) | float(number):
             return int(number) if -(2**63) <= number < 2**63 else -(2**63)  # as Redis on x86, also for nan
+        case "#", int(number):
+            return bool(number)
         case "_", _:
             return None
         case ",", int(number) | float(number):

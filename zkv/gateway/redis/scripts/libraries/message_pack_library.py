@@ -9,6 +9,7 @@ from zkv.gateway.redis.replies import RedisError
 from zkv.gateway.redis.scripts.libraries.state import LuaState, array_length
 
 _STRING_8: Final = 0xD9  # the type of a string whose length is one byte
+_LEVELS: Final = 16  # as in Redis, a deeper table is packed as nil, so a table can contain itself
 
 
 class MessagePackLibrary:
@@ -52,9 +53,9 @@ class MessagePackLibrary:
         return value
 
     def _packed(self, value: Any, depth: int) -> bytes:
-        if not self._state.is_table(value):
+        if depth == _LEVELS or not self._state.is_table(value):
             return _packed_scalar(value)
-        entries, packer = self._state.entries(value, depth), msgpack.Packer()
+        entries, packer = dict(value.items()), msgpack.Packer()
         if array_length(entries) == len(entries):
             header, items = packer.pack_array_header(len(entries)), [entries[key] for key in sorted(entries)]
         else:

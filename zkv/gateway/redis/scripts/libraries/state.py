@@ -1,11 +1,7 @@
 """The Lua state of the libraries, and how values move between it and Python."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
-
-from zkv.gateway.redis.replies import RedisError
-
-DEPTH_MAX: Final = 1_000  # of nested tables
+from typing import Any, NamedTuple
 
 
 class LuaState(NamedTuple):
@@ -26,12 +22,6 @@ class LuaState(NamedTuple):
     def table(self, value: Sequence[Any] | Mapping[Any, Any]) -> Any:
         """A table with the items of a list or of a dict. None is nil, so its place stays empty."""
         return self.runtime.table_from(value)
-
-    def entries(self, table: Any, depth: int) -> dict[Any, Any]:
-        """All keys and values of a table. Raises RedisError if it is nested too deeply."""
-        if depth > DEPTH_MAX:
-            raise RedisError(f"ERR the table has more than {DEPTH_MAX} levels")
-        return dict(table.items())
 
 
 def array_length(entries: Mapping[Any, Any]) -> int | None:

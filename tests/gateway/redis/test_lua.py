@@ -51,6 +51,13 @@ def test_an_expression_has_the_value_that_it_has_in_redis(redis, expression, exp
     assert expected in reply if isinstance(expected, str) else reply == expected
 
 
+def test_an_error_stands_for_the_deep_levels_of_a_result(redis):
+    reply, levels = redis("EVAL", "local t = {} t[1] = t return t", 0), 0
+    while isinstance(reply, list):
+        reply, levels = reply[0], levels + 1
+    assert (levels, str(reply)) == (101, "ERR reached lua stack limit")
+
+
 def test_a_script_sees_version_2_of_the_protocol_until_it_asks_for_another(redis):
     redis("HELLO", 3)
     redis("ZADD", "z", 1.5, "m")

@@ -245,7 +245,7 @@ def test_a_worker_outlives_a_script_that_must_run_again_or_has_a_wrong_result(ad
     ada("RPUSH", "list", *["x" * 3_000] * 3)
     assert ada("EVAL_RO", "return #redis.call('LINDEX', KEYS[1], 1)", 1, "list") == 3_000  # needs a page
     assert ada("EVAL", "return redis.call('KEYS', '*')", 0) == [b"list"]
-    assert "contains itself" in ada("EVAL", "local t = {} t[1] = t return t", 0)
+    assert "too large" in ada("EVAL", "local s = ('x'):rep(2e7) return {s, s}", 0)
     assert "too large" in ada("EVAL", "return ('x'):rep(2e5)", 0)
     assert len(workers) == 1
 

@@ -9,6 +9,7 @@ from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from zkv.core.access.rules import Right
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.dump import dump_functions
 from zkv.gateway.redis.key_queues import KeyQueues, ScriptLocks
 from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.scripts import runner
@@ -40,7 +41,10 @@ def users(rows, loop):
         "getmetatable(select(2, pcall(cjson.decode, 1))).__gc = tostring",
         "getfenv(0).string.upper = tostring",
         "setfenv(0, {})",
-        "cjson.encode_number_precision(1)",
+        "cjson.encode_number_precision(1) error()",
+        "getmetatable(_G).__index = {}",
+        "rawset(getmetatable(redis), '__index', {})",
+        "setmetatable(getmetatable(redis), {})",
         "load(function() end)() string = nil",
     ],
 )
@@ -48,6 +52,49 @@ def test_a_script_cannot_change_the_environment(users, change):
     assert users["reader"]("EVAL_RO", f"{change} return 1", 0).startswith("ERR")
     script = "return {redis.call('ECHO', ('a'):upper()), cjson.encode({0.25}), #math}"
     assert users["reader"]("EVAL_RO", script, 0) == users["app"]("EVAL", script, 0) == [b"A", b"[0.25]", 0]
+
+
+def test_the_arguments_of_a_script_do_not_reach_a_function(redis):
+    redis("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return ARGV end)")
+    assert redis("EVAL", "return _G.ARGV", 0, "a") == [b"a"]
+    assert "nonexistent global variable 'ARGV'" in redis("FCALL", "f", 0)
+
+
+def test_a_script_can_ask_for_its_rights(users):
+    script = "return {redis.acl_check_cmd('GET', 'a'), redis.acl_check_cmd('SET', 'a', 1)}"
+    assert [users[name]("EVAL_RO", script, 0) for name in ("reader", "writer")] == [[1, None], [1, 1]]
+    assert users["writer"]("EVAL", f"redis.call('SELECT', 1) {script}", 0) == [None, None]
+
+
+@pytest.mark.parametrize("words", [("GET", "a"), ("SET", "a", "1"), ("FLUSHDB",)])
+def test_select_in_a_script_or_a_transaction_gives_no_right(users, words):
+    writer, script = users["writer"], "redis.call('GET', 'a') redis.call('SELECT', 1) return redis.call(unpack(ARGV))"
+    assert writer("EVAL", script, 0, *words).startswith("NOPERM")
+    assert [writer("MULTI"), writer("SELECT", 1)] == [b"OK", b"QUEUED"]
+    assert writer(*words).startswith("NOPERM")
+    assert writer("EXEC").startswith("EXECABORT")
+    assert writer("SET", "a", 1) == b"OK"
+
+
+def test_a_transaction_bounds_the_replies_of_commands_on_the_connection(redis, monkeypatch):
+    monkeypatch.setattr(limits, "PIPELINE_REPLY_BYTES", 10)
+    for words in [("MULTI",), ("CLIENT", "INFO"), ("CLIENT", "SETNAME", "a"), ("SELECT", 1), ("SET", "k", 1)]:
+        redis(*words)
+    _, refused, *rest = redis("EXEC")
+    assert "has not run" in str(refused)
+    assert (rest, redis("CLIENT", "GETNAME"), redis("GET", "k")) == ([b"OK", b"OK"], None, b"1")
+
+
+def test_a_script_logs_notices_and_warnings(redis, caplog):
+    redis("EVAL", "redis.log(redis.LOG_DEBUG, 'hidden') redis.log(redis.LOG_WARNING, 'a\\n', 1)", 0)
+    assert caplog.messages == ["a script logs: a\\n 1"]
+
+
+def test_a_library_that_only_release_0_2_0_accepted_is_restored_and_runs(redis):
+    old = "#!lua name=my-lib v=1\nlocal r = redis r.register_function('a-b', function() return r.call('PING') end, 1)"
+    assert redis("FUNCTION", "LOAD", old).startswith("ERR Invalid metadata")
+    assert redis("FUNCTION", "RESTORE", dump_functions([old.encode()])) == b"OK"
+    assert (redis("FUNCTION", "LOAD", "REPLACE", old), redis("FCALL", "a-b", 0)) == (b"my-lib", b"PONG")
 
 
 def test_the_variables_of_a_library_belong_to_the_caller(users):
@@ -124,7 +171,7 @@ def test_a_gateway_drops_old_scripts_and_reads_stored_ones_again(redis, monkeypa
 @pytest.mark.parametrize(
     ("script", "reason"),
     [
-        ("local t = {} t[1] = t t[2] = t return t", "contains itself"),
+        ("local t = {} t[1] = t t[2] = t return t", "too large"),
         ("local t = {1} for i = 1, 90 do t = {t, t} end return t", "too large"),
         ("local s = ('x'):rep(4e4) return {s, s, s}", "too large"),
         ("error(('x'):rep(2e5))", "too large"),
@@ -144,8 +191,9 @@ def test_a_script_with_too_much_data_writes_nothing(redis, monkeypatch, script, 
     assert redis("DBSIZE") == 0
 
 
-def test_a_killed_script_aborts_its_transaction(redis):
-    for words in [("MULTI",), ("SET", "a", 1), ("EVAL", "local t = {} t[1] = t return t", 0), ("SET", "b", 1)]:
+def test_a_killed_script_aborts_its_transaction(redis, monkeypatch):
+    monkeypatch.setattr(limits, "SCRIPT_MESSAGE_BYTES_MAX", 100_000)
+    for words in [("MULTI",), ("SET", "a", 1), ("EVAL", "return ('x'):rep(2e5)", 0), ("SET", "b", 1)]:
         redis(*words)
     assert redis("EXEC").startswith("ERR Script killed")
     assert redis("DBSIZE") == 0

@@ -85,6 +85,21 @@ def ping(c: Context, *text: bytes) -> Reply:
     return text[0] if text else "PONG"
 
 
+@command("select", 2, no_keys, "Use another database", right=ANY_USER)
+def select(c: Context, database: bytes) -> Reply:
+    """SELECT database"""
+    c.select(database_number(database))  # for the rest of a script
+    return OK
+
+
+@command("wait", 3, no_keys, "Return at once: each write is already replicated", right=ANY_USER)
+def wait(c: Context, replicas: bytes, timeout: bytes) -> Reply:
+    """WAIT replicas timeout"""
+    n.integer(replicas)
+    n.count(timeout, "ERR timeout is negative")
+    return 0  # Redis replicas; a reply to a write already means that a majority of zkv's replicas has it
+
+
 @command("echo", 2, no_keys, "Return the argument", right=ANY_USER)
 def echo(c: Context, text: bytes) -> Reply:
     """ECHO text"""

@@ -127,7 +127,7 @@ class Command:
 
     @property
     def needs_session(self) -> bool:
-        """Whether neither a transaction nor a script can contain it."""
+        """Whether it cannot run on a view."""
         return self.run is without_session
 
     def accepts(self, arguments: Sequence[bytes]) -> bool:

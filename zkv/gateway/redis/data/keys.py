@@ -21,8 +21,12 @@ class Keys:
 
     def __init__(self, view: View, database: int, rights: DatabaseRights | None) -> None:
         self._view = view
-        self._unchecked = rights
+        self._rights = self._unchecked = rights
         self.database = database
+
+    def select(self, database: int) -> None:
+        """Use the keys of another database from now on."""
+        self.database, self._unchecked = database, self._rights
 
     def _opened(self) -> View:
         tick()

@@ -113,7 +113,9 @@ class _State:
         return bool(self._lua.get_memory_used() <= self._settings.state_bytes // 2)
 
 
-def _asking(lua: Any, ask: m.Ask, question: Callable[[list[bytes], int], m.Question]) -> Callable[..., tuple[bool, Any]]:
+def _asking(
+    lua: Any, ask: m.Ask, question: Callable[[list[bytes], int], m.Question]
+) -> Callable[..., tuple[bool, Any]]:
     def execute(version: int, *words: Any) -> tuple[bool, Any]:
         """(whether the script must end, the reply of the command)."""
         try:

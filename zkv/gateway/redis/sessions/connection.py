@@ -6,7 +6,6 @@ from typing import Final
 from zkv.gateway.redis import limits, server_info
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import NOT_QUEUED, SECRET, WHILE_SUBSCRIBED
-from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.needs import ANY_USER, INSPECT, MANAGE, NO_LOGIN
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import wrong_arity
@@ -30,12 +29,9 @@ async def _ping(session: Session, words: Words) -> Reply:
     return words[0] if words else "PONG"
 
 
-@session_command("select", 2, "Use another database", right=ANY_USER)
+@outside_transactions("select")
 async def _select(session: Session, words: Words) -> Reply:
-    database = database_number(words[0])
-    if database and session.mode.name == "cluster":
-        raise RedisError("ERR SELECT is not allowed in cluster mode")
-    session.database = database
+    session.database = session.selectable(words[0])
     return OK
 
 

@@ -159,13 +159,6 @@ async def _module_list(session: Session, words: Words) -> Reply:
     return []
 
 
-@session_command("wait", 3, "Return at once: each write is already replicated", right=ANY_USER)
-async def _wait(session: Session, words: Words) -> Reply:
-    n.integer(words[0])
-    n.count(words[1], "ERR timeout is negative")
-    return 0  # Redis replicas; a reply to a write already means that a majority of zkv's replicas has it
-
-
 @session_command("lastsave", 1, "Return the present time", right=ANY_USER)
 async def _lastsave(session: Session, words: Words) -> Reply:
     return int(machine.wall_s())

@@ -14,6 +14,7 @@ from zkv.gateway.redis import limits
 from zkv.gateway.redis.command_batch import Call, CommandBatch
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
+from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, wrong_arity
 from zkv.gateway.redis.data.large_strings import Received
 from zkv.gateway.redis.data.rows import head_key
@@ -23,7 +24,7 @@ from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
 from zkv.gateway.redis.replies import Push, RedisError, Reply, above_limit, encode, limited
 from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
-from zkv.gateway.redis.sessions import transfers
+from zkv.gateway.redis.sessions import deferred, transfers
 from zkv.gateway.redis.sessions.databases import Databases
 from zkv.gateway.redis.sessions.registry import NO_REPLY, Words
 from zkv.gateway.redis.topology.modes import STANDALONE
@@ -123,6 +124,7 @@ class Session:
         self.queue: list[Call] | None = None  # the commands of a transaction
         self.has_queue_error = False
         self._queued_keys = 0
+        self._queued_database: int | None = None  # of the last SELECT in the transaction
         self.watched: dict[RowAddress, int] = {}
         self.subscriptions: dict[str, dict[bytes, None]] = {kind: {} for kind in KINDS}
 
@@ -131,6 +133,18 @@ class Session:
         """Whether commands are executed at once: there is no transaction and no subscription."""
         is_free = self.queue is None and not self.sessions.monitors and not any(self.subscriptions.values())
         return is_free and (not self.rights.is_limited or self.rights.may_use(self.database))
+
+    @property
+    def next_database(self) -> int:
+        """The database of the next command."""
+        return self.database if self._queued_database is None else self._queued_database
+
+    def selectable(self, word: bytes) -> int:
+        """The database that SELECT names. Raises RedisError."""
+        database = database_number(word)
+        if database and self.mode.name == "cluster":
+            raise RedisError("ERR SELECT is not allowed in cluster mode")
+        return database
 
     def close(self) -> None:
         """End all subscriptions."""
@@ -165,6 +179,7 @@ class Session:
     def end_transaction(self) -> None:
         """Forget the queued commands and the watched keys."""
         self.queue, self.has_queue_error, self._queued_keys = None, False, 0
+        self._queued_database = None
         self.release("queue")
         self.unwatch()
 
@@ -303,7 +318,7 @@ class Session:
             if self.sessions.monitors:
                 self.sessions.show(self, command, words)
             if self.queue is not None and not command.flags & NOT_QUEUED:
-                return self._enqueue(self.queue, Call(command, arguments, self.database))
+                return self._enqueue(self.queue, Call(command, arguments, self.next_database))
         except RedisError:
             self.has_queue_error = self.queue is not None
             self._drop_queued()
@@ -322,7 +337,7 @@ class Session:
         if command is None:
             raise RedisError(_unknown(words))
         command.check_arity(arguments)
-        self.rights.require(command, self.database)
+        self.rights.require(command, self.next_database)
         if self.mode.redirects:
             self.mode.admit(command, arguments)
         if self.has_refused_value and (refusal := _refusal_of(arguments)):
@@ -337,8 +352,8 @@ class Session:
         return command, arguments
 
     def _enqueue(self, queue: list[Call], call: Call) -> Reply:
-        if call.command.needs_session:
-            raise RedisError(f"ERR Command '{call.command.name}' not allowed inside a transaction")
+        if call.command.needs_session and not deferred.is_deferred(call.command):
+            raise RedisError("ERR Command not allowed inside a transaction")
         if len(queue) >= limits.TRANSACTION_COMMANDS_MAX:
             raise RedisError(f"ERR a transaction has at most {limits.TRANSACTION_COMMANDS_MAX} commands")
         self._queued_keys += len(call.command.keys(call.arguments))
@@ -347,6 +362,9 @@ class Session:
         if not self.has_queue_error:
             self.hold("queue", ITEM_BYTES + sum(map(len, call.arguments)) + _WORD_BYTES * len(call.arguments))
             queue.append(call)
+        if call.command.name == "select":
+            with suppress(RedisError):  # it is in the reply of EXEC
+                self._queued_database = self.selectable(call.arguments[0])
         return "QUEUED"
 
     async def _execute_until_ready(self, call: Call) -> Reply:

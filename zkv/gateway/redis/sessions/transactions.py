@@ -7,6 +7,7 @@ from zkv.gateway.redis.commands.registry import all_keys
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.store import RowAddress
 from zkv.gateway.redis.replies import OK, RedisError, Reply
+from zkv.gateway.redis.sessions.deferred import all_replies, is_deferred
 from zkv.gateway.redis.sessions.registry import Words, session_command
 from zkv.gateway.redis.sessions.session import ITEM_BYTES, Session
 
@@ -39,9 +40,12 @@ async def _exec(session: Session, words: Words) -> Reply:
         session.rights.require(call.command, call.database)
     for database in dict.fromkeys([address.database for address in watched]):
         session.rights.require_read(database)
-    batch = CommandBatch(calls, version=session.version, rights=session.rights, watched=watched, is_transaction=True)
+    on_keys = [call for call in calls if not is_deferred(call.command)]
+    batch = CommandBatch(on_keys, version=session.version, rights=session.rights, watched=watched, is_transaction=True)
     replies = await session.execute(batch)
-    return replies[0] if batch.is_refused else replies
+    if batch.is_refused:
+        return replies[0]
+    return replies if len(on_keys) == len(calls) else await all_replies(session, calls, replies)
 
 
 @session_command(
@@ -49,7 +53,6 @@ async def _exec(session: Session, words: Words) -> Reply:
 )
 async def _watch(session: Session, words: Words) -> Reply:
     if session.queue is not None:
-        session.has_queue_error = True
         raise RedisError("ERR WATCH inside MULTI is not allowed")
     addresses = [RowAddress(session.database, r.head_key(key)) for key in words]
     new = [address for address in dict.fromkeys(addresses) if address not in session.watched]

@@ -35,6 +35,9 @@ VALUES = [
     ("redis.call('ECHO', 0.1)", b"0.10000000000000001"),
     ("redis.call('ZRANGE', KEYS[1], 0, 0, 'WITHSCORES')", [b"m", b"1.5"]),
     ("redis.call('SCAN', 0, 'MATCH', 'z*', 'TYPE', 'zset')", [b"0", [b"z"]]),
+    ("redis.call('RPUSH', 'l', unpack(cjson.decode('[' .. ('1,'):rep(7996) .. '1]')))", 7_997),
+    ("redis.call('ECHO', nil)", "must be strings or integers"),
+    ("redis.call('CLUSTER', 'RESET')", "not allowed from script"),
     # the environment
     ("loadstring('return x')()", "nonexistent global variable 'x'"),
     ("loadstring(string.char(27) .. 'Lua') == nil", 1),

@@ -90,10 +90,11 @@ def test_a_script_logs_notices_and_warnings(redis, caplog):
     assert caplog.messages == ["a script logs: a\\n 1"]
 
 
-def test_a_library_that_only_release_0_2_0_accepted_is_restored_and_runs(redis):
+def test_a_library_that_only_release_0_2_0_accepted_is_restored_and_runs(redis, loop):
     old = "#!lua name=my-lib v=1\nlocal r = redis r.register_function('a-b', function() return r.call('PING') end, 1)"
     assert redis("FUNCTION", "LOAD", old).startswith("ERR Invalid metadata")
-    assert redis("FUNCTION", "RESTORE", dump_functions([old.encode()])) == b"OK"
+    restore = redis.session.handle([b"FUNCTION", b"RESTORE", dump_functions([old.encode()])])
+    assert loop.run_until_complete(restore) == b"+OK\r\n"
     assert (redis("FUNCTION", "LOAD", "REPLACE", old), redis("FCALL", "a-b", 0)) == (b"my-lib", b"PONG")
 
 

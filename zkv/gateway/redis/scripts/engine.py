@@ -116,12 +116,9 @@ class _State:
 def _asking(
     lua: Any, ask: m.Ask, question: Callable[[list[bytes], int], m.Question]
 ) -> Callable[..., tuple[bool, Any]]:
-    def execute(version: int, *words: Any) -> tuple[bool, Any]:
+    def execute(version: int, words: Any) -> tuple[bool, Any]:
         """(whether the script must end, the reply of the command)."""
-        try:
-            answer = ask(question([word if type(word) is bytes else _argument(word) for word in words], version))
-        except RedisError as error:
-            answer = m.Answer({b"err": str(error).encode()})
+        answer = ask(question([word if type(word) is bytes else _argument(word) for word in words.values()], version))
         value = answer.value
         return answer.is_aborted, lua.table_from(value, recursive=True) if isinstance(value, (list, dict)) else value
 

@@ -96,10 +96,15 @@ local function asked(ask, ...)
   local words, count = {...}, select('#', ...)
   local bytes = count * item_bytes
   for place = 1, count do
-    if type(words[place]) == 'string' then bytes = bytes + #words[place] end
+    local kind = type(words[place])
+    if kind == 'string' then
+      bytes = bytes + #words[place]
+    elseif kind ~= 'number' then
+      return {err = 'ERR Lua redis lib command arguments must be strings or integers'}
+    end
   end
   if ending or bytes > message_bytes then stop('message') end
-  local is_aborted, reply = of_python(pcall(ask, version, ...))
+  local is_aborted, reply = of_python(pcall(ask, version, words)) -- a table: lupa fails with 8,000 arguments
   if is_aborted then stop('aborted') end
   return reply
 end

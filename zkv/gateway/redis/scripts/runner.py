@@ -10,7 +10,7 @@ from zkv.gateway import client_log
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.attempts import Abandoned
 from zkv.gateway.redis.commands.flags import NOT_IN_SCRIPTS, PUBLISHES, RUNS_SCRIPT
-from zkv.gateway.redis.commands.registry import Blocked, Context, find_command
+from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Context, find_command
 from zkv.gateway.redis.data.known_scripts import Scripts
 from zkv.gateway.redis.data.missing import Missing, MissingNames, MissingPage, OutdatedPage
 from zkv.gateway.redis.data.sized_cache import SizedCache
@@ -28,6 +28,7 @@ _REASONS: Final = {  # by Exceeded.limit
     "message": "its result, one of its commands or the reply to one is too large",
 }
 READ_ONLY: Final = "ERR Write commands are not allowed from read-only scripts."
+_NOT_ALLOWED: Final = "ERR This Redis command is not allowed from script"
 _DAMAGED: Final = "it has sent a damaged message"
 
 
@@ -241,11 +242,13 @@ class _Calls:
             return RedisError("ERR Please specify at least one argument for this redis lib call")
         command, arguments = find_command(words)
         if command is None:
-            return RedisError("ERR Unknown Redis command called from script")
+            others = SUBCOMMANDS.get(words[0][:64].decode("latin-1").lower())
+            is_refused = others and all(one.needs_session or one.name.endswith("|help") for one in others)
+            return RedisError(_NOT_ALLOWED if is_refused else "ERR Unknown Redis command called from script")
         if not command.accepts(arguments):
             return RedisError("ERR Wrong number of args calling Redis command from script")
         if command.needs_session or command.flags & (RUNS_SCRIPT | NOT_IN_SCRIPTS):
-            return RedisError("ERR This Redis command is not allowed from script")
+            return RedisError(_NOT_ALLOWED)
         if command.writes and self._write_error is not None:
             return RedisError(self._write_error)
         c.version, c.is_last_attempt = 3 if question.version == 3 else 2, True

@@ -1,5 +1,6 @@
 """The `cmsgpack` table."""
 
+import struct
 from array import array
 from typing import Any, Final
 
@@ -9,6 +10,7 @@ from zkv.gateway.redis.replies import RedisError
 from zkv.gateway.redis.scripts.libraries.state import LuaState, array_length
 
 _STRING_8: Final = 0xD9  # the type of a string whose length is one byte
+_FLOAT_32: Final = 0xCA
 _LEVELS: Final = 16  # as in Redis, a deeper table is packed as nil, so a table can contain itself
 
 
@@ -20,7 +22,8 @@ class MessagePackLibrary:
 
     def pack(self, *values: Any) -> bytes:
         """cmsgpack.pack(value, ...)"""
-        return b"".join([self._packed(value, 0) for value in values])
+        packer = msgpack.Packer(use_bin_type=False)
+        return b"".join([self._packed(packer, value, 0) for value in values])
 
     def unpack(self, packed: bytes) -> Any:
         """cmsgpack.unpack(packed)"""
@@ -52,21 +55,23 @@ class MessagePackLibrary:
             return self._state.runtime.table_from(value, recursive=True)
         return value
 
-    def _packed(self, value: Any, depth: int) -> bytes:
+    def _packed(self, packer: Any, value: Any, depth: int) -> bytes:
+        if isinstance(value, (bytes, int, float)):
+            return _packed_scalar(packer, value)
         if depth == _LEVELS or not self._state.is_table(value):
-            return _packed_scalar(value)
-        entries, packer = dict(value.items()), msgpack.Packer()
+            return _packed_scalar(packer, None)
+        entries = dict(value.items())
         if array_length(entries) == len(entries):
             header, items = packer.pack_array_header(len(entries)), [entries[key] for key in sorted(entries)]
         else:
             header, items = packer.pack_map_header(len(entries)), [one for pair in entries.items() for one in pair]
-        return b"".join([header, *[self._packed(one, depth + 1) for one in items]])
+        return b"".join([header, *[self._packed(packer, one, depth + 1) for one in items]])
 
 
-def _packed_scalar(value: Any) -> bytes:
+def _packed_scalar(packer: Any, value: bytes | float | None) -> bytes:
     """Strings and floats have the shortest form that holds them."""
     if isinstance(value, bytes) and 32 <= len(value) < 256:
         return bytes([_STRING_8, len(value)]) + value
-    is_single = isinstance(value, float) and array("f", [value])[0] == value
-    plain = value if isinstance(value, bytes | int | float) else None
-    return bytes(msgpack.packb(plain, use_bin_type=False, use_single_float=is_single))
+    if isinstance(value, float) and array("f", [value])[0] == value:
+        return struct.pack(">Bf", _FLOAT_32, value)
+    return bytes(packer.pack(value))

@@ -57,6 +57,12 @@ def test_stages_of_a_command_do_not_get_the_rights_of_the_view(shop: Secured, st
     assert shop.run("writer", {"explain": aggregate("public", stage)})["code"] == Code.Unauthorized
 
 
+def test_variables_of_a_command_do_not_change_what_a_view_shows(shop: Secured) -> None:
+    stages = [{"$match": {"$expr": {"$eq": ["$pin", 7]}}}, {"$project": {"_id": 1}}]
+    shop.ok("admin", {"collMod": "public", "viewOn": "secrets", "pipeline": stages})
+    assert found(shop, aggregate("public") | {"let": {"CURRENT": {"pin": 7}}}, "writer") == [{"_id": 1}]
+
+
 @pytest.mark.parametrize("name", ["create", "collMod"])
 def test_a_definition_needs_the_rights_to_all_that_it_reads(shop: Secured, name: str) -> None:
     shop.ok("writer", {"create": "own", "viewOn": "public"})

@@ -195,6 +195,7 @@ def _use(
 def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bounds, collation: Collation | None) -> Plan:
     """Read a part of an index. Raises DocumentError if it has other fields."""
     index = _hinted(collection, bounds.hint) if bounds.hint else None
+    index = index or next((one for one in collection.indexes if one.name == ID_INDEX), None)  # in the default collation
     if index is not None and index.kind:
         raise DocumentError("The index chosen is not compatible with min/max", 51174)
     fields = index.fields if index is not None else (("_id", False),)

@@ -9,6 +9,14 @@ _SHORT = _REDIS + "short_commands.py"
 
 FAULTS = (
     Mutant(
+        "gateway expires a key without an event",
+        "67",
+        "a subscriber misses `expired`",
+        (Edit(_REDIS + "data/expired_keys.py", 'if "x" not in flags:', "if True:"),),
+        include=("redis events", "quiet"),
+        tests=("tests/gateway/redis/test_events.py",),
+    ),
+    Mutant(
         "capped insert ignores other writers",
         "64",
         "two documents get one place, and cursors miss one",

@@ -10,6 +10,7 @@ from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
 from zkv.errors import TooLarge, ValueReplaced
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.event_setting import EventSetting
 from zkv.gateway.redis.data.store import Loaded, RowAddress, stored_row, version_of
 from zkv.gateway.redis.large_rows import LargeRows
 from zkv.limits import BATCH_OPERATIONS_MAX
@@ -60,6 +61,7 @@ class MemoryRows:
         self.now_ms = 0
         self.version = 0
         self.allows_trees = True
+        self.events = EventSetting()
         self.quota = Quota("redis-0")
         self.commits = self.loads = self.snapshots = 0
 

@@ -30,7 +30,8 @@ POLICY = rules_of(**USERS)
 FOR_APP = {"flushall", "swapdb", "function|delete", "function|flush", "function|load", "function|restore"}
 FOR_APP |= {"publish", "spublish", "subscribe", "psubscribe", "ssubscribe"}
 FOR_APP |= {"pubsub|channels", "pubsub|numpat", "pubsub|numsub", "pubsub|shardchannels", "pubsub|shardnumsub"}
-FOR_ADMIN = {"client|list", "client|kill", "monitor"}
+FOR_ADMIN = {"client|list", "client|kill", "monitor", "config|resetstat", "slowlog|get", "slowlog|len", "slowlog|reset"}
+FOR_ADMIN |= {"acl|users", "acl|list", "acl|getuser", "acl|setuser", "acl|deluser"}
 
 
 def refusal(name: str, user: str) -> str:

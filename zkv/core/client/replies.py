@@ -110,7 +110,7 @@ class ReplyHandler:
                 return True
             results = (reply.changed,) * attempt.count
             info = ReplyInfo(shard, node)
-        elif type(reply) is Changes and attempt.kind == WATCH:
+        elif isinstance(reply, Changes) and attempt.kind == WATCH:
             results = (self._change_page(attempt, reply),)
             info = ReplyInfo(shard, node)
         else:

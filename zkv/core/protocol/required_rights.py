@@ -110,6 +110,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     large.ReadHeadersWithTtl: Right.READ,
     large.ScanHeaders: Right.READ,
     large.ReadHeaderChanges: Right.READ,
+    large.ReadCauses: Right.READ,
     large.SnapshotHeaders: Right.READ,
     large.ReadPiece: Right.READ,
     CachedRead: Right.READ,

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, head_bytes
-from zkv.core.shard.changefeed.messages import Changes, ReadChanges
+from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ReadChanges
 from zkv.core.shard.commands import (
     GROUP_BYTES,
     OPERATION_BYTES,
@@ -27,7 +27,8 @@ _Scans = ScanGroup | CountKeys
 ReadingGroup = ReadGroup | GetWithTtl | _Scans | WaitForChange | ReadChanges | HeaderReads | ReadPiece | CachedRead
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites  # for the leader of the shard
 Group = LeaderGroup | PinnedGroup | SnapshotHeaders | RenewLease | ReleaseGrants
-GroupReply = Written | Values | Page | Changed | Changes | SnapshotReply | Rejected | Granted | Renewed | Invalidate
+_Changes = Changes | CausedChanges
+GroupReply = Written | Values | Page | Changed | _Changes | SnapshotReply | Rejected | Granted | Renewed | Invalidate
 
 
 def entry_bytes(group: WritingGroup) -> int:

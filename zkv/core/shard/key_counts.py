@@ -1,5 +1,6 @@
 """The request for the number of Redis keys in a shard. Protocol version 4."""
 
+from operator import add
 from typing import NamedTuple
 
 import msgspec
@@ -15,15 +16,20 @@ class CountKeys(ScanGroup, tag=40, frozen=True, gc=False):
 
 
 class KeyCounts(NamedTuple):
-    """`expiring`: the keys with a TTL. `rows`: also pages and markers. An expired row counts until it is deleted."""
+    """`expiring`: the keys with a TTL. `rows`: also pages and markers. An expired row counts until it is deleted.
+
+    `expired`: the keys that were deleted or replaced after their expiry time, since the count began.
+    """
 
     keys: int = 0
     expiring: int = 0
     rows: int = 0
+    expired: int = 0
+    size: int = 0  # the bytes of all rows
 
     def plus(self, other: "KeyCounts") -> "KeyCounts":
         """The sums."""
-        return KeyCounts(self.keys + other.keys, self.expiring + other.expiring, self.rows + other.rows)
+        return KeyCounts(*map(add, self, other))
 
 
 encode_counts = msgspec.msgpack.Encoder().encode

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from zkv.core.shard.changefeed.history import ChangeHistory
+from zkv.core.shard.changefeed.messages import EXPIRED, REQUESTED
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.expiry.view import ExpiryView, is_gone
 from zkv.core.shard.key_layout import (
@@ -119,8 +120,12 @@ class ShardRows:
         ttl_ms: int = 0,
         flags: int = 0,
         last: int = 0,
+        cause: int | None = None,
     ) -> None:
-        """Change a row, its TTL, and the shard's history; see RowChange. `last`: the highest version of its batch."""
+        """Change a row, its TTL, and the shard's history; see RowChange. `last`: the highest version of its batch.
+
+        `cause` None: EXPIRED if the stored row is gone.
+        """
         expires_at = self._next_expiry(turn, key, ttl_ms) if ttl_ms or self._old.by_key else None
         if version != SAME_ROW:
             row = None if value is None else pack_row(version, value, flags)
@@ -128,7 +133,8 @@ class ShardRows:
             if header is not None or key in self.uploads.by_row:
                 self.uploads.row_changed(key, header)
             if self._history.keep_ms and not flags & LARGE_PIECE:
-                self._history.add(turn, version, key, header or value, last=last)
+                cause = self._cause(turn, key) if cause is None else cause
+                self._history.add(turn, version, key, header or value, last=last, cause=cause)
         elif not self._expirations.in_rows or (row := self.stored(turn, key)) is None or self.is_gone(key, row):
             return
         elif expires_at is None:
@@ -139,6 +145,11 @@ class ShardRows:
             row = with_expiry(row, expires_at, flags)
             self._expirations.stored(key, expires_at)
         turn[self.spaces.row_key(key)] = row
+
+    def _cause(self, turn: WriteBatch, key: bytes) -> int:
+        """Only a shard without members of protocol 3 has expiry times in its rows."""
+        stored = self.stored(turn, key) if self._expirations.in_rows else None
+        return EXPIRED if stored is not None and self.is_gone(key, stored) else REQUESTED
 
     def _next_expiry(self, turn: WriteBatch, key: bytes, ttl_ms: int) -> int | None:
         """The expiry time to store in the changed row. Updates its old record."""

@@ -26,6 +26,7 @@ from zkv.core.shard.atomic_batch import (
     has_only_puts,
 )
 from zkv.core.shard.changefeed.history import ChangeHistory
+from zkv.core.shard.changefeed.messages import EVICTED, EXPIRED, REQUESTED
 from zkv.core.shard.changefeed.records import decode_set_retention
 from zkv.core.shard.commands import (
     EFFECT_NONE,
@@ -339,7 +340,7 @@ class ShardStateMachine:
         """With protocol 3, the deletion takes a version only for a changefeed."""
         if self.history.keep_ms or self.expirations.in_rows:
             self.counter += 1
-        self.rows.change(changes, key, self.counter, None)
+        self.rows.change(changes, key, self.counter, None, cause=EXPIRED if self.expirations.in_rows else REQUESTED)
         self.rows.expired.add(self.spaces.row_key(key))
 
     def _evict_rows(self, payload: bytes, changes: WriteBatch) -> None:
@@ -348,7 +349,7 @@ class ShardStateMachine:
             read, is_locked = partial(self.rows.stored, changes), self.transactions.is_locked
             for key in evicted_keys(payload, self.descriptor.range_version, read, is_locked):
                 self.counter += 1
-                self.rows.change(changes, key, self.counter, None)
+                self.rows.change(changes, key, self.counter, None, cause=EVICTED)
                 self.rows.expired.add(self.spaces.row_key(key))
 
     def _resolve(self, payload: bytes, changes: WriteBatch) -> None:
@@ -371,7 +372,7 @@ class ShardStateMachine:
         for key, stored in held.writes:
             self.counter += 1
             value, flags = (None, 0) if stored is None else with_flags(stored)
-            self.rows.change(changes, key, self.counter, value, ttls.get(key, KEEP_TTL), flags, last=last)
+            self.rows.change(changes, key, self.counter, value, ttls.get(key, KEEP_TTL), flags, last, REQUESTED)
 
     def _update_guard(self) -> None:
         """`is_guarded`: the shard is frozen, keeps changes, or has locks. Otherwise requests need no check."""

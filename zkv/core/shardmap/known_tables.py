@@ -46,6 +46,8 @@ class _RedisLayout(Layout):
         return key[:_REDIS_KIND_AT] + b"p" + value[_REDIS_GENERATION]
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
+        if key.startswith(b"v", _REDIS_KIND_AT):  # keyspace events
+            return True
         return key.startswith(b"h", _REDIS_KIND_AT) and len(value) == 9 and value[:1] == b"w"  # of a watched key
 
 

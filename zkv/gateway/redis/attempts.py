@@ -23,6 +23,7 @@ from zkv.documents.meter import NotBrief
 from zkv.errors import NotPossible, TooLarge, ValueReplaced, ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.expired_keys import delete_expired
 from zkv.gateway.redis.data.large_strings import Span
 from zkv.gateway.redis.data.missing import Missing, MissingContent, MissingNames, MissingPage
 from zkv.gateway.redis.data.recent_rows import RecentRows
@@ -91,7 +92,11 @@ class Attempts(Generic[T]):
             while used.wanted:
                 await self._load()
             view = self._view = View(
-                used, self._snapshot_ms or now_ms(), generation, allows_trees=self._rows.allows_trees
+                used,
+                self._snapshot_ms or now_ms(),
+                generation,
+                allows_trees=self._rows.allows_trees,
+                event_flags=self._rows.events.for_writes(),
             )
             try:
                 result = await self._run_long(view) if self._is_long else briefly(self._run, view)
@@ -134,6 +139,11 @@ class Attempts(Generic[T]):
     def reply_bytes(self) -> int:
         """The size of the replies of the last execution."""
         return 0 if self._view is None else self._view.reply_bytes
+
+    @property
+    def lookups(self) -> tuple[int, int]:
+        """The hits and misses of the last execution."""
+        return (0, 0) if self._view is None else (self._view.hits, self._view.misses)
 
     @property
     def is_streamed(self) -> bool:
@@ -219,7 +229,7 @@ class Attempts(Generic[T]):
     async def _delete_expired(self, view: View) -> None:
         """Delete keys before a reply treats them as expired, so that no gateway with an earlier time uses them."""
         try:
-            await self._rows.delete(view.expired)
+            await delete_expired(self._rows, view.expired)
         except ZkvError as error:
             raise error.with_effect("none") from None  # of the commands
 

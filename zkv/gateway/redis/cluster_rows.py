@@ -30,6 +30,7 @@ from zkv.gateway.read_cache import ask_cached
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.absent_rows import AbsentRows
 from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.event_setting import EventSetting
 from zkv.gateway.redis.data.store import (
     Loaded,
     PagesOfKey,
@@ -119,6 +120,7 @@ class ClusterRows:
         self.large = LargeRows(client)
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
         self.allows_trees = False
+        self.events = EventSetting(lambda: self.allows_trees)
         self.to_sweep: dict[PagesOfKey, int] = {}
 
     async def await_gate(self) -> None:
@@ -292,7 +294,9 @@ class ClusterRows:
         if not self.allows_trees:
             async for page in scan_pages(self._client, table):
                 heads = [row for key, _, row in page.rows if r.name_of(key, row, r.now_ms())]
-                total = total.plus(KeyCounts(len(heads), sum([r.expiry_of(row) > 0 for row in heads]), len(page.rows)))
+                size = sum([len(key) + len(row) for key, _, row in page.rows])
+                expiring = sum([r.expiry_of(row) > 0 for row in heads])
+                total = total.plus(KeyCounts(len(heads), expiring, len(page.rows), size=size))
             return total
         try:
             return await run_async(self._client.ask, count_keys(table), limits.REQUEST_S)

@@ -14,13 +14,15 @@ from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.connection import UNCOUNTED_BYTES, Connection
 from zkv.gateway.connections.registry import ConnectionSet
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.commands.registry import find_command
 from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.parser import CommandParser, LongWord, SpeaksHttp, Words
-from zkv.gateway.redis.plain_strings import PlainBatch, is_get, outcome_of
+from zkv.gateway.redis.plain_strings import PlainBatch, is_get
 from zkv.gateway.redis.replies import RedisError, encode
 from zkv.gateway.redis.sessions import transfers
-from zkv.gateway.redis.sessions.session import Session, Wire, command_names
+from zkv.gateway.redis.sessions.session import Session, Wire
 from zkv.gateway.redis.short_commands import ShortCommands
+from zkv.gateway.redis.statistics import Statistics
 from zkv.net import machine
 
 _PENDING_COMMANDS: Final = 1_000  # with more, or with more bytes, further input is not parsed yet
@@ -38,6 +40,7 @@ class RedisConnection(Connection):
     """
 
     _session: Session
+    _statistics: Statistics
 
     def __init__(
         self,
@@ -84,6 +87,8 @@ class RedisConnection(Connection):
             self.writable,
         )
         self._session = self._new_session(wire)
+        self._statistics = self._session.info.statistics
+        self._statistics.connections += 1
 
     def _push(self, message: bytes) -> None:
         """Send a message that the client has not asked for, and so cannot hold back."""
@@ -156,7 +161,10 @@ class RedisConnection(Connection):
         try:
             if self._short is not None and self._serves(words) and (reply := self._short.hit(self._session, words)):
                 self.write(reply)
-                self._metrics.add("get", outcome_of(reply), machine.monotonic_s() - began_s)
+                seconds, statistics = machine.monotonic_s() - began_s, self._statistics
+                self._metrics.add("get", statistics.add_get(reply, seconds), seconds)
+                if seconds >= statistics.slow_s:
+                    self._add_slow("get", words, seconds)
             else:
                 self._pending.append(words)
                 self._begin_next()
@@ -272,8 +280,12 @@ class RedisConnection(Connection):
         if reply is None:
             self._to_execute = 1
         else:
+            name, statistics, seconds = self._session.command, self._statistics, machine.monotonic_s() - self._began_s
+            if seconds >= statistics.slow_s and self._pending:
+                self._add_slow(name, self._pending[0], seconds)
             self._answer([reply])
-            self._metrics.add(self._session.command, outcome_of(reply), machine.monotonic_s() - self._began_s)
+            outcome = statistics.add_get(reply, seconds) if name == "get" else statistics.add(name, reply, seconds)
+            self._metrics.add(name, outcome, seconds)
         self._go_on()
 
     def _start_plain(self) -> bool:
@@ -301,11 +313,18 @@ class RedisConnection(Connection):
         if replies is None:
             self._to_execute = len(batch)
         else:
-            seconds = machine.monotonic_s() - began_s
-            for (name, outcome), count in batch.counts(replies).items():
-                self._metrics.add(name, outcome, seconds, count)
+            self._count_plain(batch, replies, machine.monotonic_s() - began_s)
             self._answer(replies)
         self._go_on()
+
+    def _count_plain(self, batch: PlainBatch, replies: list[bytes], seconds: float) -> None:
+        counts, share_s = batch.counts(replies), seconds / max(len(replies), 1)
+        if share_s >= self._statistics.slow_s or ("get", "error") in counts or ("set", "error") in counts:
+            self._count(replies, seconds, is_plain=True)
+            return
+        for (name, outcome), count in counts.items():
+            self._metrics.add(name, outcome, seconds, count)
+            self._statistics.add_plain(name, count, share_s * count, replies)
 
     def _go_on(self) -> None:
         if self._pending or self._parser.value is not None:
@@ -367,11 +386,24 @@ class RedisConnection(Connection):
     def _failed(self, error: Exception) -> bytes:
         return encode(error_reply(self.unexpected(error)), 2)
 
-    def _count(self, replies: Sequence[bytes], seconds: float) -> None:
+    def _count(self, replies: Sequence[bytes], seconds: float, *, is_plain: bool = False) -> None:
+        """In the statistics, commands that were answered together share their time. A wait for a key does not count."""
+        statistics, session = self._statistics, self._session
+        share_s, session.blocked_s = max(seconds - session.blocked_s, 0) / max(len(replies), 1), 0.0
         for words, reply in zip(self._pending, replies, strict=False):
-            if not isinstance(words, RedisError):
-                name = words[0][:32].decode("latin-1").lower()
-                self._metrics.add(name if name in command_names() else "unknown", outcome_of(reply), seconds)
+            if isinstance(words, RedisError):
+                continue
+            command = find_command(words)[0]
+            name = "" if command is None else command.name
+            is_lookup = is_plain and name == "get"
+            outcome = statistics.add_get(reply, share_s) if is_lookup else statistics.add(name, reply, share_s)
+            self._metrics.add(name.partition("|")[0] or "unknown", outcome, seconds)
+            if share_s >= statistics.slow_s and name and session.rights.is_admitted:
+                self._add_slow(name, words, share_s)
+
+    def _add_slow(self, name: str, words: Words | RedisError, seconds: float) -> None:
+        if not isinstance(words, RedisError):
+            self._statistics.add_slow(name, words, seconds, self._session.wire.address, self._session.name)
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
         """Close the connection if its task was cancelled, or has failed outside a command."""

@@ -32,6 +32,7 @@ from zkv.gateway.redis.pubsub import Relay
 from zkv.gateway.redis.replies import NULL_ARRAY, RedisError, Reply, reply_bytes
 from zkv.gateway.redis.scripts.memory import ViewMemory
 from zkv.gateway.redis.scripts.runner import Lua, Runner, ScriptContext, ScriptEnded
+from zkv.gateway.redis.statistics import Statistics
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.turns import Turn, in_slices, on_rows
 from zkv.limits import BATCH_OPERATIONS_MAX
@@ -57,6 +58,7 @@ class Executor:
     def __init__(self, rows: Rows, relay: Relay, subscribers: Callable[[Message], int], lua: Lua) -> None:
         self.rows = rows
         self.recent = RecentRows()
+        self.statistics = Statistics()
         self.large_replies = LargeReplies()
         self._relay = relay
         self._subscribers = subscribers
@@ -91,6 +93,9 @@ class Executor:
             await in_slices(CommandBatch.list_keys, batch)
         else:
             batch.list_keys()
+        events = self.rows.events
+        if batch.writes and events.renewal is not None and not events.is_known:
+            await events.renewal()
         keys = _lock_order(batch.keys)
         if not batch.flags & RUNS_SCRIPT:
             return await self._wait_for_keys(self.queues, keys, batch)
@@ -170,6 +175,7 @@ class Executor:
             attempts.release(error)
             return _refuse_all(batches, error)
         attempts.release()
+        self.statistics.add_lookups(*attempts.lookups)
         is_last = True  # otherwise the commit can have an element that the blocked command has not seen
         for batch, outcome in zip(reversed(batches), reversed(outcomes), strict=True):
             batch.memory, batch.is_refused = outcome.memory, outcome.is_refused
@@ -283,7 +289,7 @@ class Executor:
 
     def _run(self, call: Call, context: Context, outcome: _Outcome) -> None:
         try:
-            outcome.replies.append(call.command.run(context, *call.arguments))
+            outcome.replies.append(context.call(call.command, call.arguments))
         except RedisError as error:
             outcome.replies.append(error.with_traceback(None))  # it would keep the view until a garbage collection
         if context.messages:

@@ -1,6 +1,7 @@
 """The numbers of keys for INFO. Libraries send it when they connect, so it must not wait for a first count."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
@@ -11,10 +12,14 @@ from zkv.gateway.redis.data.store import Rows
 
 
 class Keyspace:
-    """At most one count of each database runs, and one more waits for it."""
+    """At most one count of each database runs, and one more waits for it.
+
+    `expired`: by database, the keys that have expired between its counts.
+    """
 
     def __init__(self, rows: Rows) -> None:
         self._rows = rows
+        self.expired = Counter[int]()
         self._known: dict[int, KeyCounts] = {}
         self._running: dict[int, asyncio.Task[None]] = {}
         self._next: dict[int, asyncio.Task[None]] = {}
@@ -44,6 +49,8 @@ class Keyspace:
         self._running[database] = self._next.pop(database)
         try:
             with suppress(ZkvError):
-                self._known[database] = await self._rows.key_counts(database)
+                counts = await self._rows.key_counts(database)
+                self.expired[database] += max(counts.expired - self._known.get(database, counts).expired, 0)
+                self._known[database] = counts
         finally:
             del self._running[database]

@@ -102,6 +102,12 @@ GATEWAYS_KNOWN_S = 1.0  # how long the list of gateways is used; the same for al
 SUBSCRIBERS_KNOWN_S = 10.0  # how long the subscribers of a gateway are counted after its last report
 CLUSTER_NODE_TTL_S = 1.5  # of the row by which a gateway has slots of the Redis Cluster
 SLOTS_SETTLE_S = 1.0  # after a change of the slots, no client is redirected for so long
+EVENT_SETTING_S = 1.5  # how long a read of notify-keyspace-events is used; the same for all gateways of a cluster
+EVENT_ROW_BYTES = 64 * 1024
+EVENT_ROW_TTL_MS = 1_000
+EVENTS_KEPT_S = 60.0  # by the shards, for a gateway that lags
+ACL_WORDS_MAX = 100
+SLOW_COMMANDS_MAX = 10_000  # slowlog-max-len
 SENTINEL_TTL_S = 6.0  # of the row by which the other Sentinels know a gateway
 
 # The commands between MULTI and EXEC. A further one is refused, and so is EXEC.

@@ -191,6 +191,8 @@ class PlainStrings:
         count, null = len(reads) + len(stored), NULLS[version]
         if not count or ((alternates or expiries) and count < limits.PLAIN_COMMANDS_MIN):
             return None
+        if writes and not self._rows.events.allows_plain_writes():
+            return None
         if writes:
             return PlainBatch(self._write(table_name(database), writes, expiries, size), count, null, stored)
         if count > 1:

@@ -7,9 +7,10 @@ from typing import Final, Protocol
 
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.registry import Message
+from zkv.gateway.redis.events.channel_names import databases_of
 from zkv.gateway.redis.other_subscribers import OtherSubscribers, Subscription
 from zkv.gateway.redis.patterns import Glob
-from zkv.gateway.redis.replies import Push, above_limit
+from zkv.gateway.redis.replies import EventPush, Push, above_limit
 from zkv.gateway.redis.turns import in_turns
 from zkv.net import machine
 
@@ -22,7 +23,8 @@ class Channels:
     """The subscriptions of all connections of a gateway: by kind and name.
 
     `disconnect_subscribers` closes each connection that has a subscription. With `on_change`, the names whose
-    counts have changed are kept for a report to the other gateways.
+    counts have changed are kept for a report to the other gateways. `disconnect_from_events` closes each
+    connection that can get events of a database. `on_event_databases`: the result of `event_databases` can be another.
     """
 
     def __init__(self) -> None:
@@ -30,6 +32,9 @@ class Channels:
         self._patterns: dict[bytes, Glob] = {}
         self._cost = 0  # of all patterns; see Glob.cost
         self.disconnect_subscribers: Callable[[], None] = lambda: None
+        self.disconnect_from_events: Callable[[int], None] = lambda database: None
+        self.on_event_databases: Callable[[], None] = lambda: None
+        self._event_names = Counter[int]()  # by database: the names that have or expect subscribers
         self.others = OtherSubscribers()
         self.on_change: Callable[[], None] | None = None
         self.changes = 0
@@ -52,16 +57,37 @@ class Channels:
         expected = [(kind, name) for name in names]
         self._expected.update(expected)
         self.report_again(expected)
+        self._count_event_names(kind, names, 1)
         try:
             yield
         except BaseException:
             self.report_again(expected)
             raise
         finally:
+            self._count_event_names(kind, names, -1)
             self._expected.subtract(expected)
             for one in expected:
                 if not self._expected[one]:
                     del self._expected[one]
+
+    def _count_event_names(self, kind: str, names: Sequence[bytes], step: int) -> None:
+        databases = [database for name in names for database in databases_of(kind, name)]
+        for database in databases:
+            self._event_names[database] += step
+        if databases:
+            self.on_event_databases()
+
+    def event_databases(self) -> list[int]:
+        """The databases whose events a present or expected subscriber can get."""
+        return [database for database, count in self._event_names.items() if count]
+
+    def publish_event(self, message: Message, database: int, key: bytes) -> None:
+        """Offer the message of a keyspace event to the subscribers at this gateway."""
+        for head, receivers in self._receivers(message):
+            push = EventPush([*head, message.channel, message.text])
+            push.database, push.key = database, key
+            for receive in [*receivers]:
+                receive(push)
 
     def report_again(self, changed: Iterable[Subscription]) -> None:
         """Include these names in the next report."""
@@ -85,6 +111,8 @@ class Channels:
 
     def subscribe(self, kind: str, name: bytes, receive: Receive) -> None:
         """Add a subscriber. A name of `psubscribe` is a pattern, which `add_patterns` has got just before."""
+        if name not in self._subscribers[kind]:
+            self._count_event_names(kind, [name], 1)
         self._subscribers[kind].setdefault(name, {})[receive] = None
 
     def add_patterns(self, patterns: Mapping[bytes, Glob]) -> None:
@@ -104,8 +132,8 @@ class Channels:
         receivers = self._subscribers[kind].get(name, {})
         receivers.pop(receive, None)
         self.report_again([(kind, name)])
-        if not receivers:
-            self._subscribers[kind].pop(name, None)
+        if not receivers and self._subscribers[kind].pop(name, None) is not None:
+            self._count_event_names(kind, [name], -1)
             if kind == "psubscribe":
                 self._cost -= self._patterns.pop(name).cost
 

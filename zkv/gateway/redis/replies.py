@@ -39,6 +39,13 @@ class Push(list[Reply]):
         return self._encoded[1]
 
 
+class EventPush(Push):
+    """The message of a keyspace event. Not each subscriber may get it."""
+
+    database: int
+    key: bytes
+
+
 class NullArray:
     """No result of a command that returns an array. Version 3 has only one null."""
 

@@ -98,6 +98,10 @@ class Rights:
         """Whether the client may read and write a database."""
         return self.access.permits(self.login, Right.WRITE, TABLES[database])
 
+    def may_administer(self) -> bool:
+        """Whether `require_admin` succeeds."""
+        return all(self.access.permits(self.login, Right.ADMIN, table) for table in TABLES[:DATABASES])
+
     def may_listen(self) -> bool:
         """Whether the client may get messages of channels."""
         return self.access.permits(self.login, LISTEN.right, CHANNELS_TABLE)

@@ -10,6 +10,8 @@ from zkv.gateway.background import keep_running
 from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.connection import RedisConnection, Start
 from zkv.gateway.redis.data.store import Rows
+from zkv.gateway.redis.events.channel_names import databases_of
+from zkv.gateway.redis.events.feeds import EventFeeds
 from zkv.gateway.redis.execution import Executor
 from zkv.gateway.redis.group_cuts import keep_cutting
 from zkv.gateway.redis.keyspace import Keyspace
@@ -55,6 +57,7 @@ class RedisServer:
         self._access.on_change.append(self._review_rights)
         self._channels = channels
         channels.disconnect_subscribers = self._disconnect_subscribers
+        channels.disconnect_from_events = self._disconnect_from_events
         self._relay = relay or LocalRelay(channels)
         self.lua = Lua(new_worker)
         self._executor = Executor(rows, self._relay, self._channels.count, self.lua)
@@ -62,7 +65,7 @@ class RedisServer:
         self._short = None if new_short is None else new_short(self._executor)
         self.connections = self._access.connections.of("redis")
         self._sessions = Sessions()
-        self.info = ServerInfo(port, lambda: len(self.connections), MaxMemory(rows), Keyspace(rows))
+        self.info = ServerInfo(port, self.connections, self._executor.statistics, MaxMemory(rows), Keyspace(rows))
 
     def connection(self, mode: Mode = STANDALONE) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
@@ -79,6 +82,14 @@ class RedisServer:
     def _disconnect_subscribers(self) -> None:
         for session in [*self._sessions.by_number.values()] if self._channels.has_subscribers else ():
             if session.channels is self._channels and any(session.subscriptions.values()):
+                session.close()
+                session.wire.close()
+
+    def _disconnect_from_events(self, database: int) -> None:
+        for session in [*self._sessions.by_number.values()]:
+            names = [(kind, name) for kind, some in session.subscriptions.items() for name in some]
+            is_concerned = session.channels is self._channels and any(database in databases_of(*one) for one in names)
+            if is_concerned and session.rights.may_read(database):
                 session.close()
                 session.wire.close()
 
@@ -117,6 +128,8 @@ class RedisService:
             new_worker=new_worker,
             new_short=partial(ShortCommands, call_of(client), cache_of(client)),
         )
+        self._events = self._server.info.events = EventFeeds(client, rows.events, channels)
+        self._server.info.client = client
         self._rows = rows
         self._sweeper = Sweeper(client, rows)
         self._drops = TableDrops(client)
@@ -134,6 +147,7 @@ class RedisService:
         if not self._has_peers:
             self._has_peers = True
             self._tasks.append(asyncio.create_task(self._peers.run()))
+            self._tasks.append(keep_running("redis", self._events.run))
         return self._server.connection(self._listeners.mode_of(listener))
 
     async def stop(self) -> None:

@@ -135,6 +135,8 @@ class ShortCommands:
     def _write(self, session: Session, command: Command, arguments: Words, done: Done) -> bool:
         if (session.has_uploaded or session.has_refused_value) and Received in map(type, arguments):
             return False
+        if not self._executor.rows.events.allows_plain_writes():
+            return False
         command.check_arity(arguments)
         executor, key = self._executor, r.head_key(arguments[0])
         context = _OneString(executor, RowAddress(session.database, key), command.name)

@@ -16,6 +16,7 @@ from zkv.errors import ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.expired_keys import delete_expired
 from zkv.gateway.redis.data.garbage import Garbage
 from zkv.gateway.redis.data.store import PagesOfKey, RowAddress, version_of
 from zkv.gateway.redis.tables import DATABASES, scan_pages, table_name
@@ -67,7 +68,7 @@ class Sweeper:
                 await self._delete_garbage(prefix)
                 self._rows.sweep_at({pages: r.expiry_of(head.value)} if r.expiry_of(head.value) else {})
                 return
-            await self._rows.delete({pages.head: head.version})
+            await delete_expired(self._rows, {pages.head: head.version})
         await self._sweep_pages(prefix, waits=False)
 
     async def sweep(self) -> int:
@@ -92,19 +93,20 @@ class Sweeper:
         found: dict[bytes, None] = {}
         slot, prefixes = b"", set[bytes]()
         async for page in scan_pages(self._client, table_name(database)):
-            expired, now_ms = {}, r.now_ms()
+            expired, markers, now_ms = dict[RowAddress, int](), dict[RowAddress, int](), r.now_ms()
             for key, version, row in page.rows:
                 if key[: r.SLOT_BYTES] != slot:
                     slot, prefixes = key[: r.SLOT_BYTES], set()
                 if r.is_head(key) and r.has_expired(row, now_ms):
-                    expired[RowAddress(database, key)] = version
+                    (markers if r.is_marker(row) else expired)[RowAddress(database, key)] = version
                 elif r.is_head(key):  # head rows come first in a slot
                     prefixes.add(r.prefix_of_head(key, row))
                 elif r.generation_of_page(key) and (
                     r.prefix_of_page(key) not in prefixes or r.part_of_garbage(key) is not None
                 ):
                     found[r.prefix_of_page(key)] = None
-            await self._rows.delete(expired)
+            await delete_expired(self._rows, expired)
+            await self._rows.delete(markers)
         return [RowAddress(database, prefix) for prefix in found]
 
     async def _sweep_pages(self, prefix: RowAddress, *, waits: bool) -> int:

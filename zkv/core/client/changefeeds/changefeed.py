@@ -67,10 +67,11 @@ class Change:
 
 
 class ChangeBatch(NamedTuple):
-    """The next changes, and the cursor after them."""
+    """The next changes, and the cursor after them. `causes`: for a feed that wants them, a byte for each change."""
 
     changes: list[Change]
     cursor: str
+    causes: bytes = b""
 
 
 class ChangeWindow(NamedTuple):
@@ -86,6 +87,7 @@ class ChangeWindow(NamedTuple):
     keep_ms: int
     table: int
     is_retry: bool = False
+    wants_causes: bool = False
 
 
 class ChangePage(NamedTuple):
@@ -96,6 +98,7 @@ class ChangePage(NamedTuple):
     end: bytes
     table: int
     partitioner: Partitioner
+    causes: bytes = b""  # see CausedChanges
 
 
 @dataclass(slots=True, eq=False)
@@ -123,10 +126,21 @@ class Changefeed:
     """Owned by one consumer. `next_request` returns the request for the next changes; one at a time."""
 
     def __init__(
-        self, table: str, *, prefix: Bytes | None, keep_s: Duration, after: object, headers: bool = False
+        self,
+        table: str,
+        *,
+        prefix: Bytes | None,
+        keep_s: Duration,
+        after: object,
+        headers: bool = False,
+        causes: bool = False,
     ) -> None:
-        """`headers`: large values are not loaded; `Change.stored` has their headers."""
-        self.headers = headers
+        """`headers`: large values are not loaded; `Change.stored` has their headers.
+
+        `causes`: see ChangeBatch. It implies `headers`, and needs nodes of protocol 4.
+        """
+        self.headers = headers or causes
+        self.wants_causes = causes
         self.table = table
         self.prefix = plain_bytes(prefix, "prefix") if prefix is not None else b""
         if len(self.prefix) > limits.KEY_BYTES_MAX:
@@ -158,11 +172,13 @@ class Changefeed:
     def take_batch(self) -> ChangeBatch:
         """Hand the changes that have arrived to the caller."""
         changes: list[Change] = []
+        causes = b""
         for place, one in enumerate(self.ranges):
             if one.page is not None:
+                causes += one.page.causes.ljust(len(one.page.changes), b"\0") if self.wants_causes else b""
                 changes += self._changes(place, one.page)
                 one.position, one.page = one.page.position, None
-        return ChangeBatch(changes, encode_cursor(self.table_id, self._positions()))
+        return ChangeBatch(changes, encode_cursor(self.table_id, self._positions()), causes)
 
     def _positions(self) -> tuple[RangePosition, ...]:
         return tuple(RangePosition(one.start, one.end, one.position) for one in self.ranges)

@@ -18,7 +18,7 @@ from zkv.core.client.changefeeds.changefeed import (
 from zkv.core.client.request import InnerToken
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.state import ClientState
-from zkv.core.shard.changefeed.messages import Changes
+from zkv.core.shard.changefeed.messages import CausedChanges, Changes
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import TableInfo
 from zkv.errors import InvalidRequest, Timeout, ZkvError
@@ -105,7 +105,9 @@ class ChangefeedPolls:
 
     def _ask(self, feed: Changefeed, one: FeedRange, now_ms: int) -> None:
         is_retry = one.error is not None
-        window = ChangeWindow(one.start, one.end, feed.prefix, one.position, feed.keep_ms, feed.table_id, is_retry)
+        window = ChangeWindow(
+            one.start, one.end, feed.prefix, one.position, feed.keep_ms, feed.table_id, is_retry, feed.wants_causes
+        )
         if feed.is_resumed and not one.position:
             what = "the cursor is of a changefeed with another prefix"
             self._ended(feed, one, InvalidRequest(what))
@@ -153,7 +155,8 @@ def change_page(window: ChangeWindow, reply: Changes, info: ShardDescriptor, tab
     _, high = needed_keys(window, table.partitioner)
     is_last = not info.end or (high and high <= info.end)
     end = window.end if is_last else info.end
-    return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner)
+    causes = reply.causes if isinstance(reply, CausedChanges) else b""
+    return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, causes)
 
 
 def _is_needed(feed: Changefeed, one: FeedRange, table: TableInfo) -> bool:

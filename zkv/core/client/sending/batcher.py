@@ -43,7 +43,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
-from zkv.core.shard.large_values.read_groups import ReadPiece, asking_for_headers
+from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
 from zkv.core.shard.waiting.messages import WaitForChange
 
 _REPLY_MS: Final = 100  # reserved for the reply of a node that did not reach the write level in time
@@ -186,7 +186,8 @@ class Batcher:
             window = first.items[0]
             assert isinstance(window, ChangeWindow)
             budget_ms = 0 if window.is_retry else max(budget_ms - _CHANGES_REPLY_MS, 0)
-            return ReadChanges(attempt.id, info.shard, info.range_version, budget_ms, *window[:5])
+            kind = ReadCauses if window.wants_causes else ReadChanges
+            return kind(attempt.id, info.shard, info.range_version, budget_ms, *window[:5])
         stale = first.request.level == ANY_REPLICA
         if attempt.kind == SCAN:
             return self._scan_group(attempt, first, budget_ms, stale=stale)

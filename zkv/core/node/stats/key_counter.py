@@ -32,7 +32,7 @@ class _Count:
         self.range_version = machine.descriptor.range_version
         self.ranges = machine.row_ranges()
         self.scan: ResumableScan | None = ResumableScan(machine.rows.engine, self.ranges, machine.rows.tombstones)
-        self.keys = self.expiring = self.rows = self.asked_ms = 0
+        self.keys = self.expiring = self.rows = self.expired = self.size = self.asked_ms = 0
 
     def is_current(self, hosted: Hosted | None) -> bool:
         """Whether the replica has led the same range since the count began."""
@@ -43,6 +43,7 @@ class _Count:
 
     def add(self, engine_key: bytes, stored: bytes | None, sign: int) -> None:
         """Add or subtract a row."""
+        self.size += 0 if stored is None else sign * (len(engine_key) - SPACE_BYTES + len(stored))
         if stored is None or len(engine_key) > USER_ENGINE_KEY_BYTES_MAX:
             return
         self.rows += sign
@@ -50,6 +51,7 @@ class _Count:
         if is_redis_key(engine_key[SPACE_BYTES:], b"" if flags else stored[ROW_HEADER_BYTES : ROW_HEADER_BYTES + 1]):
             self.keys += sign
             self.expiring += sign if flags & HAS_EXPIRY else 0
+            self.expired += sign < 0 and self.machine.rows.is_gone(engine_key[SPACE_BYTES:], stored)
 
     def go_on(self) -> None:
         """Count the next rows, as they are now."""
@@ -84,7 +86,7 @@ class KeyCounter:
         count.go_on()
         if count.scan is not None:
             return Page(group.id, (), True, group.start)
-        counts = encode_counts(KeyCounts(count.keys, count.expiring, count.rows))
+        counts = encode_counts(KeyCounts(count.keys, count.expiring, count.rows, count.expired, count.size))
         return Page(group.id, ((machine.descriptor.start, 0, counts),), False, b"")
 
     def add(self, changes: WriteBatch) -> None:

@@ -12,6 +12,7 @@ from heapq import merge
 from msgspec.structs import replace
 
 from zkv import limits
+from zkv.core.shard.changefeed.messages import REQUESTED
 from zkv.core.shard.changefeed.records import (
     RETENTION_RECORD,
     ChangeRetention,
@@ -69,9 +70,18 @@ class ChangeHistory:
 
     # Writing ---------------------------------------------------------------------------------------------------------
 
-    def add(self, changes: WriteBatch, version: int, key: bytes, value: StoredValue | None, *, last: int = 0) -> None:
+    def add(
+        self,
+        changes: WriteBatch,
+        version: int,
+        key: bytes,
+        value: StoredValue | None,
+        *,
+        last: int = 0,
+        cause: int = REQUESTED,
+    ) -> None:
         """Keep one change. `value` None: the row was deleted. `last`: the highest version of its atomic batch."""
-        stored = pack_change(value, last - version if last > version else 0)
+        stored = pack_change(value, last - version if last > version else 0, cause)
         engine_key = self._prefix + version.to_bytes(VERSION_BYTES, "big") + key
         changes[engine_key] = stored
         self._recent.append((engine_key, stored))

@@ -1,6 +1,6 @@
 """Requests to read the changes of a shard, and the replies."""
 
-from typing import Annotated
+from typing import Annotated, Final
 
 from msgspec import Meta
 
@@ -12,6 +12,11 @@ from zkv.core.shard.large_values.messages import StoredValue
 from zkv.ids import ShardId
 
 Position = Annotated[bytes, Meta(max_length=VERSION_BYTES + limits.KEY_BYTES_MAX + 17)]
+
+# The cause of a change. EXPIRED: the row was deleted or written after its expiry time.
+REQUESTED: Final = 0
+EXPIRED: Final = 1
+EVICTED: Final = 2
 
 
 class ReadChanges(Message, tag=6, frozen=True, gc=False):
@@ -48,3 +53,9 @@ class Changes(Message, tag=6, frozen=True, gc=False):
     id: int
     changes: tuple[tuple[bytes, int, StoredValue | None], ...]
     position: bytes
+
+
+class CausedChanges(Changes, tag=41, frozen=True, gc=False):
+    """The reply to ReadCauses, with a byte for the cause of each change. Protocol version 4."""
+
+    causes: bytes

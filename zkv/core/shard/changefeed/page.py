@@ -1,10 +1,11 @@
 """Reads one page of a shard's changes, as of its last finished turn."""
 
 from zkv import limits
-from zkv.core.shard.changefeed.messages import Changes, ReadChanges
+from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ReadChanges
 from zkv.core.shard.changefeed.records import position_after, position_of, unpack_change
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.core.shard.large_values.read_groups import ReadCauses
 from zkv.core.shard.state_machine import ShardStateMachine
 
 
@@ -17,13 +18,14 @@ def common_range(machine: ShardStateMachine, group: ReadChanges) -> tuple[bytes,
 def read_changes(machine: ShardStateMachine, group: ReadChanges, position: bytes) -> Changes:
     """The next changes from `position` on. The page does not end within an atomic batch."""
     found: list[tuple[bytes, int, StoredValue | None]] = []
+    causes = bytearray()
     start, end = common_range(machine, group)
     size = last = 0
     is_full = False
     for count, (engine_key, stored) in enumerate(machine.kept_changes(position), 1):
         change = unpack_change(engine_key[SPACE_BYTES:], stored)
         if is_full and change.version > last:
-            return Changes(group.id, tuple(found), position)
+            break
         position = position_after(change.version, change.key)
         size += len(engine_key) + (change.value.size if isinstance(change.value, LargeValue) else len(stored))
         if not is_full:
@@ -33,4 +35,9 @@ def read_changes(machine: ShardStateMachine, group: ReadChanges, position: bytes
             key = machine.user(change.key)
             if key.startswith(group.prefix):
                 found.append((key, change.version, change.value))
-    return Changes(group.id, tuple(found), position_of(machine.counter + 1))
+                causes.append(change.cause)
+    else:
+        position = position_of(machine.counter + 1)
+    if isinstance(group, ReadCauses) and any(causes):
+        return CausedChanges(group.id, tuple(found), position, bytes(causes))
+    return Changes(group.id, tuple(found), position)

@@ -12,6 +12,7 @@ from msgspec import Meta
 
 from zkv import limits
 from zkv.core.message import Message
+from zkv.core.shard.changefeed.messages import REQUESTED
 from zkv.core.shard.commands import Count
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, decode_header
@@ -21,6 +22,7 @@ _TOGETHER_BYTES: Final = 2
 _DELETED: Final = b"\0"
 _STORED: Final = b"\1"
 _LARGE: Final = b"\2"  # a header follows
+_CAUSE_SHIFT: Final = 4  # in the byte of these kinds
 _SINGLE: Final = bytes(_TOGETHER_BYTES) + _STORED
 
 
@@ -70,6 +72,7 @@ class StoredChange(NamedTuple):
     key: bytes  # the partition key
     value: StoredValue | None
     last: int
+    cause: int = REQUESTED
 
 
 encode = msgspec.msgpack.Encoder().encode
@@ -97,8 +100,12 @@ def position_after(version: int, key: bytes) -> bytes:
     return position_of(version, key) + b"\0"
 
 
-def pack_change(value: StoredValue | None, together: int) -> bytes:
-    """Encode a change. `together`: how many versions of the same batch follow."""
+def pack_change(value: StoredValue | None, together: int, cause: int = REQUESTED) -> bytes:
+    """Encode a change. `together`: how many versions of the same batch follow. Protocol 3 knows no other cause."""
+    if cause:
+        plain = pack_change(value, together)
+        kind = plain[_TOGETHER_BYTES] | cause << _CAUSE_SHIFT
+        return b"%b%c%b" % (plain[:_TOGETHER_BYTES], kind, plain[_TOGETHER_BYTES + 1 :])
     if isinstance(value, LargeValue):
         return together.to_bytes(_TOGETHER_BYTES, "big") + _LARGE + encode(value)
     if value is not None and not together:
@@ -110,9 +117,9 @@ def unpack_change(position: bytes, stored: bytes) -> StoredChange:
     """Decode a change. `position` is its version and partition key."""
     version = int.from_bytes(position[:VERSION_BYTES], "big")
     last = version + int.from_bytes(stored[:_TOGETHER_BYTES], "big")
-    kind, data = stored[_TOGETHER_BYTES : _TOGETHER_BYTES + 1], stored[_TOGETHER_BYTES + 1 :]
-    value = data if kind == _STORED else decode_header(data) if kind == _LARGE else None
-    return StoredChange(version, position[VERSION_BYTES:], value, last)
+    (cause, kind), data = divmod(stored[_TOGETHER_BYTES], 1 << _CAUSE_SHIFT), stored[_TOGETHER_BYTES + 1 :]
+    value = data if kind == _STORED[0] else decode_header(data) if kind == _LARGE[0] else None
+    return StoredChange(version, position[VERSION_BYTES:], value, last, cause)
 
 
 def has_all(parts: Iterable[KeptPart], start: bytes, end: bytes, position: bytes) -> bool:

@@ -35,6 +35,10 @@ class ReadHeaderChanges(ReadChanges, tag=23, frozen=True, gc=False):
     """As ReadChanges. A value of the reply can be a LargeValue."""
 
 
+class ReadCauses(ReadHeaderChanges, tag=41, frozen=True, gc=False):
+    """As ReadHeaderChanges. If a row has expired or was evicted, the reply is CausedChanges."""
+
+
 class SnapshotHeaders(SnapshotPage, tag=24, frozen=True, gc=False):
     """As SnapshotPage. A row of the reply can have the flag LARGE_HEADER."""
 
@@ -46,7 +50,7 @@ class ReadPiece(ReadGroup, tag=25, frozen=True, gc=False):
     place: Place
 
 
-HeaderReads = ReadHeaders | ReadHeadersWithTtl | ScanHeaders | ReadHeaderChanges
+HeaderReads = ReadHeaders | ReadHeadersWithTtl | ScanHeaders | ReadHeaderChanges | ReadCauses
 KnowsHeaders = HeaderReads | SnapshotHeaders | ReadPiece | CountKeys
 
 _WITH_HEADERS: Final[dict[type[Message], type[Message]]] = {

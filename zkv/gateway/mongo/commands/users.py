@@ -1,34 +1,28 @@
 """Commands about users and roles. They are those of the cluster, so a name is the same user in each database."""
 
-import asyncio
 from collections.abc import Callable, Set
-from contextlib import suppress
 from typing import Any, Final
 
 from zkv.core.access.changes import find_user, grants_of
 from zkv.core.access.rules import CLUSTER, AccessPolicy, Right, User
-from zkv.core.access.scram import SALT_BYTES, Verifier, make_verifier
+from zkv.core.access.scram import Verifier
 from zkv.core.client.request import AdminRequest
 from zkv.core.client.users import requests
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
 from zkv.documents.store.keys import TABLE
 from zkv.documents.store.parallel import at_once
-from zkv.errors import ZkvError
-from zkv.gateway.access.access import READ_S
+from zkv.gateway.access.user_changes import ROLES_LOCK, await_changed_rules, new_verifier
 from zkv.gateway.mongo import roles
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.logins import MECHANISM
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import ARRAY, BOOLEAN, DOCUMENT, FLAG, TEXT, Fields, array_of
 from zkv.gateway.mongo.owners import USERS_DATABASE
-from zkv.net import machine
 from zkv.server.exposure import is_loopback
 
 _USER_NOT_FOUND: Final = 11
 _USER_EXISTS: Final = 51003
-_LOCK: Final = b"users/lock"  # roles are read and then replaced, so two gateways could undo each other's change
-_LOOKS: Final = 20  # for the changed rules, which the gateway reads by itself
 _SHOWN: Final[Fields] = dict.fromkeys(("showPrivileges", "showAuthenticationRestrictions"), FLAG)
 _USER_FIELDS: Final[Fields] = {
     "pwd": TEXT,
@@ -114,12 +108,12 @@ def _check_options(call: Call) -> None:
 
 
 async def _verifier(call: Call) -> Verifier:
-    return await asyncio.to_thread(make_verifier, call.text("pwd"), machine.token_bytes(SALT_BYTES))
+    return await new_verifier(call.text("pwd"))
 
 
 async def _change_roles(call: Call, change: RolesChange, verifier: Verifier | None = None) -> Reply:
     _user(call, await _policy(call))
-    async with call.gateway.client.lock(_LOCK, table=TABLE):
+    async with call.gateway.client.lock(ROLES_LOCK, table=TABLE):
         policy = await _policy(call)
         user = _user(call, policy)
         own = {name for name in user.roles if grants_of(policy, name)}  # a removed role permits nothing
@@ -144,13 +138,8 @@ async def _send(call: Call, request: AdminRequest[None]) -> None:
 
 
 async def _change(call: Call, request: AdminRequest[None]) -> Reply:
-    """Reply when this gateway decides by the changed rules, so that a new user can log in at once."""
     await _send(call, request)
-    with suppress(ZkvError):  # the change has taken effect
-        version = (await call.gateway.client.access_rules()).version
-        for _ in range(_LOOKS):
-            if call.gateway.access.rules.version < version:
-                await asyncio.sleep(READ_S / 4)
+    await await_changed_rules(call.gateway.client, call.gateway.access)
     return {"ok": 1.0}
 
 

@@ -6,11 +6,13 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from zkv.core.access.rules import Right
 from zkv.gateway.redis import limits
-from zkv.gateway.redis.commands.flags import PUBLISHES
+from zkv.gateway.redis.commands.event_names import add_events
+from zkv.gateway.redis.commands.flags import PUBLISHES, RUNS_SCRIPT
 from zkv.gateway.redis.commands.needs import Need
+from zkv.gateway.redis.data.event_setting import has_command_events
 from zkv.gateway.redis.data.keys import Keys
 from zkv.gateway.redis.data.large_strings import LargeString, String
-from zkv.gateway.redis.data.view import DatabaseRights, View
+from zkv.gateway.redis.data.view import DatabaseRights, Entry, KeyState, View
 from zkv.gateway.redis.replies import RedisError, Reply, above_limit
 from zkv.gateway.redis.tables import SYSTEM_DATABASE
 
@@ -79,6 +81,25 @@ class Context(Keys):
     def now_ms(self) -> int:
         """The time in ms since the epoch. It does not change during the execution."""
         return self._view.now_ms
+
+    def call(self, command: "Command", arguments: Sequence[bytes]) -> Reply:
+        """Run a command, and note its events or its lookups. Raises RedisError."""
+        view = self._view
+        if command.flags & RUNS_SCRIPT:  # its commands come here, too
+            return command.run(self, *arguments)
+        if not command.writes:
+            reply = command.run(self, *arguments)
+            view.count_lookups(self.database, command.keys(arguments))
+            return reply
+        if view.events is None or not has_command_events(view.events.flags):
+            return command.run(self, *arguments)
+        used = view.watched_entries = dict[Entry, KeyState]()
+        try:
+            reply = command.run(self, *arguments)
+        finally:
+            view.watched_entries = None
+        add_events(view.events, command.name, arguments, used, self.database)
+        return reply
 
     def shown(self, string: String | None) -> Reply:
         """The reply with a string, or with null."""

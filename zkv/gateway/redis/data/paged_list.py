@@ -43,7 +43,12 @@ class PagedList(PageTree[T]):
         self.next_number = next_number
         self.needs_tree = separator_bytes > 0
         self.removed: list[PageName] = []
-        self.is_changed = False
+        self.edits = 0  # since it was read
+
+    @property
+    def is_changed(self) -> bool:
+        """Whether the items can differ from the stored ones."""
+        return self.edits > 0
 
     def begin_with(self, items: list[T]) -> None:
         """Give an empty list the items of its head row."""
@@ -54,7 +59,7 @@ class PagedList(PageTree[T]):
         """Insert an item before `index`, which can be the length. In a sorted list, it must be the length."""
         if not self._length:
             self.begin_with([item])
-            self.is_changed = True
+            self.edits += 1
             return
         path, offset = self._path_to(max(index - 1, 0))
         branch, at = path[-1]
@@ -84,7 +89,7 @@ class PagedList(PageTree[T]):
         together(self._read_if_divided, (start, stop))
         self._delete(self.root, start, stop)
         self._length -= stop - start
-        self.is_changed = True
+        self.edits += 1
         if not self._length:
             self.root = no_children(ROOT)
 
@@ -146,7 +151,7 @@ class PagedList(PageTree[T]):
 
     def _count(self, path: Path, count: int, size: int) -> None:
         self._length += count
-        self.is_changed = True
+        self.edits += 1
         for branch, at in path:
             branch.counts[at] += count
             branch.sizes[at] += size

@@ -7,6 +7,7 @@ from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.gateway.redis.data.event_setting import EventSetting
 
 if TYPE_CHECKING:
     from zkv.gateway.redis.large_rows import LargeRows
@@ -53,6 +54,10 @@ class PagesOfKey(NamedTuple):
 
 class Rows(Protocol):
     """The tables with the rows of all databases. The methods raise ZkvError."""
+
+    @property
+    def events(self) -> EventSetting:
+        """Which keyspace events the commits must store."""
 
     @property
     def allows_trees(self) -> bool:

@@ -18,6 +18,7 @@ from zkv.errors import Overloaded
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.collections import Collection, StreamValue, Value
+from zkv.gateway.redis.data.event_rows import EventLog, key_of
 from zkv.gateway.redis.data.large_strings import LargeString, Span, String, stored_string
 from zkv.gateway.redis.data.missing import MissingContent, MissingNames
 from zkv.gateway.redis.data.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
@@ -56,30 +57,61 @@ class DatabaseRights(Protocol):
         """Check that the client may change a database, or this key of it."""
 
 
+class KeyState(NamedTuple):
+    """What the events of a command depend on. `assignments` and `edits` count changes of the key and of its items."""
+
+    exists: bool
+    expires_ms: int
+    assignments: int
+    edits: int = 0
+    length: int = 0
+    groups: int = 0
+    consumers: int = 0
+
+
 class Entry:
     """A key in a view."""
 
-    __slots__ = ("address", "expires_ms", "is_written", "made_bytes", "stored", "value")
+    __slots__ = ("address", "assignments", "expires_ms", "made_bytes", "stored", "value")
 
     def __init__(self, address: RowAddress) -> None:
         self.address = address
         self.value: Value | None = None
         self.expires_ms = 0
         self.stored: Collection | None = None  # the collection that was read, also after the key has another value
-        self.is_written = False
+        self.assignments = 0  # of a value or an expiry time; deletions count
         self.made_bytes = 0  # of a value that the execution has made
+
+    @property
+    def key(self) -> bytes:
+        """The name of the key."""
+        return key_of(self.address.key)
+
+    def state(self) -> KeyState:
+        """The present state."""
+        value = self.value
+        if not isinstance(value, Collection):
+            return KeyState(value is not None, self.expires_ms, self.assignments)
+        groups = cast(Any, value.extra)["groups"].values() if isinstance(value, StreamValue) and value.extra else ()
+        counts = sum([one.edits for one in value.lists]), len(value), len(groups), sum([len(one[2]) for one in groups])
+        return KeyState(not value.is_empty, self.expires_ms, self.assignments, *counts)
 
 
 class View:
     """The keys of one execution. `generation`: 8 random bytes, the same in all attempts.
 
     Rows that were not loaded are taken from `used.recent`, and added to `used.assumed`.
-    `allows_trees`: no gateway of release 0.2.0 uses the cluster.
+    `allows_trees`: no gateway of release 0.2.0 uses the cluster. `event_flags`: see EventSetting.for_writes.
     """
 
-    def __init__(self, used: UsedRows, now_ms: int, generation: bytes, *, allows_trees: bool = True) -> None:
+    def __init__(
+        self, used: UsedRows, now_ms: int, generation: bytes, *, allows_trees: bool = True, event_flags: str = ""
+    ) -> None:
         self.now_ms = now_ms
         self.allows_trees = allows_trees
+        self.events = EventLog(event_flags) if event_flags else None
+        self.watched_entries: dict[Entry, KeyState] | None = None  # as they were before the command with events
+        self.hits = self.misses = 0  # of the keys of commands that only read
         self.guessed: dict[RowAddress, None] = {}  # head rows that were taken as absent
         self.required: dict[RowAddress, int] = {}  # the versions on which the result depends
         self.expired: dict[RowAddress, int] = {}  # head rows that were taken as absent, and that no write replaces
@@ -175,15 +207,27 @@ class View:
         """The key with its stored value."""
         entry = self._entries.get((database, key))
         if entry is None:
-            entry = self.replaced(database, key)
+            entry = self._unread(database, key)
             if database not in self.flushed:
                 self._load(entry)
         if type(entry.value) is not bytes and entry.value is not None and cast(Collection, entry.value).is_empty:
             self.delete(entry)
+        if self.watched_entries is not None and entry not in self.watched_entries:
+            self.watched_entries[entry] = entry.state()
         return entry
+
+    def count_lookups(self, database: int, keys: Sequence[bytes]) -> None:
+        """A command has read these keys, or the first ones."""
+        for key in keys:
+            if (entry := self._entries.get((database, key))) is not None:
+                self.hits += entry.value is not None
+                self.misses += entry.value is None
 
     def replaced(self, database: int, key: bytes) -> Entry:
         """The key, to be given a new value whatever the stored one is."""
+        return self._unread(database, key) if self.watched_entries is None else self.entry(database, key)
+
+    def _unread(self, database: int, key: bytes) -> Entry:
         entry = self._entries.get((database, key))
         if entry is None:
             self._count(_ENTRY_BYTES + 2 * len(key))
@@ -209,8 +253,8 @@ class View:
 
     def _will_write(self, entry: Entry) -> None:
         """Raises RedisError, as `_count` does, when it is certain that the commit would be too large."""
-        self._written_keys += not entry.is_written
-        entry.is_written = True
+        self._written_keys += not entry.assignments
+        entry.assignments += 1
         if self._written_keys > TRANSACTION_OPERATIONS_MAX:
             what = f"the transaction changes too many keys; the maximum is {TRANSACTION_OPERATIONS_MAX}"
             self._refusal = f"ERR zkv: {what}"
@@ -254,10 +298,10 @@ class View:
             self._require_write(database, b"")
         writes: list[Placed] = []
         replaced: list[Collection] = []
-        copied = 0
+        copied, expired = 0, [*self.expired] if self.events is not None else ()
         for (database, key), entry in each(self._entries.items()):
             value, stored = entry.value, entry.stored
-            if not entry.is_written and not (isinstance(value, Collection) and value.is_changed):
+            if not entry.assignments and not (isinstance(value, Collection) and value.is_changed):
                 continue
             if self._users:
                 self._require_write(database, key)
@@ -276,7 +320,9 @@ class View:
             raise above_limit("the change", limits.COPIED_STRINGS_BYTES_MAX)
         if replaced:
             room = max(min(BATCH_OPERATIONS_MAX - len(self.required) - len(writes), limits.DELETED_PAGES_MAX), 0)
-            writes += self._old_pages(replaced, room)
+            writes += self._old_pages(replaced, room if self.events is None else room // 2)
+        if self.events is not None:
+            writes += self.events.writes([one for one in expired if one not in self.expired])
         return writes
 
     def _old_pages(self, replaced: Sequence[Collection], room: int) -> list[Placed]:

@@ -255,7 +255,7 @@ class _Calls:
         try:
             if c.rights is not None:
                 c.rights.require(command, c.database)
-            reply = command.run(c, *arguments)
+            reply = c.call(command, arguments)
         except RedisError as error:
             reply = error
         c.used.count(words, keeps_words=command.writes or bool(command.flags & PUBLISHES))

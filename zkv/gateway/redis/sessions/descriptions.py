@@ -10,13 +10,23 @@ from zkv.gateway.redis.commands.needs import ANY_USER, LISTEN, READ
 from zkv.gateway.redis.commands.registry import COMMANDS, SUBCOMMANDS, Command, Context, find_command, no_keys
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply
-from zkv.gateway.redis.sessions import cluster, connection, sentinel, server, subscriptions, transactions
+from zkv.gateway.redis.sessions import (
+    acl,
+    cluster,
+    connection,
+    monitoring,
+    sentinel,
+    server,
+    settings,
+    subscriptions,
+    transactions,
+)
 from zkv.gateway.redis.sessions.registry import Words, session_command
 from zkv.gateway.redis.sessions.session import Session
 
 _SESSION_GROUPS: Final = {
     "connection": (connection,),
-    "server": (server,),
+    "server": (server, monitoring, settings, acl),
     "cluster": (cluster,),
     "sentinel": (sentinel,),
     "pubsub": (subscriptions,),

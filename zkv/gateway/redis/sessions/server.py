@@ -3,15 +3,11 @@
 from functools import partial
 from typing import Final
 
-from zkv.errors import NotPossible, ZkvError
-from zkv.gateway.redis import limits, server_info
+from zkv.gateway.redis import limits
 from zkv.gateway.redis import numbers as n
-from zkv.gateway.redis.commands.flags import SECRET
 from zkv.gateway.redis.commands.needs import ANY_USER, WRITE_ALL
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.data.rows import SLOTS
-from zkv.gateway.redis.execution import error_reply
-from zkv.gateway.redis.maxmemory import BYTES, POLICY, Memory, invalid_setting
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.sessions.registry import Words, outside_transactions, session_command
@@ -83,75 +79,6 @@ async def _flushall(session: Session, words: Words) -> Reply:
 @outside_transactions("dbsize")
 async def _dbsize(session: Session, words: Words) -> Reply:
     return session.mode.share(await session.databases.count(session.database))
-
-
-@session_command("info", -1, "Describe the gateway", right=ANY_USER)
-async def _info(session: Session, words: Words) -> Reply:
-    names = {word.decode("latin-1").lower() for word in words}
-    counts = {}
-    if not names or {"keyspace", "default", "all", "everything"} & names:
-        counts = await session.info.keyspace.counts(session.rights.may_read)
-    memory = Memory()
-    if not names or {"memory", "default", "all", "everything"} & names:
-        memory = await session.info.maxmemory.last_known(session.database)
-    keys = {database: one for database, one in counts.items() if session.rights.may_read(database)}
-    return session.info.text(
-        names,
-        keys,
-        memory if session.rights.may_read(session.database) else memory._replace(used_bytes=0),
-        session.mode.name,
-    )
-
-
-@session_command("config|get", -3, "Read settings", right=ANY_USER)
-async def _config_get(session: Session, words: Words) -> Reply:
-    found: set[bytes] = set()
-    async for pattern in in_turns(words):
-        found.update(filter(compile_glob(pattern.lower()).fullmatch, server_info.SETTINGS))
-    settings = dict(server_info.SETTINGS)
-    if found & {BYTES, POLICY}:
-        try:
-            memory = await session.info.maxmemory.read(session.database)
-        except ZkvError as error:
-            raise error_reply(error) from error
-        settings |= {BYTES: b"%d" % memory.max_bytes, POLICY: memory.policy.encode()}
-    return {name: value for name, value in settings.items() if name in found}
-
-
-@session_command(
-    "config|set",
-    -4,
-    "Change settings; those of memory need the admin right on all databases",
-    right=ANY_USER,
-    flags=SECRET,
-)
-async def _config_set(session: Session, words: Words) -> Reply:
-    if len(words) % 2:
-        raise RedisError(SYNTAX_ERROR)
-    settings: dict[bytes, bytes] = {}
-    for name, value in zip(words[::2], words[1::2], strict=True):
-        if name.lower() not in server_info.SETTINGS:
-            shown = name.decode("latin-1")
-            raise RedisError(f"ERR Unknown option or number of arguments for CONFIG SET - '{shown}'")
-        if name.lower() in settings:
-            raise invalid_setting(name, "duplicate parameter")
-        if name.lower() not in (BYTES, POLICY) and value.lower() != server_info.SETTINGS[name.lower()]:
-            raise invalid_setting(name, "can't set immutable config")
-        settings[name.lower()] = value
-    if BYTES in settings or POLICY in settings:
-        session.rights.require_admin("config|set")
-        try:
-            await session.info.maxmemory.change(settings)
-        except NotPossible as error:
-            raise invalid_setting(BYTES, error.what) from error
-        except ZkvError as error:
-            raise error_reply(error) from error
-    return OK
-
-
-@session_command("config|resetstat", 2, "Do nothing: there are no statistics to reset", right=ANY_USER)
-async def _config_resetstat(session: Session, words: Words) -> Reply:
-    return OK
 
 
 @session_command("module|list", 2, "Return an empty list: there are no modules", right=ANY_USER)

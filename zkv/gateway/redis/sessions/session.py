@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import cache
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
@@ -12,7 +11,6 @@ from zkv.errors import ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.command_batch import Call, CommandBatch
-from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, wrong_arity
@@ -21,7 +19,7 @@ from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.store import RowAddress, Versions
 from zkv.gateway.redis.execution import Executor
 from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
-from zkv.gateway.redis.replies import Push, RedisError, Reply, above_limit, encode, limited
+from zkv.gateway.redis.replies import EventPush, Push, RedisError, Reply, above_limit, encode, limited
 from zkv.gateway.redis.rights import Rights
 from zkv.gateway.redis.server_info import ServerInfo
 from zkv.gateway.redis.sessions import deferred, transfers
@@ -117,6 +115,7 @@ class Session:
         self.command = "NULL"  # the last one that was executed, as CLIENT LIST shows it
         self.library: dict[str, bytes] = {}
         self.is_closing = False
+        self.blocked_s = 0.0  # how long the last command has waited for a key
         self.has_uploaded = False  # since then, executed commands are searched for a `Received`
         self.has_refused_value = False  # since then, commands are searched for a `Received` without a string
         self._is_streamed = False  # the replies of the last execution have a LargeString
@@ -232,6 +231,8 @@ class Session:
 
     def receive(self, message: Push) -> None:
         """Send a message of a subscription."""
+        if type(message) is EventPush and not (self.rights.may_read(message.database) and self.mode.owns(message.key)):
+            return
         if self.wire.is_open():
             self.wire.write(message.encoded(self.version))
 
@@ -376,6 +377,7 @@ class Session:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (reply.timeout_s or float("inf"))
         self.info.blocked.add(self.number)
+        began_s = machine.monotonic_s()
         try:
             while isinstance(reply, Blocked):
                 await self._wait(batch.awaited, deadline - loop.time())
@@ -387,6 +389,7 @@ class Session:
                 (reply,) = await self.execute(batch)
         finally:
             self.info.blocked.discard(self.number)
+            self.blocked_s = machine.monotonic_s() - began_s
         return reply
 
     async def _wait(self, versions: Versions, left_s: float) -> None:
@@ -403,12 +406,6 @@ class Session:
             self.wire.set_blocked(False)
             for task in tasks:
                 task.cancel()
-
-
-@cache
-def command_names() -> frozenset[str]:
-    """The names of all commands, without those of subcommands."""
-    return frozenset(name.partition("|")[0] for name in COMMANDS)
 
 
 def escape(word: bytes) -> str:

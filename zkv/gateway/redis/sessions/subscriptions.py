@@ -9,6 +9,7 @@ from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.flags import WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.needs import ANY_USER, LISTEN
 from zkv.gateway.redis.commands.registry import check_channel, wrong_arity
+from zkv.gateway.redis.events.channel_names import databases_of
 from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.patterns import Glob, compile_glob
 from zkv.gateway.redis.pubsub import KINDS, Channels
@@ -43,6 +44,7 @@ def _subscribe(kind: str) -> Handler:
         session.hold("subscriptions", size)
         with session.channels.expecting(kind, new):
             try:
+                await _follow_events(session, kind, new)
                 channels = await _current_channels(session)
                 channels.add_patterns(patterns)
             except RedisError:
@@ -56,6 +58,15 @@ def _subscribe(kind: str) -> Handler:
         return NO_REPLY
 
     return run
+
+
+async def _follow_events(session: Session, kind: str, names: Sequence[bytes]) -> None:
+    databases = dict.fromkeys([database for name in names for database in databases_of(kind, name)])
+    try:
+        if databases and session.mode.name != "sentinel":
+            await session.info.events.follow(databases)
+    except ZkvError as error:
+        raise error_reply(error.with_effect("none")) from error
 
 
 async def _compiled(session: Session, patterns: Sequence[bytes]) -> dict[bytes, Glob]:

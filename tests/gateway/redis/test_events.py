@@ -1,0 +1,120 @@
+"""Keyspace events: those of each command, and their way to the subscribers of all gateways."""
+
+from math import inf
+from pathlib import Path
+
+import pytest
+
+from tests.gateway.access.policies import access_of, login_of, rules_of
+from tests.gateway.redis.conftest import RedisClient
+from tests.gateway.redis.test_cluster import Connection, clients
+from zkv.core.access.rules import Right
+from zkv.gateway.redis.commands.registry import Message
+from zkv.gateway.redis.data.event_rows import decode_events, is_event_row
+from zkv.gateway.redis.data.event_setting import parse_flags
+from zkv.gateway.redis.events.channel_names import databases_of
+from zkv.gateway.redis.pubsub import Channels
+from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.topology.modes import Address, ClusterMode
+
+__all__ = ["clients"]
+RECORDED = Path(__file__).with_name("events.txt")  # commands, with the events of a real Redis for each key
+
+
+def taken_events(rows):
+    found = [(one, rows.rows.pop(one).value) for one in sorted(rows.rows) if is_event_row(one.key)]
+    events = [(f"{one.database}/{key.decode()}", name) for one, row in found for _, name, key in decode_events(row)[1]]
+    return [":".join(event) for event in sorted(events, key=lambda event: event[0])]
+
+
+def test_commands_have_the_events_of_redis(redis, rows):
+    rows.events.learn(parse_flags("EAn"), inf)
+    expected, found = RECORDED.read_text().splitlines(), []
+    for command in [line.partition(" ->")[0] for line in expected]:
+        redis(*command.split())
+        found.append(" ".join([command, "->", *taken_events(rows)]))
+    assert found == expected
+
+
+@pytest.mark.parametrize("flags", ["", "A", "KE", "Ex", "Kl"])
+def test_a_write_stores_only_wanted_events(redis, rows, flags):
+    rows.events.learn(parse_flags(flags), inf)
+    redis("SET", "a", 1)
+    assert len(rows.rows) == 1
+    assert rows.events.allows_plain_writes()
+
+
+def test_a_gateway_that_does_not_know_the_setting_stores_all_events(redis, rows, clock):
+    rows.events.learn("", clock.now_s + 1)
+    clock.now_s += 1
+    redis("SET", "a", 1)
+    assert taken_events(rows) == ["0/a:new", "0/a:set"]
+    assert not rows.events.allows_plain_writes()
+
+
+@pytest.mark.parametrize(("command", "later"), [("GET a", []), ("INCR a", ["0/a:incrby"])])
+def test_a_key_that_expires_by_the_clock_of_the_gateway(redis, rows, clock, command, later):
+    redis("SET", "a", 1, "EX", 1)
+    rows.events.learn("$xE", inf)
+    clock.now_s += 2
+    redis(*command.split())
+    assert taken_events(rows) == ["0/a:expired", *later]
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "databases"),
+    [
+        ("subscribe", b"__keyevent@12__:expired", [12]),
+        ("subscribe", b"__keyevent@16__:expired", []),
+        ("subscribe", b"*", []),
+        ("ssubscribe", b"__keyspace@0__:a", []),
+        ("psubscribe", b"__keyspace@3__:*", [3]),
+        ("psubscribe", b"__keyevent@1*", [1, *range(10, 16)]),
+        ("psubscribe", b"*", [*range(16)]),
+        ("psubscribe", b"news.*", []),
+    ],
+)
+def test_the_databases_of_a_subscription(kind, name, databases):
+    assert databases_of(kind, name) == databases
+
+
+def test_a_subscriber_gets_only_keys_of_its_rights_and_its_slots(rows, loop):
+    policy, channels = rules_of(app=(Right.READ, "redis-*0"), admin=(Right.ADMIN, "*")), Channels()
+    server = RedisServer(rows, lambda *_: None, 6379, channels, access=access_of(policy))
+    limited, node = RedisClient(server, loop), RedisClient(server, loop)
+    for client in (limited, node):
+        client.session.rights.login = login_of("admin", policy)
+        client("SUBSCRIBE", "events")
+    limited.session.rights.login = login_of("app", policy)
+    node.session.mode = ClusterMode(Address("a", 1), lambda: True, lambda: 0)
+    node.session.mode.set_view(dict.fromkeys([Address("a", 1), Address("b", 1)]))
+    for database, key in ((0, b"foo"), (1, b"bar")):  # slots 12182 and 5061
+        channels.publish_event(Message(b"events", key), database, key)
+    assert [[reply[2] for reply in iter(one.next, False)] for one in (limited, node)] == [[b"foo"], [b"bar"]]
+
+
+@pytest.mark.cluster
+@pytest.mark.release
+def test_subscribers_get_the_events_of_all_gateways(clients):
+    one, other = clients
+    assert one("CONFIG", "SET", "notify-keyspace-events", "Em").startswith("ERR CONFIG SET failed")
+    assert other("SET", "a", 0) == b"OK"
+    subscribers = [Connection(client.port) for client in clients]
+    assert one("CONFIG", "SET", "notify-keyspace-events", "K$gxe") == b"OK"
+    for subscriber in subscribers:
+        subscriber("SUBSCRIBE", "__keyspace@0__:a")
+
+    def require(*names):
+        for subscriber in subscribers:
+            assert [subscriber.next()[2].decode() for _ in names] == [*names]
+
+    other("SET", "a", 1), one("INCR", "a"), other("DEL", "a"), one("SET", "a", 1, "PX", 50)
+    require("set", "incrby", "del", "set", "expire", "expired")
+    other("SET", "a", 1, "PX", 5)
+    while one("SET", "a", "x" * 2_000_000, "NX") is None:
+        pass
+    require("set", "expire", "expired", "set")
+    assert one("CONFIG", "SET", "maxmemory", 1, "maxmemory-policy", "allkeys-lru") == b"OK"
+    require("evicted")
+    for subscriber in subscribers:
+        subscriber.close()

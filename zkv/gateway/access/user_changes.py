@@ -1,0 +1,28 @@
+"""What the commands of all protocols do when they change users."""
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from zkv.client.aio import AsyncClient
+from zkv.core.access.scram import SALT_BYTES, Verifier, make_verifier
+from zkv.errors import ZkvError
+from zkv.gateway.access.access import READ_S, Access
+from zkv.net import machine
+
+ROLES_LOCK: Final = b"users/lock"  # roles are read and then replaced, so two gateways could undo each other's change
+_LOOKS: Final = 20  # for the changed rules, which the gateway reads by itself
+
+
+async def new_verifier(password: str) -> Verifier:
+    """The verifier of a password, computed while other clients are served."""
+    return await asyncio.to_thread(make_verifier, password, machine.token_bytes(SALT_BYTES))
+
+
+async def await_changed_rules(client: AsyncClient, access: Access) -> None:
+    """Return when this gateway decides by the changed rules, so that a new user can log in at once."""
+    with suppress(ZkvError):  # the change has taken effect
+        version = (await client.access_rules()).version
+        for _ in range(_LOOKS):
+            if access.rules.version < version:
+                await asyncio.sleep(READ_S / 4)

@@ -1,0 +1,67 @@
+"""`notify-keyspace-events`, as a gateway knows it."""
+
+from collections.abc import Awaitable, Callable
+from math import inf
+from typing import Final
+
+from zkv.net import machine
+
+_ALL: Final = "g$lshzxetd"  # what A stands for
+_ORDER: Final = _ALL + "nKE"
+UNKNOWN_FLAGS: Final = _ALL + "n?"  # all events are stored, and the gateways of the subscribers choose
+_OF_COMMANDS: Final = frozenset("g$lshztn")
+_OF_STRINGS: Final = frozenset("g$n")
+
+
+class EventSetting:
+    """`flags`: as last read, without A. They hold until `known_until_s`, because CONFIG SET waits that long.
+
+    `is_possible`: whether the cluster can have the setting. `renewal` waits a short time for the next read.
+    """
+
+    def __init__(self, is_possible: Callable[[], bool] = lambda: True) -> None:
+        self.flags = ""
+        self.known_until_s = inf
+        self.renewal: Callable[[], Awaitable[None]] | None = None
+        self._is_possible = is_possible
+        self._sent = ""
+        self._plain_until_s = inf
+
+    def learn(self, flags: str, until_s: float) -> None:
+        """The setting was read."""
+        self.flags, self.known_until_s, self._sent = flags, until_s, sent_flags(flags)
+        self._plain_until_s = until_s if _OF_STRINGS.isdisjoint(self._sent) else -inf
+
+    @property
+    def is_known(self) -> bool:
+        """Whether `flags` hold now."""
+        return machine.monotonic_s() < self.known_until_s
+
+    def allows_plain_writes(self) -> bool:
+        """Whether it is certain that a write of a string has no event."""
+        return machine.monotonic_s() < self._plain_until_s
+
+    def for_writes(self) -> str:
+        """The flags of the events that a commit must store; empty: none."""
+        return self._sent if self.is_known or not (self.flags or self._is_possible()) else UNKNOWN_FLAGS
+
+
+def parse_flags(text: str) -> str | None:
+    """The flags of a value of the setting. None: it has another letter, such as m for the misses of keys."""
+    letters = set(text.replace("A", _ALL))
+    return "".join([one for one in _ORDER if one in letters]) if letters <= set(_ORDER) else None
+
+
+def shown_flags(flags: str) -> str:
+    """The reverse of `parse_flags`."""
+    return flags.replace(_ALL, "A")
+
+
+def sent_flags(flags: str) -> str:
+    """The flags, if they name a class of events and a kind of channel; else empty."""
+    return flags if flags.strip("KE") not in ("", flags) else ""
+
+
+def has_command_events(flags: str) -> bool:
+    """Whether there are events besides those of expiry and eviction."""
+    return not _OF_COMMANDS.isdisjoint(flags)

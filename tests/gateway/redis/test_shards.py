@@ -338,6 +338,16 @@ def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
     loop.run_until_complete(run())
 
 
+async def transfer_and_back(client, table, meanwhile):
+    """The first shard of a table gets another leader, and then its earlier one."""
+    shard_map = await client.shard_map()
+    (number,) = [one.table for one in shard_map.tables if one.name == table]
+    shard = next(one for one in shard_map.shards if one.table == number and not one.start)
+    for node in ("node1", "node2", "node1"):
+        await client.ask(admin.transfer_leadership(shard.shard, node))
+        await meanwhile()
+
+
 def test_leaders_keep_the_number_of_keys(on_shards, loop, monkeypatch):
     one, other, client, table = on_shards
     monkeypatch.setattr(limits, "COUNTED_ROWS_MAX", 0)
@@ -354,5 +364,15 @@ def test_leaders_keep_the_number_of_keys(on_shards, loop, monkeypatch):
         assert await other("DBSIZE") == keys
         await client.split_table(table, b"1000")
         assert f"db{table[6:]}:keys={keys},expires=1,".encode() in await other("INFO")
+
+        await one.pipeline(*[("PEXPIRE", number, 50) for number in range(10, 110)])
+        while (counted := await other("DBSIZE")) > keys - 100:
+            pass
+        assert counted == keys - 100
+        async with repeated(lambda number: one("SET", f"new {number}", 1)) as written:
+            await client.merge_shards(table, b"1000")
+            await other("DBSIZE")
+            await transfer_and_back(client, table, lambda: other("DBSIZE"))
+        assert await other("DBSIZE") == keys - 100 + len(written)
 
     loop.run_until_complete(run())

@@ -16,6 +16,7 @@ from zkv.errors import Overloaded, QuotaExceeded, StorageError, Timeout, Unavail
 from zkv.gateway.large_replies import LargeReplies
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.attempts import Attempts
+from zkv.gateway.redis.blocked_clients import BlockedClients
 from zkv.gateway.redis.command_batch import Call, CommandBatch
 from zkv.gateway.redis.commands.flags import BLIND, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, Message
@@ -63,6 +64,7 @@ class Executor:
         self._relay = relay
         self._subscribers = subscribers
         self.new_keys = NewKeys()
+        self.blocked = BlockedClients()
         self._scripts = KnownScripts(rows, SYSTEM_DATABASE)
         self._lua = lua
         self._long_executions = asyncio.Semaphore(limits.LONG_EXECUTIONS)
@@ -97,6 +99,8 @@ class Executor:
         if batch.writes and events.renewal is not None and not events.is_known:
             await events.renewal()
         keys = _lock_order(batch.keys)
+        if self.blocked.ready and not batch.awaited:
+            await self.blocked.after_ready(batch)
         if not batch.flags & RUNS_SCRIPT:
             return await self._wait_for_keys(self.queues, keys, batch)
         named = [one for call in batch.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
@@ -185,6 +189,8 @@ class Executor:
                 batch.awaited = {address: attempts.version(address, after_commit=is_last) for address in addresses}
             else:
                 is_last = False
+        if self.blocked.by_key:
+            self.blocked.changed(attempts.written, batches)
         if any(outcome.messages for outcome in outcomes):
             await self._publish(batches, outcomes)
         return [outcome.replies for outcome in outcomes]

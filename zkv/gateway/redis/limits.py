@@ -42,6 +42,7 @@ PLAIN_COMMANDS_MIN = 8  # fewer GETs before a SET, or SETs before a GET, are exe
 
 PIPELINE_CONFLICTS_MAX = 2  # then the commands of a pipeline are executed in two halves
 READ_CONFLICTS_MAX = 8  # then a command that only reads uses a snapshot
+READY_POPS_S = 0.5  # a command waits so long for blocked pops that can take an element of its keys
 CONFLICTS_MAX = 30  # then a command fails, if REQUEST_S has passed too
 
 COUNTED_ROWS_MAX = 1_000  # DBSIZE reads a database with so few rows, to see one moment and each expiry

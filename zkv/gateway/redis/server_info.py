@@ -8,6 +8,7 @@ import zkv
 from zkv.client.aio import AsyncClient
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.gateway import limits as gateway_limits
+from zkv.gateway.redis.blocked_clients import BlockedClients
 from zkv.gateway.redis.events.feeds import Events, NoEvents
 from zkv.gateway.redis.keyspace import Keyspace
 from zkv.gateway.redis.maxmemory import MaxMemory, Memory
@@ -34,14 +35,20 @@ class ServerInfo:
     """The state that all connections share. `client` None: there is no cluster."""
 
     def __init__(
-        self, port: int, connections: Sized, statistics: Statistics, maxmemory: MaxMemory, keyspace: Keyspace
+        self,
+        port: int,
+        connections: Sized,
+        statistics: Statistics,
+        blocked: BlockedClients,
+        maxmemory: MaxMemory,
+        keyspace: Keyspace,
     ) -> None:
         self.keyspace = keyspace
         self.maxmemory = maxmemory
         self.statistics = statistics
         self.events: Events = NoEvents()
         self.client: AsyncClient | None = None
-        self.blocked: set[int] = set()  # the numbers of the sessions whose command waits for a key
+        self._blocked = blocked
         self.peaks: dict[tuple[int, ...], int] = {}  # the most bytes that INFO has shown for some databases
         self._port = port
         self._connections = connections
@@ -56,7 +63,7 @@ class ServerInfo:
             "clients": {
                 "connected_clients": len(self._connections),
                 "maxclients": gateway_limits.CONNECTIONS_MAX,
-                "blocked_clients": len(self.blocked),
+                **self._blocked.statistics(),
             },
             "memory": _memory(visible.memory, peak_bytes),
             "persistence": {"loading": 0, "aof_enabled": 1},

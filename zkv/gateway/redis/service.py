@@ -65,7 +65,9 @@ class RedisServer:
         self._short = None if new_short is None else new_short(self._executor)
         self.connections = self._access.connections.of("redis")
         self._sessions = Sessions()
-        self.info = ServerInfo(port, self.connections, self._executor.statistics, MaxMemory(rows), Keyspace(rows))
+        self.info = ServerInfo(
+            port, self.connections, self._executor.statistics, self._executor.blocked, MaxMemory(rows), Keyspace(rows)
+        )
 
     def connection(self, mode: Mode = STANDALONE) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""

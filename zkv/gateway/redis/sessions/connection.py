@@ -9,6 +9,7 @@ from zkv.gateway.redis.commands.flags import NOT_QUEUED, SECRET, WHILE_SUBSCRIBE
 from zkv.gateway.redis.commands.needs import ANY_USER, INSPECT, MANAGE, NO_LOGIN
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import wrong_arity
+from zkv.gateway.redis.numbers import integer
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply, Verbatim
 from zkv.gateway.redis.rights import WRONG_PASSWORD
 from zkv.gateway.redis.sessions.registry import Words, outside_transactions, session_command
@@ -193,6 +194,17 @@ async def _client_kill(session: Session, words: Words) -> Reply:
     if not others:
         raise RedisError("ERR No such client")
     return OK
+
+
+@session_command("client|unblock", -3, "End the blocking command of a connection of this gateway", right=MANAGE)
+async def _client_unblock(session: Session, words: Words) -> Reply:
+    if len(words) > 2:
+        raise RedisError("ERR unknown subcommand or wrong number of arguments for 'UNBLOCK'. Try CLIENT HELP.")
+    reason = words[1].upper() if len(words) > 1 else b"TIMEOUT"
+    if reason not in (b"TIMEOUT", b"ERROR"):
+        raise RedisError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+    error = RedisError("UNBLOCKED client unblocked via CLIENT UNBLOCK") if reason == b"ERROR" else None
+    return int(await session.executor.blocked.unblock(integer(words[0]), error))
 
 
 @session_command("monitor", 1, "Receive each command that this gateway runs", right=INSPECT)

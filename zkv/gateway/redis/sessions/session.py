@@ -374,29 +374,28 @@ class Session:
         (reply,) = await self.execute(batch)
         if not isinstance(reply, Blocked):
             return reply
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + (reply.timeout_s or float("inf"))
-        self.info.blocked.add(self.number)
-        began_s = machine.monotonic_s()
-        try:
+        loop, blocked, began_s = asyncio.get_running_loop(), self.executor.blocked, machine.monotonic_s()
+        with blocked.waiting(self.number, batch, reply.timeout_s) as command:
             while isinstance(reply, Blocked):
-                await self._wait(batch.awaited, deadline - loop.time())
+                await self._wait(batch.awaited, command.deadline - loop.time(), command.woken)
+                self.blocked_s = machine.monotonic_s() - began_s
                 if self.input_ended.is_set():  # as in Redis: the client may be gone, and would lose the element
                     self.is_closing = True
                     return NO_REPLY
+                if command.error is not None:
+                    return command.error
                 self.rights.require(call.command, call.database)  # it can have waited long
-                batch.is_last_attempt = loop.time() >= deadline
+                batch.is_last_attempt = loop.time() >= command.deadline
+                command.woken.clear()
                 (reply,) = await self.execute(batch)
-        finally:
-            self.info.blocked.discard(self.number)
-            self.blocked_s = machine.monotonic_s() - began_s
+                blocked.attempted(command)
         return reply
 
-    async def _wait(self, versions: Versions, left_s: float) -> None:
-        """Wait until one of the rows has another version."""
+    async def _wait(self, versions: Versions, left_s: float, woken: asyncio.Event) -> None:
+        """Wait until one of the rows has another version, or for the event."""
         limit_s = max(min(left_s, _WAIT_S), 0.001)
         waits = [self.executor.rows.wait(address, version, limit_s) for address, version in versions.items()]
-        tasks = [asyncio.ensure_future(one) for one in (*waits, self.input_ended.wait())]
+        tasks = [asyncio.ensure_future(one) for one in (*waits, self.input_ended.wait(), woken.wait())]
         self.wire.set_blocked(True)
         try:
             done, _ = await asyncio.wait(tasks, timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)

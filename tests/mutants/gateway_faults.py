@@ -285,6 +285,15 @@ FAULTS = (
         why="the simulator has no other database",
     ),
     Mutant(
+        "import of an RDB file continues after the keys that it has only begun to write",
+        "62",
+        "an import is complete without some keys",
+        (Edit("zkv/moving/redis/file_move.py", "if self._read <= self._written:", "if self._read <= self._begun:"),),
+        seeds=0,
+        tests=("tests/moving/test_redis_files.py",),
+        why="the simulator has no other database",
+    ),
+    Mutant(
         "sort forgets its last documents after a spill",
         "44",
         "a large sort, group or join lacks documents",

@@ -1,7 +1,8 @@
 """`zkv import` and `zkv export`: copy many rows between a file and a table."""
 
 from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, closing, nullcontext
+from enum import StrEnum
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -32,10 +33,26 @@ _DRY_RUN_ROWS = 10
 _TIMEOUT_S = 30.0
 
 
+class FileFormat(StrEnum):
+    """The formats of rows, and `rdb` for the databases of the Redis gateway."""
+
+    tsv = "tsv"
+    csv = "csv"
+    jsonl = "jsonl"
+    rdb = "rdb"
+
+
+def _row_format(path: str, form: FileFormat | None) -> Format | None:
+    """The format that the option names, or else the name of the file. None: it is RDB."""
+    if form is None:
+        return None if path.lower().endswith(".rdb") else format_of(path)
+    return None if form is FileFormat.rdb else Format(form)
+
+
 def import_rows(
     path: Annotated[str, typer.Argument(metavar="[FILE]", help="Input file; default: stdin (`-`).")] = "-",
     form: Annotated[
-        Format | None,
+        FileFormat | None,
         typer.Option("--format", "-f", help="Format of the rows; default: by the name of the file, or else tsv."),
     ] = None,
     table: o.TableOption = o.TABLE,
@@ -67,7 +84,7 @@ def import_rows(
         typer.Option(
             "--from",
             metavar="URI",
-            help="Copy from MongoDB: the database of the URI, or all. The password can be in ZKV_SOURCE_PASSWORD.",
+            help="Copy from MongoDB or Redis: the URI's database, or all. The password can be in ZKV_SOURCE_PASSWORD.",
         ),
     ] = None,
     follow: Annotated[bool, typer.Option("--follow", help="Apply the changes of the source until Ctrl-C.")] = False,
@@ -84,13 +101,15 @@ def import_rows(
     The exit code is 1 if a line was rejected, and 2 if an option must say how to read the file. After Ctrl-C, the
     reported number of rows is the number of rows written from the start of the file.
 
-    With --from, the same command continues an interrupted import, and --dry-run only lists what is in its way. The exit
-    code is 1 if something was refused or differs.
+    With --from or an RDB file, the same command continues an interrupted import, and --dry-run only lists what is in
+    its way. The exit code is 1 if something was refused or differs.
 
     Example: zkv import names.tsv --table names
     Example (csv from Excel): zkv import users.csv --key email --dry-run
     Example (documents): zkv import people.csv --documents shop.people
     Example (MongoDB): zkv import --from mongodb://127.0.0.1:27018/shop --follow --verify
+    Example (Redis): zkv import --from redis://127.0.0.1:6380 --follow --verify
+    Example (snapshot of Redis): zkv import dump.rdb
     """
     reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key)
     moving = Options(follow, verify, replace, skip_unsupported, dry_run)
@@ -99,14 +118,19 @@ def import_rows(
             raise InvalidRequest("--from excludes a file, its options and --table", advice="leave them out")
         import_from(server, moving, address, timeout, as_json=as_json)
         return
+    if (rows := _row_format(path, form)) is None:
+        if (table, reading, documents) != (o.TABLE, Reading(), None):
+            raise InvalidRequest("an RDB file excludes --table and the options of rows", advice="leave them out")
+        import_from(path, moving, address, timeout, as_json=as_json, is_file=True)
+        return
     if moving != Options(is_dry_run=dry_run):
         raise InvalidRequest("--follow, --verify, --replace and --skip-unsupported need --from", advice="add it")
-    _import_file(path, form, reading, table, documents, address, timeout, as_json=as_json, dry_run=dry_run)
+    _import_file(path, rows, reading, table, documents, address, timeout, as_json=as_json, dry_run=dry_run)
 
 
 def _import_file(
     path: str,
-    form: Format | None,
+    form: Format,
     reading: Reading,
     table: str,
     documents: str | None,
@@ -116,7 +140,6 @@ def _import_file(
     as_json: bool,
     dry_run: bool,
 ) -> None:
-    form = format_of(path) if form is None else form
     _check_options(form, reading)
     if documents is not None:
         if table != o.TABLE:
@@ -194,7 +217,9 @@ def _report(loader: Loader, *, as_json: bool) -> None:
 
 def export_rows(
     path: Annotated[str, typer.Argument(metavar="[FILE]", help="Output file; default: stdout (`-`).")] = "-",
-    form: Annotated[Format, typer.Option("--format", "-f", help="Format of the rows.")] = Format.tsv,
+    form: Annotated[
+        FileFormat | None, typer.Option("--format", "-f", help="Format; default: tsv, or rdb for a file named *.rdb.")
+    ] = None,
     prefix: Annotated[str | None, typer.Option(help="Export only keys with this prefix.", metavar="TEXT")] = None,
     table: o.TableOption = o.TABLE,
     address: o.AddressOption = o.ADDRESS,
@@ -204,14 +229,39 @@ def export_rows(
 
     Hash tables have no defined order. An existing file is replaced only after a complete export.
 
+    The format rdb has all Redis databases and functions. Redis 7.2 or later and Valkey load it.
+
     Example: zkv export --table names | sort > names.tsv
+    Example (for Redis): zkv export dump.rdb
     """
+    if _row_format(path, form) is None:
+        if (prefix, table) != (None, o.TABLE):
+            raise InvalidRequest("an RDB file excludes --table and --prefix", advice="leave them out")
+        _export_rdb(path, address, timeout)
+        return
+    rows_form = Format(form or Format.tsv)
     key_prefix = None if prefix is None else o.argument_bytes(prefix)
     with o.connected(address, timeout) as client:
         rows = _rows(client, Scan(table, prefix=key_prefix, headers=True))
         with writing(path) as target, progress("rows exported", None, None) as report:
-            target.writelines(_lines(client, table, form, counted(rows, report)))
+            target.writelines(_lines(client, table, rows_form, counted(rows, report)))
             target.flush()
+
+
+def _export_rdb(path: str, address: str, timeout_s: float) -> None:
+    from zkv.gateway.redis.rdb.files import encode_file
+    from zkv.moving.redis.stored import all_records
+    from zkv.moving.redis.target import Target
+
+    with (
+        o.connected(address, timeout_s) as client,
+        closing(Target(client, address, timeout_s)) as redis,
+        closing(all_records(client)) as records,
+        writing(path) as file,
+        progress("keys exported", None, None) as report,
+    ):
+        file.writelines(encode_file(redis.libraries().values(), counted(records, report)))
+        file.flush()
 
 
 def _rows(client: zkv.Client, scan: Scan) -> Iterator[tuple[bytes, StoredValue]]:

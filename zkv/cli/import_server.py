@@ -1,10 +1,11 @@
-"""`zkv import --from`: the progress, the report and the exit code of an import from another database."""
+"""Imports from another database or from an RDB file: the progress, the report and the exit code."""
 
 import os
 import sys
 import time
 from contextlib import nullcontext
 from dataclasses import asdict
+from functools import partial
 from typing import Final
 
 import typer
@@ -14,7 +15,7 @@ from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import is_terminal, note, print_json
 from zkv.errors import InvalidRequest
 from zkv.moving.move import Options, Report, Run, run_move
-from zkv.moving.sources import PASSWORD_VARIABLE, opened
+from zkv.moving.sources import PASSWORD_VARIABLE, opened, opened_rdb
 
 _TERMINAL_S: Final = 2.0  # between two lines of progress
 _LOG_S: Final = 10.0
@@ -40,18 +41,23 @@ class _Lines:
             note(line)
 
 
-def import_from(source: str, options: Options, address: str, timeout_s: float, *, as_json: bool) -> None:
-    """Run the import, and print its report."""
+def import_from(
+    source: str, options: Options, address: str, timeout_s: float, *, as_json: bool, is_file: bool = False
+) -> None:
+    """Run the import from a server or an RDB file, and print its report."""
+    if is_file and options.follows:
+        raise InvalidRequest("--follow needs --from", advice="leave it out")
     if options.is_dry_run and (options.follows or options.verifies):
         raise InvalidRequest("--dry-run excludes --follow and --verify", advice="leave it out")
     if options.only_verifies and options.replaces:
         raise InvalidRequest("--verify alone imports nothing", advice="import with --replace first, or add --follow")
     report, interruption = Report(), InterruptFlag()
     run = Run(options, report, _Lines(report), lambda: interruption.is_set, time.monotonic)
+    open_source = partial(opened_rdb, source) if is_file else partial(opened, source, os.environ.get(PASSWORD_VARIABLE))
     try:
         with (
             o.connected(address, timeout_s) as client,
-            opened(source, os.environ.get(PASSWORD_VARIABLE), client, run, timeout_s) as move,
+            open_source(client, address, run, timeout_s) as move,
             interruption if options.writes else nullcontext(),
         ):
             run_move(move, run)

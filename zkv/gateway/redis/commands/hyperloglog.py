@@ -4,13 +4,15 @@ from collections.abc import Iterable
 from math import log
 from typing import Final
 
+from zkv.documents.meter import each
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key
 from zkv.gateway.redis.numbers import INT_MAX
 from zkv.gateway.redis.replies import OK, RedisError, Reply
 
 _REGISTERS: Final = 1 << 14
-_HEADER: Final = b"HYLL" + bytes(12)
+_HEADER: Final = b"HYLL" + bytes(11) + b"\x80"  # the last bit tells Redis that the count before it is outdated
+_DENSE, _SPARSE = b"HYLL\0", b"HYLL\1"
 _BYTES: Final = len(_HEADER) + _REGISTERS * 6 // 8
 _MASK: Final = 2**64 - 1
 _RANK_MAX: Final = 64 - 14 + 1
@@ -34,9 +36,30 @@ def _hash(data: bytes) -> int:
 
 def _registers(c: Context, key: bytes) -> bytes | None:
     value = c.string(key)
-    if value is not None and (value[:4] != _HEADER[:4] or len(value) != _BYTES):
+    if value is not None and value.startswith(_SPARSE) and len(value) >= len(_HEADER):
+        return _expanded(value[len(_HEADER) :])
+    if value is not None and (not value.startswith(_DENSE) or len(value) != _BYTES):
         raise RedisError("WRONGTYPE Key is not a valid HyperLogLog string value.")
     return None if value is None else value[len(_HEADER) :]
+
+
+def _expanded(runs: bytes) -> bytes:
+    """The registers of the sparse form, in which Redis stores small counts. zkv writes only the dense one."""
+    ranks, codes = bytearray(), iter(each(runs))
+    for code in codes:
+        if code & 0x80:
+            ranks += bytes([(code >> 2 & 31) + 1]) * ((code & 3) + 1)
+        else:
+            ranks += bytes(((code & 63) << 8 | next(codes, _REGISTERS) if code & 0x40 else code) + 1)
+        if len(ranks) > _REGISTERS:
+            break
+    if len(ranks) != _REGISTERS:
+        raise RedisError("INVALIDOBJ Corrupted HLL object detected")
+    whole, spread = 0, bytearray(_BYTES - len(_HEADER))
+    for place in range(4):  # four registers are three bytes
+        spread[::3] = ranks[place::4]
+        whole |= int.from_bytes(spread, "little") << 6 * place
+    return whole.to_bytes(len(spread), "little")
 
 
 @command("pfadd", -2, first_key, "Add elements to a HyperLogLog", right=WRITE)

@@ -275,6 +275,6 @@ def restore(c: Context, key: bytes, ttl_ms: bytes, payload: bytes, *words: bytes
     left_ms = n.count(ttl_ms, "ERR Invalid TTL value, must be >= 0")
     if not replaces and c.find(key) is not None:
         raise RedisError("BUSYKEY Target key name already exists.")
-    value = load_value(payload)
+    value = load_value(payload, may_index=c.allows_trees)
     c.set(key, value, (left_ms if is_absolute else c.now_ms + left_ms) if left_ms else 0)
     return OK

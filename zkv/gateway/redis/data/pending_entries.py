@@ -5,10 +5,11 @@ and keeps them until there is none. Without it, commands on one consumer go thro
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import chain, islice
 from typing import Any
 
+from zkv.documents.meter import ordered
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import StreamValue
 from zkv.gateway.redis.data.missing import together
@@ -83,7 +84,7 @@ class PendingEntries:
             if old is not None and old[3] != consumer:
                 self._by_consumer.remove((self._group, old[3], *entry))
         elif self._may_index and limits.INDEXED_PENDING_MIN <= len(self._by_id) <= limits.INDEXED_PENDING_MAX:
-            self._by_consumer.extend(sorted([(one[0], one[3], one[1], one[2]) for one in self._by_id]))
+            self._by_consumer.extend(by_consumer(self._by_id))
 
     def remove(self, entry: Id) -> bool:
         """Remove the one with this id. Returns whether there was one."""
@@ -102,6 +103,11 @@ class PendingEntries:
 
     def _range_of(self, consumer: bytes, start: Id = _FIRST) -> tuple[int, int]:
         return _between(self._by_consumer, (self._group, consumer, *start), (self._group, consumer + b"\0"))
+
+
+def by_consumer(pending: Iterable[Pending]) -> list[tuple[bytes, bytes, int, int]]:
+    """The items of the third paged list for those of the second."""
+    return ordered([(one[0], one[3], one[1], one[2]) for one in pending])
 
 
 def _between(items: PagedList[Any], low: tuple[object, ...], high: tuple[object, ...]) -> tuple[int, int]:

@@ -1,0 +1,129 @@
+"""`zkv import --from` with a real cluster, and a real Redis if there is one."""
+
+import time
+from contextlib import ExitStack, contextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from tests.differential import real_servers
+from tests.gateway.redis.dumps import COMMANDS, UNSUPPORTED
+from tests.moving.redis_servers import redis_server
+from tests.moving.test_redis_files import LIBRARY
+from zkv.cli.main import run as run_command
+from zkv.errors import AccessDeniedError, NotPossible
+from zkv.gateway.redis.data.rows import slot_of
+from zkv.moving.move import Options, Report, Run, run_move
+from zkv.moving.sources import opened
+from zkv.testing import Cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.release]
+
+
+@pytest.fixture
+def program():
+    return real_servers.find("redis-server") or pytest.skip(real_servers.missing("redis-server"))
+
+
+@pytest.fixture
+def cluster():
+    with Cluster(nodes=1) as cluster:
+        yield cluster
+
+
+@contextmanager
+def moving(cluster, uri, **options):
+    display = SimpleNamespace(say=print, progress=lambda: None)
+    run = Run(Options(**options), Report(), display, lambda: False, time.monotonic)
+    with cluster.client(timeout_s=30) as client, opened(uri, None, client, cluster.address, run, 30) as move:
+        yield move, run
+
+
+def differences(move, run):
+    """After one round of following."""
+    move.set_goal()
+    while not move.advance():
+        pass
+    move.settle()
+    move.verify()
+    return run.report.differences
+
+
+def test_server_is_copied_followed_and_compared(program, cluster, tmp_path):
+    with redis_server(program, tmp_path / "source") as redis:
+        redis.ask("ACL", "SETUSER", "mover", "on", ">secret", "~*", "&*", "+@all", "-@write")
+        uri = f"redis://mover:secret@{redis}"
+        redis.ask_all([*map(tuple, COMMANDS), ("EXPIRE", "hash", 9_000), ("FUNCTION", "LOAD", LIBRARY)])
+        with pytest.raises(AccessDeniedError), moving(cluster, uri.replace("secret", "wrong")):
+            pass
+        with moving(cluster, uri, follows=True) as (move, run):
+            move.check()
+            move.begin()
+            assert differences(move, run) == []
+            for changes in (
+                "DEL number|RENAME list queue|PERSIST hash|EXPIRE set 9000|MOVE zset 5",
+                "XACK stream workers 1-5|XGROUP CREATE stream late 0|FUNCTION FLUSH",
+                "SWAPDB 0 5",
+                "FLUSHDB|SET after flush",
+                "CLIENT KILL USER mover|DEL after|SET unseen 1",
+            ):
+                redis.ask_all([tuple(one.split()) for one in changes.split("|")])
+                assert differences(move, run) == [], changes
+        redis.ask_all([("DEL", "unseen"), ("SET", "stopped", 1)])
+        with moving(cluster, uri, verifies=True) as (move, run):
+            run_move(move, run)
+            assert [one.split(": ")[1] for one in run.report.differences] == ["it is missing in zkv", "only zkv has it"]
+        command = ["import", "--from", uri, "--address", cluster.address]
+        assert [run_command([*command, *words]) for words in ([], ["--verify"])] == [0, 0]
+        with pytest.raises(NotPossible, match="overwrite"), moving(cluster, uri) as (move, run):
+            move.check()
+        redis.ask_all([*map(tuple, UNSUPPORTED)])
+        with moving(cluster, uri, replaces=True, skips_unsupported=True, follows=True) as (move, run):
+            move.check()
+            assert differences(move, run) == []
+            assert any("field-ttl" in one for one in run.report.unsupported) == bool(
+                redis.ask("COMMAND", "INFO", "HEXPIRE")[0]
+            )
+        redis.ask("SAVE")
+    file = ["import", str(tmp_path / "source" / "dump.rdb"), "--address", cluster.address]
+    assert run_command([*file, "--verify", "--skip-unsupported"]) == 0
+
+
+def test_redis_loads_payloads_and_the_export(program, cluster, tmp_path):
+    from redis import Redis
+
+    with Redis.from_url(cluster.redis_url, socket_timeout=60) as zkv:
+        for words in COMMANDS:
+            zkv.execute_command(*words)
+        assert run_command(["export", str(tmp_path / "dump.rdb"), "--address", cluster.address]) == 0
+        with redis_server(program, tmp_path) as redis:
+            command = ["import", "--from", f"redis://{redis}/0", "--verify", "--address", cluster.address]
+            assert run_command(command) == 0
+            for key in zkv.scan_iter():
+                redis.ask("RESTORE", key, 0, zkv.dump(key), "REPLACE")
+            assert run_command(command) == 0
+            assert redis.ask("PFCOUNT", "visitors") == zkv.pfcount("visitors")
+
+
+def test_cluster_is_followed_while_a_slot_moves(program, cluster, tmp_path):
+    with ExitStack() as stack:
+        first, second = [
+            stack.enter_context(redis_server(program, tmp_path / name, "--cluster-enabled", "yes")) for name in "ab"
+        ]
+        first.ask("CLUSTER", "ADDSLOTS", *range(8_000))
+        second.ask("CLUSTER", "ADDSLOTS", *range(8_000, 16_384))
+        first.ask("CLUSTER", "MEET", *second.address)
+        real_servers.wait_until(
+            lambda: all(b"state:ok" in one.ask("CLUSTER", "INFO") for one in (first, second)), "the cluster serves"
+        )
+        for one in (first, second):
+            one.ask_all([("SET", key, "old") for key in (*range(100), "{b}1", "{b}2")])
+        with moving(cluster, f"redis://{first}", follows=True) as (move, run):
+            move.check()
+            assert (differences(move, run), run.report.copied) == ([], 102)
+            slot = slot_of(b"b")
+            second.ask("CLUSTER", "SETSLOT", slot, "IMPORTING", first.ask("CLUSTER", "MYID"))
+            first.ask("CLUSTER", "SETSLOT", slot, "MIGRATING", second.ask("CLUSTER", "MYID"))
+            first.ask("MIGRATE", *second.address, "{b}1", 0, 30_000)
+            assert second.ask_all([("ASKING",), ("SET", "{b}1", "new")]) == [b"OK", b"OK"]
+            assert (differences(move, run), run.report.changes) == ([], 1)

@@ -1,0 +1,121 @@
+"""`zkv import` and `zkv export` of RDB files, with a real cluster."""
+
+import json
+
+import pytest
+from redis import Redis
+
+from tests.gateway.redis.dumps import KEYS
+from tests.gateway.redis.test_rdb import DUMPS, content, unchecked_file
+from zkv.cli.main import run
+from zkv.errors import Unavailable
+from zkv.gateway.redis.data.collections import ListValue, SortedSet
+from zkv.gateway.redis.rdb.contents import Items
+from zkv.gateway.redis.rdb.files import Library, Record, encode_file, read_file
+from zkv.moving.redis import file_move, target
+from zkv.testing import Cluster
+
+pytestmark = pytest.mark.cluster
+LIBRARY = b"#!lua name=moved\nredis.register_function('one', function() return 1 end)"
+LATER_MS = 4_000_000_000_000
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(nodes=1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def imported(cluster, capsys):
+    def imported(path, *words):
+        code = run(["import", str(path), "--address", cluster.address, "--json", *words])
+        output = capsys.readouterr()
+        return code, json.loads(output.out or "{}") | {"errors": output.err}
+
+    return imported
+
+
+def saved(path, records, libraries=()):
+    path.write_bytes(b"".join(encode_file(libraries, records)))
+    return path
+
+
+def exported(cluster, path, database):
+    assert run(["export", str(path), "--address", cluster.address]) == 0
+    found = [one for one, _ in read_file(path.read_bytes())]
+    return {one.key: one for one in found if isinstance(one, Record) and one.database == database}, found
+
+
+def test_a_file_is_imported_compared_and_exported(cluster, imported, tmp_path, monkeypatch):
+    monkeypatch.setattr(target, "COMMIT_BYTES", 10_000)
+    scored = [(float(one), b"%030d" % one) for one in range(1_000)]
+    large = Items(SortedSet, [scored, [(name, score) for score, name in scored]])
+    records = [Record(1, key.encode(), content(DUMPS["redis-6.2"][key])) for key in KEYS]
+    records += [Record(1, b"large", large, LATER_MS), Record(1, b"long", bytes(1_100_000), LATER_MS)]
+    path = saved(tmp_path / "dump.rdb", [*records, Record(1, b"expired", b"v", 5)], [LIBRARY])
+    assert imported(path, "--verify")[1]["different"] == len(records) + 1
+    code, report = imported(path)
+    assert (code, report["copied"]) == (0, len(records)), report
+    assert imported(path, "--verify")[0] == 0
+    keys, found = exported(cluster, tmp_path / "back.rdb", 1)
+    assert Library(LIBRARY) in found
+    assert keys == {one.key: one for one in records}
+    assert imported(tmp_path / "back.rdb", "--verify")[0] == 0
+
+    other = saved(tmp_path / "other.rdb", [Record(1, b"large", b"v"), Record(1, b"number", b"-70000", LATER_MS)])
+    assert imported(other)[1]["existing"] == ["key 'large' of database 1", "key 'number' of database 1"]
+    assert imported(other, "--replace")[0] == 0
+    code, report = imported(path, "--verify")
+    assert code == 1
+    assert [one.split(": ")[1] for one in report["differences"]] == ["the expiry times differ", "the values differ"]
+
+
+def test_an_interrupted_import_continues(imported, tmp_path, monkeypatch):
+    monkeypatch.setattr(file_move, "BATCH_KEYS", 2)
+    path = saved(tmp_path / "dump.rdb", [Record(2, b"%d" % one, b"v") for one in range(7)])
+    write = target.Target.write
+
+    def cut_off(self, records):
+        refused = write(self, records[:1] if records[0].key == b"4" else records)
+        if records[0].key == b"4":
+            raise Unavailable("cut off")
+        return refused
+
+    with monkeypatch.context() as patch:
+        patch.setattr(target.Target, "write", cut_off)
+        assert imported(path)[0] != 0
+    assert (imported(path)[0], imported(path, "--verify")[0]) == (0, 0)
+
+
+def test_a_damaged_or_unsupported_file_writes_nothing(imported, tmp_path):
+    path = saved(tmp_path / "dump.rdb", [Record(3, b"k", b"v")])
+    path.write_bytes(path.read_bytes()[:-3])
+    assert "cut off or changed" in imported(path)[1]["errors"]
+    hash_ = DUMPS["redis-8.8"]["field-ttl"]
+    path.write_bytes(unchecked_file(b"\xfe\3\0\1k\1v" + hash_[:1] + b"\1h" + hash_[1:-10] + b"\xfe\x10\0\1k\1v"))
+    code, report = imported(path)
+    assert (code != 0, report["copied"]) == (True, 0)
+    assert report["unsupported"] == [
+        "key 'h' of database 3: a hash whose fields have a TTL",
+        "key 'k' of database 16: zkv has 16 databases",
+    ]
+    assert imported(path, "--skip-unsupported")[1]["copied"] == 1
+    assert (imported(path, "--verify")[0], imported(path, "--verify", "--skip-unsupported")[0]) == (1, 0)
+
+
+@pytest.mark.release
+def test_the_gateway_uses_imported_keys_and_renamed_ones_are_exported(cluster, imported, tmp_path):
+    jobs = Items(ListValue, [[b"%0100d" % one for one in range(30_000)]])
+    too_large = Record(4, b"large", Items(ListValue, [[b"a", bytes(8_000_001)]]))
+    path = saved(tmp_path / "dump.rdb", [Record(4, b"a", jobs), Record(4, b"b", jobs), too_large], [LIBRARY])
+    code, report = imported(path, "--skip-unsupported")
+    assert (code, report["copied"], len(report["unsupported"])) == (0, 2, 1), report
+    with Redis.from_url(cluster.redis_url, socket_timeout=60) as redis:
+        assert redis.fcall("one", 0) == 1
+    with Redis.from_url(cluster.redis_url.removesuffix("/0") + "/4", socket_timeout=60) as redis:
+        assert (redis.lindex("a", -1), redis.ttl("a")) == (jobs.lists[0][-1], -1)
+        assert redis.rename("a", "f")  # to a lower slot
+        assert redis.rename("b", "e")  # to a higher one
+    keys, _ = exported(cluster, tmp_path / "back.rdb", 4)
+    assert {key: one.content.lists[0] for key, one in keys.items()} == dict.fromkeys((b"e", b"f"), jobs.lists[0])

@@ -1,0 +1,1 @@
+"""RDB, the format of the snapshots of Redis and Valkey and of the payloads of DUMP."""

@@ -1,0 +1,53 @@
+"""Values in memory as a whole, between RDB and the pages of zkv. Equal values have equal contents."""
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.data.collections import Collection, StreamValue, new
+from zkv.gateway.redis.data.missing import together
+from zkv.gateway.redis.data.pages import item_bytes
+from zkv.gateway.redis.data.pending_entries import by_consumer
+
+_FEW_ITEMS: Final = 512  # more never fit into one page
+
+
+class Items(NamedTuple):
+    """A collection. `lists`: the items of its paged lists in their order, without the third one of a stream."""
+
+    kind: type[Collection]
+    lists: list[list[Any]]
+    extra: Any = None
+
+
+Content = bytes | Items
+
+
+def items_of(value: Collection) -> Items:
+    """Read all pages. Can raise Missing."""
+    lists: list[list[Any]] = [*together(list, value.lists[:2])]
+    if not isinstance(value, StreamValue):
+        return Items(type(value), lists)
+    return Items(StreamValue, lists, msgspec.msgpack.decode(msgspec.msgpack.encode(value.extra)))  # without tuples
+
+
+def stored_lists(items: Items, *, may_index: bool) -> Sequence[list[Any]]:
+    """The items of all paged lists. `may_index`: see PendingEntries."""
+    if items.kind is not StreamValue:
+        return items.lists
+    is_indexed = may_index and len(items.lists[1]) >= limits.INDEXED_PENDING_MIN
+    return [*items.lists, by_consumer(items.lists[1]) if is_indexed else []]
+
+
+def collection_of(items: Items, *, may_index: bool) -> Collection:
+    """A new collection. It shares no paged list with `items`."""
+    value: Collection = new(items.kind)
+    for target, some in zip(value.lists, stored_lists(items, may_index=may_index), strict=True):
+        if some and len(some) <= _FEW_ITEMS and item_bytes(some) <= limits.PAGE_BYTES:
+            target.begin_with([*some])
+        else:
+            target.extend(some)
+    value.extra, value.has_new_extra = items.extra, True
+    return value

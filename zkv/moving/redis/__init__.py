@@ -1,0 +1,1 @@
+"""Imports from Redis, Valkey and RDB files, and the export to such a file."""

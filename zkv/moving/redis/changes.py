@@ -1,0 +1,62 @@
+"""The names of the keys that a server changes, by CLIENT TRACKING. That changes no setting, and needs no replication.
+
+The server names no database. It does not report SWAPDB, functions and consumer groups.
+"""
+
+from typing import Any, Final
+
+from zkv.errors import Unavailable
+from zkv.moving.redis.connection import Connection
+
+_KEYS_MAX: Final = 2_000_000  # with more, all keys count as changed
+
+
+class Changes:
+    """The changes of one server since the last `take`."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._keys: set[bytes] | None = None  # None: any key can have changed
+        self._is_listening = False
+
+    def close(self) -> None:
+        """Stop listening. Any key can change meanwhile."""
+        self._connection.close()
+        self._keys, self._is_listening = None, False
+
+    def collect(self) -> None:
+        """Read what has arrived, so that the server need not keep it."""
+        try:
+            while self._is_listening and (reply := self._connection.receive(waits=False)) is not False:
+                self._add(reply)
+        except Unavailable:
+            self.close()
+
+    def take(self) -> set[bytes] | None:
+        """The keys that were changed before this call. None: they are not known. Raises ZkvError."""
+        try:
+            for _ in range(2 * self._is_listening):  # a server reports changes after the replies of the same turn
+                self._connection.send([("PING",)])
+                while (reply := self._connection.checked(("PING",), self._connection.receive()))[0] != b"pong":
+                    self._add(reply)
+        except Unavailable:
+            self.close()
+        if not self._is_listening:
+            self._listen()
+        keys, self._keys = self._keys, set()
+        return keys
+
+    def _listen(self) -> None:
+        connection = self._connection
+        own = connection.ask("CLIENT", "ID")
+        for words in (("CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT", own), ("SUBSCRIBE", "__redis__:invalidate")):
+            connection.send([words])
+            connection.checked(words, connection.receive())
+        self._is_listening = True
+
+    def _add(self, message: Any) -> None:
+        keys = message[2]
+        if keys is None or self._keys is None or len(self._keys) > _KEYS_MAX:  # the first: a flush
+            self._keys = None
+        else:
+            self._keys.update(keys)

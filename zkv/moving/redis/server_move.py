@@ -1,0 +1,205 @@
+"""The import from a Redis server or cluster. It owns each database that it copies: there, zkv gets exactly its keys.
+
+A key is read again after each report of a change. Whenever reports can be missing, a pass copies all keys and deletes
+the others: at the start, after a lost connection, a flush, SWAPDB or a failover.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from zkv.errors import NotPossible
+from zkv.gateway.redis.data.dump import load_functions, open_payload
+from zkv.gateway.redis.rdb.files import Record, content_or_reason
+from zkv.gateway.redis.rdb.strings import Damaged
+from zkv.gateway.redis.rdb.values import STREAMS
+from zkv.gateway.redis.tables import DATABASES
+from zkv.moving.move import Run
+from zkv.moving.redis.comparison import library_name, shown
+from zkv.moving.redis.copier import Copier, checked, has_place
+from zkv.moving.redis.source import Dump, Source
+from zkv.moving.redis.target import Target
+from zkv.moving.saved_state import SavedState
+
+_BATCH_KEYS: Final = 2_000
+_BATCH_BYTES: Final = 4 * 1024 * 1024
+_PLAIN_TYPES: Final = (b"none", b"string", b"list", b"set", b"zset", b"stream", b"hash")
+_PROGRESS: Final = b"progress"
+
+
+class _Progress(msgspec.Struct):
+    """What the import has begun to write."""
+
+    databases: set[int] = msgspec.field(default_factory=set)
+    libraries: set[bytes] = msgspec.field(default_factory=set)
+    is_complete: bool = False
+
+
+class ServerMove:
+    """See Move."""
+
+    def __init__(self, source: Source, target: Target, state: SavedState, run: Run) -> None:
+        self._source, self._target, self._state, self._run = source, target, state, run
+        self._copier = Copier(target, run)
+        self._before = msgspec.msgpack.decode(state.load().get(_PROGRESS, b"\x80"), type=_Progress)
+        self._own = _Progress() if self._before.is_complete else self._before
+        self._allowed = {*self._own.databases}  # that `add_existing` need not be asked about
+        self._passes: dict[int, Iterator[bool]] = {}  # by database
+        self._passed: set[int] = set()  # databases whose pass has begun
+        self._due: list[bytes] = []  # changed keys
+        self._streams: dict[int, dict[bytes, int]] = {}  # the hashes of their dumps, by database
+        self._batch_keys = 1
+        run.report.unit = "keys"
+        source.connect()
+
+    def check(self) -> None:
+        """See Move."""
+        sizes = self._source.sizes()
+        self._run.report.total = sum(sizes.values())
+        plain = _PLAIN_TYPES[:-1] if self._source.has_field_ttls() else _PLAIN_TYPES
+        for database in sizes:
+            for keys in self._source.keys(database):
+                typed = zip(keys, self._source.types(database, keys), strict=True)
+                doubtful = [key for key, kind in typed if kind not in plain or not has_place(database, key)]
+                for dumps in self._dumps(database, doubtful):
+                    self._copier.note_unsupported([_record(database, one) for one in dumps])
+        self._copier.report_unsupported()
+        self._require_free(self._databases(), self._libraries())
+
+    def _databases(self) -> list[int]:
+        return sorted({*self._source.sizes(), *self._before.databases, *self._own.databases})
+
+    def _libraries(self) -> dict[bytes, bytes]:
+        return {library_name(one): one for payload in self._source.functions() for one in load_functions(payload)}
+
+    def _require_free(self, databases: Sequence[int], libraries: dict[bytes, bytes]) -> None:
+        new = [one for one in databases if one not in self._allowed and one < DATABASES]
+        existing = [f"database {one}" for one in new if any(self._target.keys(one))]
+        if libraries.keys() - self._own.libraries:
+            existing += self._copier.existing_libraries(libraries, self._own.libraries)
+        self._run.add_existing(existing)
+        self._allowed.update(databases)
+        self._own.libraries.update(libraries)
+
+    def _save(self) -> None:
+        """That also shows that the import still has its lock."""
+        self._state.save(_PROGRESS, msgspec.msgpack.encode(self._own))
+
+    def begin(self) -> None:
+        """See Move."""
+        self._run.report.stage = "copying"
+
+    def set_goal(self) -> None:
+        """See Move."""
+        changed = self._source.changed_keys() if self._run.options.follows else set()
+        if changed is None:
+            self._passed, self._due = set(), []
+        else:
+            self._due = [*changed.union(self._due)]
+        databases = [one for one in self._databases() if one not in self._passed]
+        self._require_free(databases, {})
+        self._own.databases.update(databases)
+        self._passed.update(databases)
+        self._passes |= {one: self._pass(one) for one in databases}
+        if changed is None:
+            self._run.report.copied = 0
+
+    def advance(self) -> bool:
+        """See Move."""
+        report = self._run.report
+        self._source.collect()
+        if self._passes:
+            report.stage, database = "copying", min(self._passes)
+            if not next(self._passes[database], False):
+                del self._passes[database]
+        elif self._due:
+            keys, self._due[-_BATCH_KEYS:] = self._due[-_BATCH_KEYS:], []
+            for database in sorted(self._own.databases):
+                self._copy(database, keys)
+            report.changes += len(keys)
+        if not self._passes and self._run.options.follows:
+            report.stage = "following"
+        return not self._passes and not self._due
+
+    def _pass(self, database: int) -> Iterator[bool]:
+        self._save()
+        for keys in self._only_in_zkv(database):
+            self._copy(database, keys)
+            yield True
+        for keys in self._source.keys(database):
+            self._run.report.copied += self._copy(database, keys)
+            yield True
+
+    def _only_in_zkv(self, database: int) -> Iterator[list[bytes]]:
+        for keys in self._target.keys(database) if database < DATABASES else ():
+            yield [key for key, kind in zip(keys, self._source.types(database, keys), strict=True) if kind == b"none"]
+
+    def _dumps(self, database: int, keys: Sequence[bytes]) -> Iterator[list[Dump]]:
+        """Read keys in groups whose size follows that of the last ones, as the source keeps a group in memory."""
+        start = 0
+        while start < len(keys):
+            dumps = self._source.dumps(database, keys[start : start + self._batch_keys])
+            start += len(dumps)
+            fitting = len(dumps) * _BATCH_BYTES // (1 + sum([len(one.payload or b"") for one in dumps]))
+            self._batch_keys = max(min(fitting, 4 * self._batch_keys, 2 * _BATCH_KEYS), 1)
+            yield dumps
+            self._source.collect()
+
+    def _copy(self, database: int, keys: Sequence[bytes]) -> int:
+        """Returns the number of keys that zkv has got."""
+        streams, copied = self._streams.setdefault(database, {}), 0
+        for dumps in self._dumps(database, [*dict.fromkeys(keys)]):
+            records = [_record(database, one) for one in dumps]
+            self._save()
+            copied += self._copier.write(records, deletes_unsupported=True)
+            for key, payload, _ in dumps:
+                if payload and payload[0] in STREAMS:
+                    streams[key] = hash(payload)
+                else:
+                    streams.pop(key, None)
+        return copied
+
+    def settle(self) -> bool:
+        """See Move. It copies what the source does not report: consumer groups and functions."""
+        for database, streams in self._streams.items() if self._run.options.follows else ():
+            dumps = (one for some in self._dumps(database, [*streams]) for one in some)
+            changed = [one.key for one in dumps if hash(one.payload) != streams[one.key]]
+            self._run.report.changes += self._copy(database, changed)
+        libraries = self._libraries()
+        self._require_free((), libraries)
+        self._save()
+        for name in self._own.libraries - libraries.keys():
+            self._target.set_library(name, None)
+            self._own.libraries.remove(name)
+        self._copier.write_libraries(libraries)
+        return True
+
+    def finish(self) -> None:
+        """See Move."""
+        self._own.is_complete = True
+        self._save()
+
+    def verify(self) -> None:
+        """See Move."""
+        self._run.report.total = sum(self._source.sizes().values())
+        for database in self._databases():
+            for keys in (some for side in (self._source.keys, self._only_in_zkv) for some in side(database)):
+                for dumps in self._dumps(database, keys):
+                    self._copier.compare(database, [_record(database, one) for one in dumps], self._source.inexact_ms)
+        self._copier.compare_libraries(self._libraries())
+
+
+def _record(database: int, dump: Dump) -> Record:
+    if dump.payload is None:
+        return Record(database, dump.key, None)
+    version = 0
+    try:
+        reader, version = open_payload(dump.payload)
+        content = content_or_reason(reader, reader.byte(), version)
+    except Damaged as error:
+        if not version:
+            what = f"the dump of {shown(database, dump.key)} is damaged: {error}"
+            raise NotPossible(what, advice="run the command again") from None
+        content = f"a value that zkv cannot read, in RDB version {version}: {error}"
+    return checked(Record(database, dump.key, content, dump.expires_ms))

@@ -1,0 +1,189 @@
+"""A Redis or Valkey server, or all primaries of a Redis Cluster, as the source of an import. It is only read."""
+
+import re
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from hiredis import ReplyError
+
+from zkv.errors import InvalidRequest, NotPossible
+from zkv.gateway.redis.data.rows import slot_of
+from zkv.moving.redis.changes import Changes
+from zkv.moving.redis.connection import Address, Connection, Login, Words
+
+_PORT: Final = 6379
+_SCANNED_KEYS: Final = 2_000
+_REDIRECTIONS_MAX: Final = 8
+_ROUND_S: Final = 0.1  # between two questions for changes, at least
+_DATABASE: Final = re.compile(r"^db(\d+):keys=(\d+)", re.MULTILINE)
+_FIELD_TTLS: Final = re.compile(r"(subexpiry|keys_with_volatile_items)=[1-9]")
+
+
+class Dump(NamedTuple):
+    """A key as it was read. `payload` None: it does not exist. `expires_ms` 0: it has no TTL."""
+
+    key: bytes
+    payload: bytes | None
+    expires_ms: int
+
+
+class Source:
+    """The methods raise ZkvError. `inexact_ms`: by so much an expiry time can be wrong; Redis 6 only tells TTLs."""
+
+    def __init__(self, uri: str, password: str | None, timeout_s: float) -> None:
+        try:
+            parts = urlsplit(uri)
+            self._seed: Address = parts.hostname or "", parts.port or _PORT
+            self.only_database = int(parts.path[1:]) if parts.path[1:] else None
+            if parts.query or parts.fragment or not parts.hostname:
+                raise ValueError
+        except ValueError:
+            advice = "write it as redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS"
+            raise InvalidRequest("the URI of --from is not valid", advice=advice) from None
+        password = unquote(parts.password) if parts.password else password
+        self._login = Login(unquote(parts.username or ""), password, parts.scheme in ("rediss", "valkeys"), timeout_s)
+        self.identity = f"redis {self._seed} {self.only_database}"
+        self._connections: dict[Address, Connection] = {}
+        self._changes: dict[Address, Changes] = {}
+        self._primaries = [self._seed]
+        self._owners: dict[int, Address] = {}  # of the slots
+        self._swaps: list[list[str]] = []
+        self._round_s = 0.0
+        self._is_cluster = self._is_old = False
+
+    def connect(self) -> None:
+        """Find out what the source is."""
+        info = self._info(self._seed, "server")
+        self._is_cluster = "_mode:cluster" in info
+        self._is_old = re.search(r"redis_version:[1-6]\.", info) is not None
+        if "_mode:sentinel" in info:
+            raise InvalidRequest("--from names a Sentinel", advice="name the primary")
+        self._find_primaries()
+
+    @property
+    def inexact_ms(self) -> int:
+        """See the class."""
+        return 1_000 if self._is_old else 0
+
+    def close(self) -> None:
+        """Close all connections."""
+        for connection in self._connections.values():
+            connection.close()
+        for changes in self._changes.values():
+            changes.close()
+
+    def _at(self, address: Address) -> Connection:
+        return self._connections.setdefault(address, Connection(address, self._login))
+
+    def _info(self, address: Address, section: str) -> str:
+        return bytes(self._at(address).ask("INFO", section)).decode(errors="replace")
+
+    def _find_primaries(self) -> None:
+        """Also those without slots: they can have keys during a migration."""
+        if not self._is_cluster:
+            return
+        self._primaries, self._owners = [], {}
+        for line in self._at(self._seed).ask("CLUSTER", "NODES").decode(errors="replace").splitlines():
+            words = line.split()
+            flags, ranges = {*words[2].split(",")}, [one.split("-") for one in words[8:] if not one.startswith("[")]
+            if "master" in flags and (ranges or not flags & {"fail", "noaddr", "handshake"}):
+                numeric, name = (*words[1].split(","), "")[:2]
+                host, port = self._address(numeric.partition("@")[0])
+                self._primaries.append(address := (name if name and self._login.has_tls else host, port))
+                self._owners |= {slot: address for one in ranges for slot in range(int(one[0]), int(one[-1]) + 1)}
+        self._primaries.sort()
+
+    def _address(self, text: str) -> Address:
+        host, _, port = text.rpartition(":")
+        return host or self._seed[0], int(port)
+
+    def sizes(self) -> dict[int, int]:
+        """The numbers of keys in the databases that have some."""
+        sizes = Counter[int]()
+        for address in self._primaries:
+            sizes += {int(one): int(keys) for one, keys in _DATABASE.findall(self._info(address, "keyspace"))}
+        return {one: keys for one, keys in sorted(sizes.items()) if self.only_database in (None, one)}
+
+    def has_field_ttls(self) -> bool:
+        """Whether a field of some hash has a TTL."""
+        return any(_FIELD_TTLS.search(self._info(address, "keyspace")) for address in self._primaries)
+
+    def functions(self) -> list[bytes]:
+        """The result of FUNCTION DUMP of each primary."""
+        return [] if self._is_old else [self._at(address).ask("FUNCTION", "DUMP") for address in self._primaries]
+
+    def keys(self, database: int) -> Iterator[list[bytes]]:
+        """Each key that exists all the time occurs at least once."""
+        for address in [*self._primaries]:
+            cursor = None
+            while cursor != b"0":
+                cursor, keys = self._at(address).ask("SCAN", cursor or 0, "COUNT", _SCANNED_KEYS, database=database)
+                yield keys
+
+    def types(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
+        """The names of the types; `none` for a key that does not exist."""
+        return [replies[0] for replies in self._ask_each(database, keys, ("TYPE",))]
+
+    def dumps(self, database: int, keys: Sequence[bytes]) -> list[Dump]:
+        """Read keys. If one changes between its two commands, `changed_keys` has it."""
+        names = ("DUMP", "PTTL", "TIME") if self._is_old else ("DUMP", "PEXPIRETIME")
+        dumps = []
+        for key, (payload, expiry, *now) in zip(keys, self._ask_each(database, keys, names), strict=True):
+            base_ms = int(now[0][0]) * 1_000 + int(now[0][1]) // 1_000 if now else 0
+            dumps.append(Dump(key, None if expiry == -2 else payload, base_ms + expiry if expiry >= 0 else 0))
+        return dumps
+
+    def _ask_each(self, database: int, keys: Sequence[bytes], names: Sequence[str]) -> list[list[Any]]:
+        """For each key, the replies to these commands."""
+        by_server: dict[Address, list[bytes]] = {}
+        for key in keys:
+            owner = self._owners.get(slot_of(key), self._seed) if self._is_cluster else self._seed
+            by_server.setdefault(owner, []).append(key)
+        found: dict[bytes, list[Any]] = {}
+        for address, own in by_server.items():
+            replies = self._at(address).ask_all([_words(name, key) for key in own for name in names], database)
+            for place, key in enumerate(own):
+                some = found[key] = replies[place * len(names) : (place + 1) * len(names)]
+                if any(isinstance(one, ReplyError) for one in some):
+                    found[key] = [self._redirected(address, database, _words(name, key)) for name in names]
+        return [found[key] for key in keys]
+
+    def _redirected(self, address: Address, database: int, words: Words) -> Any:
+        """The reply of the server that has the key now."""
+        before: list[Words] = []
+        for _ in range(_REDIRECTIONS_MAX):
+            reply = self._at(address).ask_all([*before, words], database)[-1]
+            if not isinstance(reply, ReplyError) or not str(reply).startswith(("MOVED ", "ASK ")):
+                return self._at(address).checked(words, reply)
+            kind, slot, target = str(reply).split()
+            address, before = self._address(target), [("ASKING",)] if kind == "ASK" else []
+            if kind == "MOVED":
+                self._owners[int(slot)] = address
+        raise NotPossible("the servers of the source redirect a key in a circle", advice="run the command again")
+
+    def collect(self) -> None:
+        """Call this often between two calls of `changed_keys`."""
+        for changes in self._changes.values():
+            changes.collect()
+
+    def changed_keys(self) -> set[bytes] | None:
+        """The keys of any database that were changed since the last call. None: any key can have changed."""
+        time.sleep(max(self._round_s + _ROUND_S - time.monotonic(), 0))
+        self._round_s = time.monotonic()
+        self._find_primaries()
+        gone = self._changes.keys() - self._primaries
+        for address in gone:
+            self._changes.pop(address).close()
+        for address in self._primaries:
+            self._changes.setdefault(address, Changes(Connection(address, self._login)))
+        taken = [changes.take() for changes in self._changes.values()]
+        swaps = [re.findall(r"cmdstat_swapdb:calls=\d+", self._info(one, "commandstats")) for one in self._primaries]
+        has_swapped, self._swaps = swaps != self._swaps, swaps
+        return None if gone or has_swapped or None in taken else {key for keys in taken for key in keys or ()}
+
+
+def _words(name: str, key: bytes) -> Words:
+    return (name,) if name == "TIME" else (name, key)

@@ -1,0 +1,108 @@
+"""Reads whole keys from the tables of the Redis databases, whatever their size. See `zkv.gateway.redis.data.rows`."""
+
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from zkv.client.client import Client
+from zkv.errors import NoSuchTable, NotPossible
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.collections import Collection
+from zkv.gateway.redis.data.missing import MissingPage, OutdatedPage
+from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.data.stored_pages import StoredPages
+from zkv.gateway.redis.rdb.contents import items_of
+from zkv.gateway.redis.rdb.files import Record
+from zkv.gateway.redis.tables import DATABASES, table_name
+from zkv.moving.redis.comparison import shown
+
+
+class _Pages:
+    """The PageRows of one key. `load` returns the rows with a prefix; it is called only if the key has pages."""
+
+    def __init__(self, load: Callable[[bytes], Mapping[bytes, bytes]]) -> None:
+        self._load = load
+        self._rows: Mapping[bytes, bytes] | None = None
+
+    def is_known(self, address: RowAddress) -> bool:
+        """See PageRows."""
+        del address
+        return True
+
+    def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
+        """See PageRows."""
+        if self._rows is None:
+            self._rows = self._load(r.prefix_of_page(address.key))
+        return decode(self._rows[address.key]) if address.key in self._rows else None
+
+
+def _record(database: int, key: bytes, row: bytes, load: Callable[[bytes], Mapping[bytes, bytes]]) -> Record:
+    """The content is a text if the pages do not fit the head row. `key`: of that row."""
+    name = key[r.SLOT_BYTES + 1 :]
+    if r.is_string(row):
+        return Record(database, name, row[r.HEADER_BYTES :], r.expiry_of(row))
+    head = r.decode_head(row, partial(StoredPages, _Pages(load), RowAddress(database, key)))
+    assert isinstance(head.value, Collection)
+    try:
+        return Record(database, name, items_of(head.value), head.expires_ms)
+    except (MissingPage, OutdatedPage):
+        return Record(database, name, "a page is missing", head.expires_ms)
+
+
+def read_records(client: Client, database: int, keys: Sequence[bytes]) -> list[Record]:
+    """Read keys, each at a moment of its own."""
+    table, heads, now_ms = table_name(database), [r.head_key(key) for key in keys], r.now_ms()
+    try:
+        rows = client.mget(heads, table=table) if heads else {}
+    except NoSuchTable:
+        rows = {}
+
+    def load(prefix: bytes) -> dict[bytes, bytes]:
+        return dict(client.scan(prefix=prefix, table=table))
+
+    return [
+        _record(database, head, row, load)
+        if (row := rows.get(head)) is not None and r.name_of(head, row, now_ms)
+        else Record(database, key, None)
+        for key, head in zip(keys, heads, strict=True)
+    ]
+
+
+def all_records(client: Client) -> Generator[Record]:
+    """The keys of all databases at one moment. Raises ZkvError."""
+    names, now_ms = {table.name for table in client.shard_map().tables}, r.now_ms()
+    tables = {database: table_name(database) for database in range(DATABASES) if table_name(database) in names}
+    if not tables:
+        return
+    with client.snapshot(*tables.values()) as snapshot:
+        for database, table in tables.items():
+            yield from map(_undamaged, _records_of(database, snapshot.scan(table), now_ms))
+
+
+def _undamaged(record: Record) -> Record:
+    if isinstance(record.content, str):
+        what = f"{shown(record.database, record.key)} is damaged: {record.content}"
+        raise NotPossible(what, advice="delete the key, or restore a backup")
+    return record
+
+
+def _records_of(database: int, rows: Iterable[tuple[bytes, bytes]], now_ms: int) -> Iterator[Record]:
+    """The keys in the ordered rows of a table. Only the pages of a renamed key can come before its head row."""
+    waiting: dict[bytes, tuple[bytes, bytes]] = {}  # head rows, by the prefix of their pages
+    pages: dict[bytes, dict[bytes, bytes]] = {}  # by prefix
+    current = b""
+    for key, row in rows:
+        prefix = b"" if r.is_head(key) else r.prefix_of_page(key)
+        if prefix != current and current in waiting:
+            yield _record(database, *waiting.pop(current), lambda one: pages.pop(one, {}))
+        current = prefix
+        if prefix in waiting or prefix in pages or prefix == key:  # the last: an owner row
+            pages.setdefault(prefix, {})[key] = row
+        elif not prefix and r.name_of(key, row, now_ms):
+            record = _record(database, key, row, lambda one: pages.pop(one, {}))
+            if isinstance(record.content, str):
+                waiting[r.prefix_of_head(key, row)] = key, row
+            else:
+                yield record
+    for head in waiting.values():
+        yield _record(database, *head, lambda one: pages.pop(one, {}))

@@ -1,0 +1,256 @@
+"""The Redis databases of zkv as the target of an import. It writes through the code of the gateway, in this process."""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from itertools import count
+from typing import Any, Final, TypeVar, cast
+
+import hiredis
+
+from zkv.client.aio import AsyncClient, connect_async
+from zkv.client.client import Client
+from zkv.core.client import admin
+from zkv.core.shard.large_values.messages import LargeValue
+from zkv.errors import NotPossible, Overloaded, Timeout, Unavailable
+from zkv.gateway.redis import limits
+from zkv.gateway.redis.attempts import Attempts
+from zkv.gateway.redis.cluster_rows import ClusterRows
+from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.data.collections import Value
+from zkv.gateway.redis.data.dump import load_functions
+from zkv.gateway.redis.data.keys import Keys
+from zkv.gateway.redis.data.large_strings import stored_string
+from zkv.gateway.redis.data.pages import item_bytes
+from zkv.gateway.redis.data.recent_rows import NewKeys, RecentRows
+from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.data.used_rows import UsedRows
+from zkv.gateway.redis.data.view import View
+from zkv.gateway.redis.pubsub import Channels
+from zkv.gateway.redis.rdb.contents import Content, Items, collection_of, stored_lists
+from zkv.gateway.redis.rdb.files import Record
+from zkv.gateway.redis.replies import RedisError
+from zkv.gateway.redis.scripts.workers import WorkerProcess
+from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.sessions.session import Wire
+from zkv.gateway.redis.sweeper import Sweeper
+from zkv.gateway.redis.tables import scan_pages, table_name
+from zkv.moving.redis.comparison import library_name
+from zkv.moving.redis.stored import read_records
+
+T = TypeVar("T")
+COMMIT_BYTES = 2 * 1024 * 1024  # a larger collection is built under another name, and then renamed
+_COMMIT_KEYS: Final = 500  # each has a check and a write, and together they fit one batch
+_COMMITS_MAX: Final = 4  # at the same time
+_UNFINISHED_MS: Final = 600_000  # the TTL of such a collection after each commit
+_PAUSE_S: Final = 0.2  # before a repetition
+
+
+class Target:
+    """`name`: that of the import. The methods raise ZkvError."""
+
+    def __init__(self, client: Client, address: str, timeout_s: float, name: str = "") -> None:
+        self._client, self._timeout_s, self._name = client, timeout_s, name.encode()
+        self._loop = asyncio.new_event_loop()
+        self._async: AsyncClient = self._wait(connect_async(address, timeout_s=timeout_s))
+        self._rows = ClusterRows(self._async)
+        self._rows.allows_trees = client.ask(admin.spreading()).result().is_on
+        self._sweeper = Sweeper(self._async, self._rows)
+        self._server = RedisServer(self._rows, lambda *_: None, 0, Channels(), new_worker=WorkerProcess)
+        self._session = self._server.new_session(Wire(lambda _: None, lambda: True, lambda: None, "import"))
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._server.lua.pool.close()
+        self._wait(self._async.close())
+        self._wait(self._loop.shutdown_asyncgens())
+        self._loop.close()
+
+    def _wait(self, work: Awaitable[T]) -> T:
+        return self._loop.run_until_complete(work)
+
+    async def _repeated(self, work: Callable[[], Awaitable[T]]) -> T:
+        """The gateway's requests have a short time limit. All work of an import can be done twice."""
+        until_s = None
+        while True:
+            try:
+                return await work()
+            except (Unavailable, Timeout, Overloaded):
+                until_s = until_s or self._loop.time() + self._timeout_s
+                if self._loop.time() > until_s:
+                    raise
+            await asyncio.sleep(_PAUSE_S)
+
+    def read(self, database: int, keys: Sequence[bytes]) -> list[Record]:
+        """See `read_records`."""
+        return read_records(self._client, database, keys)
+
+    def existing(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
+        """Those of these keys that exist."""
+        load = partial(self._rows.load, [RowAddress(database, r.head_key(key)) for key in keys])
+        rows, now_ms = self._wait(self._repeated(load)).rows, r.now_ms()
+        return [name[0] for head, row in rows.items() if row and (name := r.name_of(head.key, row.value, now_ms))]
+
+    def keys(self, database: int) -> Iterator[list[bytes]]:
+        """The names of all keys, in groups, which can be empty."""
+        start: bytes | None = b""
+        while start is not None:
+            names, start = self._wait(self._repeated(partial(self._names, database, start)))
+            yield names
+
+    async def _names(self, database: int, start: bytes) -> tuple[list[bytes], bytes | None]:
+        async for page in scan_pages(self._async, table_name(database), start=start):
+            now_ms = r.now_ms()
+            return [name[0] for key, _, row in page.rows if (name := r.name_of(key, row, now_ms))], page.position
+        return [], None
+
+    def libraries(self) -> dict[bytes, bytes]:
+        """The sources of the libraries of functions, by name."""
+        return {library_name(source): source for source in load_functions(self._command(b"FUNCTION", b"DUMP"))}
+
+    def set_library(self, name: bytes, source: bytes | None) -> str | None:
+        """Store or delete a library. Returns the reason if zkv refuses it."""
+        words = (b"DELETE", name) if source is None else (b"LOAD", b"REPLACE", source)
+        reply = self._command(b"FUNCTION", *words, may_fail=True)
+        return str(reply) if isinstance(reply, hiredis.ReplyError) else None
+
+    def _command(self, *words: bytes, may_fail: bool = False) -> Any:
+        async def ask() -> Any:
+            reader = hiredis.Reader()
+            reader.feed(await self._session.handle(words))
+            reply = reader.gets()
+            if isinstance(reply, hiredis.ReplyError) and not (may_fail and str(reply).startswith("ERR")):
+                raise Unavailable(str(reply))
+            return reply
+
+        return self._wait(self._repeated(ask))
+
+    def write(self, records: Sequence[Record]) -> list[Record]:
+        """Replace or delete keys, each in one step. Returns those that zkv refuses, with the reason as content."""
+        return self._wait(self._write_all(records))
+
+    async def _write_all(self, records: Sequence[Record]) -> list[Record]:
+        records = sorted(records, key=lambda one: (one.database, r.slot_of(one.key)))  # so a commit has few shards
+        groups = [*_groups(records, lambda one: _size(cast(Content | None, one.content)), _COMMIT_KEYS)]
+        refused: list[Record] = []
+        for start in range(0, len(groups), _COMMITS_MAX):
+            writes = [self._write(some, size) for some, size in groups[start : start + _COMMITS_MAX]]
+            for result in await asyncio.gather(*writes, return_exceptions=True):
+                if isinstance(result, BaseException):
+                    raise result
+                refused += result
+        await self._sweeper.sweep_keys()
+        return refused
+
+    async def _write(self, records: Sequence[Record], size: int) -> list[Record]:
+        try:
+            if size > COMMIT_BYTES:
+                await self._repeated(partial(self._write_large, *records))
+            else:
+                names = [(one.database, one.key) for one in records]
+                await self._repeated(partial(self._commit, names, partial(_replace_all, records)))
+        except RedisError as error:
+            if "maximum" not in str(error):
+                raise NotPossible(str(error).removeprefix("ERR zkv: "), advice="run the command again") from None
+            if len(records) == 1:
+                return [records[0]._replace(content=str(error).removeprefix("ERR "))]
+            middle = len(records) // 2
+            return await self._write(records[:middle], size) + await self._write(records[middle:], size)
+        return []
+
+    async def _write_large(self, record: Record) -> None:
+        database, key, content, _ = record
+        if isinstance(content, bytes):
+            address = RowAddress(database, r.head_key(key))
+            row = await self._rows.large.upload(address, r.encode_string(b""), _pieces(content))
+            string = stored_string(address, row) if isinstance(row, LargeValue) else content
+            await self._commit([(database, key)], lambda view: _replace(view, record, string))
+            return
+        assert isinstance(content, Items)
+        slot, names = r.slot_of(key), (b"zkv-import:%b:%x:%d" % (self._name, id(record), one) for one in count())
+        unfinished = record._replace(key=next(name for name in names if r.slot_of(name) == slot), content=None)
+        commit = partial(self._commit, [(database, unfinished.key), (database, key)])
+        await commit(partial(_replace_all, [unfinished]))
+        try:
+            for part, items in enumerate(stored_lists(content, may_index=self._rows.allows_trees)):
+                start = 0
+                for some, _ in _groups(items, item_bytes, len(items)):
+                    await commit(partial(_append, unfinished, content, part, start, some))
+                    start += len(some)
+            await commit(partial(_rename, unfinished.key, record))
+        finally:
+            await commit(partial(_replace_all, [unfinished]))
+
+    async def _commit(self, names: Sequence[tuple[int, bytes]], change: Callable[[View], None]) -> None:
+        """Raises RedisError if the change exceeds a limit."""
+
+        async def run(view: View) -> None:  # a coroutine has no time slices, and no other client waits here
+            change(view)
+
+        recent = RecentRows()
+        used = UsedRows(recent, NewKeys(), ("", 0))
+        used.want([RowAddress(database, r.head_key(key)) for database, key in names])
+        attempts = Attempts[None](self._rows, recent, used, run, asyncio.Semaphore(), is_divisible=False)
+        try:
+            await attempts.result()
+        except RedisError as error:
+            if str(error).startswith("LOADING"):
+                raise Overloaded(str(error).removeprefix("LOADING zkv: ")) from None
+            raise
+        finally:
+            attempts.release()
+
+
+def _size(content: Content | None) -> int:
+    return item_bytes(content.lists) if isinstance(content, Items) else len(content or b"")
+
+
+def _groups(items: Sequence[T], size_of: Callable[[T], int], count_max: int) -> Iterator[tuple[Sequence[T], int]]:
+    """Neighbours with their size. Only a single item has more than COMMIT_BYTES."""
+    start = total = 0
+    for at, size in enumerate(map(size_of, items)):
+        if at > start and (total + size > COMMIT_BYTES or at - start == count_max):
+            yield items[start:at], total
+            start, total = at, 0
+        total += size
+    if items:
+        yield items[start:], total
+
+
+async def _pieces(string: bytes) -> AsyncIterator[bytes]:
+    for start in range(0, len(string), limits.PIECE_BYTES):
+        yield string[start : start + limits.PIECE_BYTES]
+
+
+def _replace_all(records: Sequence[Record], view: View) -> None:
+    for record in records:
+        content = cast(Content | None, record.content)
+        value = collection_of(content, may_index=view.allows_trees) if isinstance(content, Items) else content
+        _replace(view, record, value)
+
+
+def _replace(view: View, record: Record, value: Value | None) -> None:
+    """The old value is read, so that its pages are deleted, and so that a delayed commit fails."""
+    entry = view.entry(record.database, record.key)
+    if value is not None:
+        view.set(entry, value, record.expires_ms)
+    elif entry.value is not None:
+        view.delete(entry)
+
+
+def _append(unfinished: Record, whole: Items, part: int, start: int, items: Sequence[Any], view: View) -> None:
+    keys = Keys(view, unfinished.database, None)
+    value = keys.open(unfinished.key, whole.kind)
+    if len(value.lists[part]) != start or (part and len(value) != len(whole.lists[0])):
+        raise Unavailable("a large key has expired or was changed while the import built it")
+    value.lists[part].extend(items)
+    value.extra = whole.extra
+    keys.set(unfinished.key, value, view.now_ms + _UNFINISHED_MS)
+
+
+def _rename(unfinished: bytes, record: Record, view: View) -> None:
+    keys = Keys(view, record.database, None)
+    if keys.find(unfinished) is None:
+        raise Unavailable("a large key has expired while the import built it")
+    keys.rename(unfinished, record.key)
+    _replace(view, record, keys.find(record.key))

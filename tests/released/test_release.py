@@ -8,9 +8,12 @@ import tarfile
 from pathlib import Path
 
 import pytest
+from redis import Redis
 
-from tests.released.stored import AFTER_THE_CURSOR, command, connected, describe
+from tests.released.stored import AFTER_THE_CURSOR, command, connected, describe, redis_keys
 from tests.released.surface import missing, surface
+from zkv.core.client import admin
+from zkv.gateway.redis.data.rows import head_key
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
@@ -75,3 +78,34 @@ def test_backup_of_the_last_release_is_restored_whole(tmp_path: Path) -> None:
         command(cluster, "restore", str(tmp_path / "backup.zkv"))
         with connected(cluster) as clients:
             assert describe(clients) == expected["found"]
+
+
+def change_collections(database: Redis) -> list[tuple[bytes, object, bool]]:
+    """Change each large collection of the archive, so that it becomes a tree. Returns all keys."""
+    with database.pipeline(transaction=False) as pipe:
+        pipe.hset("hash:paged", mapping={f"f{n}x": "v" * 500 for n in range(0, 3000, 2)}).hdel("hash:paged", "f7")
+        pipe.ltrim("list:paged", 700, -300).lpush("list:paged", *["job" * 1000] * 300).rename("list:paged", "list:new")
+        pipe.srem("set:paged", *range(100, 2000)).zremrangebyrank("zset:paged", 10, 2000).zadd("zset:paged", {"a": 5})
+        pipe.xreadgroup("workers", "two", {"stream": ">"}).xack("stream", "workers", "3-0").xtrim("stream", 9, False)
+        pipe.execute()
+    return [*redis_keys(database), (b"pending", database.xpending("stream", "workers"), False)]
+
+
+@pytest.mark.release
+def test_redis_collections_of_format_3_become_trees_that_a_backup_restores(tmp_path: Path) -> None:
+    extract("format3-2a8a7f40.tar.xz", tmp_path)
+    with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster:
+        with connected(cluster) as clients:
+            expected = change_collections(clients.databases[0])  # in the form of 0.2.0
+            clients.native.ask(admin.allow_spreading())
+            database, head = clients.databases[1], head_key(b"probe")
+            while b"\x95" not in (clients.native.get(head, table="redis-3") or b"")[9:22]:  # a list of five: a tree
+                database.pipeline().delete("probe").rpush("probe", *["x" * 3000] * 2).execute()
+            database.delete("probe")
+            assert change_collections(database) == expected
+        command(cluster, "backup", str(tmp_path / "trees.zkv"))
+    with Cluster(nodes=1, secure=True) as cluster:
+        command(cluster, "restore", str(tmp_path / "trees.zkv"))
+        with connected(cluster) as clients:
+            database = clients.databases[1]
+            assert [*redis_keys(database), (b"pending", database.xpending("stream", "workers"), False)] == expected

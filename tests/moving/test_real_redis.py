@@ -1,10 +1,13 @@
 """`zkv import --from` with a real cluster, and a real Redis if there is one."""
 
+import re
+import subprocess
 import time
 from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 
 import pytest
+from redis import Redis
 
 from tests.differential import real_servers
 from tests.gateway.redis.dumps import COMMANDS, UNSUPPORTED
@@ -90,8 +93,8 @@ def test_server_is_copied_followed_and_compared(program, cluster, tmp_path):
 
 
 def test_redis_loads_payloads_and_the_export(program, cluster, tmp_path):
-    from redis import Redis
-
+    if re.search(r"Redis server v=(6|7\.0)", subprocess.check_output([program, "--version"], text=True)):
+        pytest.skip("the export needs Redis 7.2")
     with Redis.from_url(cluster.redis_url, socket_timeout=60) as zkv:
         for words in COMMANDS:
             zkv.execute_command(*words)

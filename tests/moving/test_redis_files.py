@@ -104,6 +104,11 @@ def test_a_damaged_or_unsupported_file_writes_nothing(imported, tmp_path):
     assert (imported(path, "--verify")[0], imported(path, "--verify", "--skip-unsupported")[0]) == (1, 0)
 
 
+def test_more_keys_than_one_request_takes(imported, tmp_path):
+    path = saved(tmp_path / "dump.rdb", [Record(5, b"%d" % one, b"v") for one in range(1_100)])
+    assert (imported(path)[0], imported(path, "--verify")[1]["compared"]) == (0, 1_100)
+
+
 @pytest.mark.release
 def test_the_gateway_uses_imported_keys_and_renamed_ones_are_exported(cluster, imported, tmp_path):
     jobs = Items(ListValue, [[b"%0100d" % one for one in range(30_000)]])

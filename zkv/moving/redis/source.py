@@ -147,7 +147,7 @@ class Source:
             replies = self._at(address).ask_all([_words(name, key) for key in own for name in names], database)
             for place, key in enumerate(own):
                 some = found[key] = replies[place * len(names) : (place + 1) * len(names)]
-                if any(isinstance(one, ReplyError) for one in some):
+                if ReplyError in map(type, some):
                     found[key] = [self._redirected(address, database, _words(name, key)) for name in names]
         return [found[key] for key in keys]
 

@@ -1,6 +1,7 @@
 """Reads whole keys from the tables of the Redis databases, whatever their size. See `zkv.gateway.redis.data.rows`."""
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -14,6 +15,7 @@ from zkv.gateway.redis.data.stored_pages import StoredPages
 from zkv.gateway.redis.rdb.contents import items_of
 from zkv.gateway.redis.rdb.files import Record
 from zkv.gateway.redis.tables import DATABASES, table_name
+from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.moving.redis.comparison import shown
 
 
@@ -52,10 +54,10 @@ def _record(database: int, key: bytes, row: bytes, load: Callable[[bytes], Mappi
 def read_records(client: Client, database: int, keys: Sequence[bytes]) -> list[Record]:
     """Read keys, each at a moment of its own."""
     table, heads, now_ms = table_name(database), [r.head_key(key) for key in keys], r.now_ms()
-    try:
-        rows = client.mget(heads, table=table) if heads else {}
-    except NoSuchTable:
-        rows = {}
+    rows: dict[bytes, bytes | None] = {}
+    with suppress(NoSuchTable):
+        for start in range(0, len(heads), BATCH_OPERATIONS_MAX):
+            rows |= client.mget(heads[start : start + BATCH_OPERATIONS_MAX], table=table)
 
     def load(prefix: bytes) -> dict[bytes, bytes]:
         return dict(client.scan(prefix=prefix, table=table))

@@ -1,6 +1,7 @@
 """The Redis databases of zkv as the target of an import. It writes through the code of the gateway, in this process."""
 
 import asyncio
+import gc
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from itertools import count
@@ -43,6 +44,8 @@ COMMIT_BYTES = 2 * 1024 * 1024  # a larger collection is built under another nam
 _COMMIT_KEYS: Final = 500  # each has a check and a write, and together they fit one batch
 _COMMITS_MAX: Final = 4  # at the same time
 _UNFINISHED_MS: Final = 600_000  # the TTL of such a collection after each commit
+_FEW_ITEMS: Final = 100  # encoding them is the quickest way to their size
+_YOUNG_OBJECTS: Final = 200_000  # between two garbage collections; batches make many objects, and few cycles
 _PAUSE_S: Final = 0.2  # before a repetition
 
 
@@ -58,9 +61,12 @@ class Target:
         self._sweeper = Sweeper(self._async, self._rows)
         self._server = RedisServer(self._rows, lambda *_: None, 0, Channels(), new_worker=WorkerProcess)
         self._session = self._server.new_session(Wire(lambda _: None, lambda: True, lambda: None, "import"))
+        self._thresholds = gc.get_threshold()
+        gc.set_threshold(_YOUNG_OBJECTS)
 
     def close(self) -> None:
         """Close the connections."""
+        gc.set_threshold(*self._thresholds)
         self._server.lua.pool.close()
         self._wait(self._async.close())
         self._wait(self._loop.shutdown_asyncgens())
@@ -88,7 +94,10 @@ class Target:
     def existing(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
         """Those of these keys that exist."""
         load = partial(self._rows.load, [RowAddress(database, r.head_key(key)) for key in keys])
-        rows, now_ms = self._wait(self._repeated(load)).rows, r.now_ms()
+        try:
+            rows, now_ms = self._wait(self._repeated(load)).rows, r.now_ms()
+        except RedisError:  # their values are too large for one load
+            return self.existing(database, keys[: len(keys) // 2]) + self.existing(database, keys[len(keys) // 2 :])
         return [name[0] for head, row in rows.items() if row and (name := r.name_of(head.key, row.value, now_ms))]
 
     def keys(self, database: int) -> Iterator[list[bytes]]:
@@ -185,9 +194,10 @@ class Target:
         """Raises RedisError if the change exceeds a limit."""
 
         async def run(view: View) -> None:  # a coroutine has no time slices, and no other client waits here
+            views.append(view)
             change(view)
 
-        recent = RecentRows()
+        views, recent = list[View](), RecentRows()
         used = UsedRows(recent, NewKeys(), ("", 0))
         used.want([RowAddress(database, r.head_key(key)) for database, key in names])
         attempts = Attempts[None](self._rows, recent, used, run, asyncio.Semaphore(), is_divisible=False)
@@ -199,10 +209,14 @@ class Target:
             raise
         finally:
             attempts.release()
+            for view in views:
+                view.close()
 
 
 def _size(content: Content | None) -> int:
-    return item_bytes(content.lists) if isinstance(content, Items) else len(content or b"")
+    if not isinstance(content, Items):
+        return len(content or b"")
+    return sum([len(r.encode_page(some)) if len(some) < _FEW_ITEMS else item_bytes(some) for some in content.lists])
 
 
 def _groups(items: Sequence[T], size_of: Callable[[T], int], count_max: int) -> Iterator[tuple[Sequence[T], int]]:

@@ -8,6 +8,7 @@ import msgspec
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import Collection, StreamValue, new
 from zkv.gateway.redis.data.missing import together
+from zkv.gateway.redis.data.paged_list import PagedList
 from zkv.gateway.redis.data.pages import item_bytes
 from zkv.gateway.redis.data.pending_entries import by_consumer
 
@@ -27,10 +28,18 @@ Content = bytes | Items
 
 def items_of(value: Collection) -> Items:
     """Read all pages. Can raise Missing."""
-    lists: list[list[Any]] = [*together(list, value.lists[:2])]
+    lists: list[list[Any]] = [*together(_all_items, value.lists[:2])]
     if not isinstance(value, StreamValue):
         return Items(type(value), lists)
     return Items(StreamValue, lists, msgspec.msgpack.decode(msgspec.msgpack.encode(value.extra)))  # without tuples
+
+
+def _all_items(items: PagedList[Any]) -> list[Any]:
+    if len(items.root.numbers) == len(items.leaves) == items.root.level == 1:  # for speed: the only leaf is at hand
+        leaf = items.leaves.get(items.root.numbers[0])
+        if leaf is not None:
+            return [*leaf.items]
+    return [*items]
 
 
 def stored_lists(items: Items, *, may_index: bool) -> Sequence[list[Any]]:

@@ -117,6 +117,7 @@ def test_acl_manages_the_users_of_a_real_cluster():
             assert app.set("a", 1)
             with pytest.raises(redis_py.exceptions.NoPermissionError):
                 app.config_set("notify-keyspace-events", "Ex")
+            assert root.config_set("notify-keyspace-events", "Ex")
             assert "+@write" in root.acl_getuser("app")["categories"]
             assert root.acl_deluser("app", "nosuch") == 1
             assert root.acl_users() == ["root"]

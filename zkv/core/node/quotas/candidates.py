@@ -14,6 +14,7 @@ from zkv.core.shard.key_layout import (
     HAS_EXPIRY,
     LARGE_PIECE,
     NEVER_EVICTED,
+    ROW_HEADER_BYTES,
     SPACE_BYTES,
     VERSION_BYTES,
     KvReader,
@@ -99,6 +100,8 @@ class Candidates:
             self._bytes += size
             self._read_bytes += len(stored)
             if flags & (LARGE_PIECE | NEVER_EVICTED) or is_dependent(key):
+                continue
+            if not flags and self._layout.is_bookkeeping(key, stored[ROW_HEADER_BYTES:]):  # no key, so no event
                 continue
             version = int.from_bytes(stored[:VERSION_BYTES], "big")
             if flags & HAS_EXPIRY:

@@ -8,6 +8,7 @@ from math import inf
 from typing import Final, NamedTuple, Protocol
 
 from zkv.client.aio import AsyncClient
+from zkv.core.client import admin
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
 from zkv.core.shard.changefeed.messages import EVICTED, EXPIRED
 from zkv.errors import Overloaded, Timeout, Unavailable, ZkvError
@@ -34,6 +35,9 @@ _OF_CAUSES: Final = {EXPIRED: ("x", "expired"), EVICTED: ("e", "evicted")}
 class Events(Protocol):
     """The keyspace events of a gateway. The methods raise ZkvError."""
 
+    async def are_possible(self) -> bool:
+        """Whether all gateways and nodes can send events."""
+
     async def flags(self) -> str:
         """The present setting."""
 
@@ -47,14 +51,16 @@ class Events(Protocol):
 class NoEvents:
     """The events of a server without a cluster; see Events."""
 
+    async def are_possible(self) -> bool:
+        """There is no changefeed."""
+        return False
+
     async def flags(self) -> str:
         """The setting is empty."""
         return ""
 
     async def change(self, flags: str) -> None:
-        """Refuse all events."""
-        if flags:
-            raise Unavailable("there is no cluster that could send events")
+        """The flags can only be empty."""
 
     async def follow(self, databases: Collection[int]) -> None:
         """There are no events."""
@@ -85,6 +91,10 @@ class EventFeeds:
         finally:
             self._on_until_s = -inf
             self._review()
+
+    async def are_possible(self) -> bool:
+        """See Events.are_possible."""
+        return (await self._client.ask(admin.spreading(), timeout_s=limits.REQUEST_S)).is_on
 
     async def flags(self) -> str:
         """See Events.flags."""

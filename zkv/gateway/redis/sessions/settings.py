@@ -114,12 +114,12 @@ async def _change_cluster(session: Session, settings: Mapping[bytes, bytes]) -> 
     flags = parse_flags(settings.get(_EVENTS, b"").decode("latin-1"))
     if flags is None:
         raise invalid_setting(_EVENTS, "Invalid event class character. Use 'Ag$lshzxeKEtdn'.")
-    if flags and not session.executor.rows.allows_trees:
-        raise invalid_setting(_EVENTS, "older gateways send no events; after the upgrade, run `zkv tune --spread on`")
     if _EVENTS in settings and flags != await session.info.events.flags():
         session.rights.require_admin("config|set")
     elif _EVENTS in settings and not session.rights.may_administer():
         settings = {name: value for name, value in settings.items() if name != _EVENTS}
+    if flags and not await session.info.events.are_possible():
+        raise invalid_setting(_EVENTS, "older gateways send no events; after the upgrade, run `zkv tune --spread on`")
     if BYTES in settings or POLICY in settings:
         session.rights.require_admin("config|set")
         await session.info.maxmemory.change(settings)

@@ -1,11 +1,14 @@
 """Frames of clients: what only coordinators and nodes may send is refused, whatever its form."""
 
 import msgpack
+import msgspec
 import pytest
 
+from zkv.core.message import Message
 from zkv.core.protocol.access_messages import Login, UserRequest
 from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.messages import Hello, MapRequest, NodeHeartbeat
+from zkv.core.protocol.required_rights import MESSAGES, Sender
 from zkv.ids import NodeId
 from zkv.wire import codec
 from zkv.wire.client_frames import admitted_frame
@@ -45,3 +48,11 @@ def test_logins_and_requests_of_users_stay_as_they_are() -> None:
     for message in (Hello(1, 3, 0), Login(1, b"n,,"), UserRequest(b"token", MapRequest(1))):
         frame = codec.encode(message)
         assert admitted_frame(frame, must_log_in=True) == frame
+
+
+@pytest.mark.parametrize("kind", MESSAGES, ids=lambda kind: kind.__name__)
+def test_each_tag_is_admitted_as_its_sender_requires(kind: type[Message]) -> None:
+    frame = msgspec.msgpack.encode([kind.__struct_config__.tag, 0])
+    admitted = admitted_frame(frame, must_log_in=True)
+    assert (admitted is None) == (MESSAGES[kind] is Sender.SERVER)
+    assert (admitted == frame) == (MESSAGES[kind] is Sender.ANY)

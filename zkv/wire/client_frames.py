@@ -1,6 +1,6 @@
 """Checks frames of clients before they are decoded: which messages they may send, and that they log in.
 
-The tag is enough. zkv encodes each message as an array of less than 16 fields, and each tag below 128 as one byte.
+The tag is enough. zkv encodes each message as an array of less than 16 fields, and each tag in its shortest form.
 """
 
 from typing import Final
@@ -12,6 +12,8 @@ _TAGS: Final = {kind.__struct_config__.tag: needed for kind, needed in MESSAGES.
 _FROM_CLIENTS: Final = frozenset(tag for tag, needed in _TAGS.items() if needed is not Sender.SERVER)
 _WITHOUT_LOGIN: Final = frozenset(tag for tag, needed in _TAGS.items() if needed is Sender.ANY)
 _ARRAY: Final = 0x90  # msgpack: an array of less than 16 elements
+_ONE_BYTE: Final = 0xCC  # msgpack: an integer from 128 to 255 follows
+_SMALL: Final = 0x80  # lower integers are their own byte
 _NO_TOKEN: Final = bytes((_ARRAY | 3, int(UserRequest.__struct_config__.tag or 0), 0xC4, 0))  # and b"" as binary
 
 
@@ -20,6 +22,16 @@ def admitted_frame(frame: bytes, *, must_log_in: bool) -> bytes | None:
 
     `must_log_in`: a request without a user becomes a UserRequest without a token.
     """
-    if len(frame) < 2 or frame[0] & 0xF0 != _ARRAY or frame[1] not in _FROM_CLIENTS:
+    tag = _tag_of(frame)
+    if tag not in _FROM_CLIENTS:
         return None
-    return _NO_TOKEN + frame if must_log_in and frame[1] not in _WITHOUT_LOGIN else frame
+    return _NO_TOKEN + frame if must_log_in and tag not in _WITHOUT_LOGIN else frame
+
+
+def _tag_of(frame: bytes) -> int:
+    """-1: zkv does not encode a message like this."""
+    if len(frame) < 2 or frame[0] & 0xF0 != _ARRAY:
+        return -1
+    if frame[1] < _SMALL:
+        return frame[1]
+    return frame[2] if frame[1] == _ONE_BYTE and len(frame) > 2 and frame[2] >= _SMALL else -1

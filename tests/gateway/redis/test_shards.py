@@ -11,6 +11,7 @@ import zkv
 from zkv.core.client import admin
 from zkv.errors import Unavailable
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.service import RedisService
 from zkv.gateway.redis.sweeper import Sweeper
@@ -30,6 +31,7 @@ class Connection(asyncio.Transport):
 
     def __init__(self, service):
         super().__init__()
+        self.service = service
         self._reader, self._has_data = hiredis.Reader(), asyncio.Event()
         self._protocol = service.connection(Listener("127.0.0.1", 0))
         self._protocol.connection_made(self)
@@ -374,5 +376,22 @@ def test_leaders_keep_the_number_of_keys(on_shards, loop, monkeypatch):
             await other("DBSIZE")
             await transfer_and_back(client, table, lambda: other("DBSIZE"))
         assert await other("DBSIZE") == keys - 100 + len(written)
+
+    loop.run_until_complete(run())
+
+
+def test_a_client_cannot_take_back_an_element_for_which_a_pop_of_its_gateway_waits(on_shards, loop, monkeypatch):
+    one, *_ = on_shards
+    monkeypatch.setattr(limits, "READY_POPS_S", 30)
+    monkeypatch.setattr(ClusterRows, "wait", lambda *_: asyncio.Event().wait())  # the cluster's reply is late
+
+    async def run():
+        worker = Connection(one.service)
+        await worker("SELECT", on_shards[3][6:])
+        moved = asyncio.create_task(worker("BLMOVE", "a", "b", "LEFT", "LEFT", 0))
+        while b"blocked_clients:1" not in await one("INFO", "clients"):
+            pass
+        assert await one("RPUSH", "a", "job") == 1
+        assert (await one("LPOP", "a"), await one("LLEN", "b"), await moved) == (None, 1, b"job")
 
     loop.run_until_complete(run())

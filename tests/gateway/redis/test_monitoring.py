@@ -61,6 +61,11 @@ def test_a_setting_without_an_effect_keeps_its_value(redis):
     assert redis("CONFIG", "GET", "slowlog-max-len") == [b"slowlog-max-len", b"128"]
 
 
+def test_client_reply_silences_commands(redis):
+    commands = ["CLIENT REPLY SKIP", "INCR a", "INCR a", "CLIENT REPLY OFF", "INCR a", "CLIENT REPLY ON", "INCR a"]
+    assert [redis(*command.split()) for command in commands] == [False, False, 2, False, False, b"OK", 4]
+
+
 def roles_after(rules, permissions=None):
     permissions = permissions or Permissions()
     for rule in rules.split():

@@ -221,8 +221,10 @@ async def _client_no_evict(session: Session, words: Words) -> Reply:
     return OK
 
 
-@session_command("client|reply", 3, "Keep replies on; OFF and SKIP are refused", right=ANY_USER)
+@session_command("client|reply", 3, "Turn replies on or off, or skip the next one", right=ANY_USER)
 async def _client_reply(session: Session, words: Words) -> Reply:
-    if words[0].upper() != b"ON":
+    silenced = {b"ON": 0, b"OFF": float("inf"), b"SKIP": max(session.silenced, 2)}.get(words[0].upper())
+    if silenced is None:
         raise RedisError(SYNTAX_ERROR)
+    session.silenced = silenced
     return OK

@@ -17,7 +17,11 @@ if TYPE_CHECKING:
 
 _NAMES: Final = {"select", "unwatch", "info", "role", "lastsave", "readonly", "readwrite", "acl|whoami"}
 _CONTAINERS: Final = {"client", "cluster", "command", "config", "module", "pubsub", "slowlog"}
-_FOR_LATER_COMMANDS: Final = {"client|tracking", "client|caching"}  # they would miss those of the transaction
+_FOR_LATER_COMMANDS: Final = {
+    "client|tracking",
+    "client|caching",
+    "client|reply",
+}  # they would miss those of the transaction
 
 
 def is_deferred(command: Command) -> bool:

@@ -115,6 +115,7 @@ class Session:
         self.command = "NULL"  # the last one that was executed, as CLIENT LIST shows it
         self.library: dict[str, bytes] = {}
         self.is_closing = False
+        self.silenced = 0.0  # the number of commands that get no reply, with the present one (CLIENT REPLY)
         self.blocked_s = 0.0  # how long the last command has waited for a key
         self.has_uploaded = False  # since then, executed commands are searched for a `Received`
         self.has_refused_value = False  # since then, commands are searched for a `Received` without a string
@@ -131,7 +132,7 @@ class Session:
     def is_plain(self) -> bool:
         """Whether commands are executed at once: there is no transaction and no subscription."""
         is_free = self.queue is None and not self.sessions.monitors and not any(self.subscriptions.values())
-        return is_free and (not self.rights.is_limited or self.rights.may_use(self.database))
+        return is_free and not self.silenced and (not self.rights.is_limited or self.rights.may_use(self.database))
 
     @property
     def next_database(self) -> int:
@@ -187,7 +188,7 @@ class Session:
         self._stop_listening()
         self.end_transaction()
         self.database, self.version, self.name = 0, 2, b""
-        self.rights.login = None
+        self.rights.login, self.silenced = None, 0
 
     def user_changed(self) -> None:
         """The client has logged in as another user. A transaction or WATCH of the earlier one lets EXEC fail.
@@ -242,6 +243,8 @@ class Session:
             reply = await self._dispatch(words)
         except RedisError as error:
             reply = error
+        if self.silenced:
+            self.silenced, reply = self.silenced - 1, NO_REPLY
         if self._is_streamed:
             return (await self._streamed([reply]))[0]
         if isinstance(reply, (list, dict)):
@@ -253,7 +256,7 @@ class Session:
     def calls_together(self, pipeline: Iterable[Words | RedisError]) -> list[Call]:
         """The commands at the front of a pipeline that can be executed together: none waits, and none is a script."""
         calls: list[Call] = []
-        if self.queue is not None or self.sessions.monitors:
+        if self.queue is not None or self.sessions.monitors or self.silenced:
             return calls
         left = limits.PIPELINE_BYTES_MAX
         for words in islice(pipeline, limits.PIPELINE_COMMANDS_MAX):
@@ -282,7 +285,7 @@ class Session:
     async def execute(self, batch: CommandBatch) -> list[Reply]:
         """See Executor.execute. Large replies count for the process until they are encoded."""
         is_listening = any(self.subscriptions.values()) or self.number in self.sessions.monitors
-        batch.may_stream = not is_listening  # no message may come amid a string
+        batch.may_stream = not (is_listening or self.silenced)  # no message may come amid a string
         if batch.flags & PUBLISHES:
             with suppress(ZkvError):  # so that the reply counts all subscribers; sending the message reports an outage
                 await self.relay.catch_up()

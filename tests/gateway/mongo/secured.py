@@ -55,6 +55,7 @@ class Secured:
     """Two gateways. The user "" has not logged in."""
 
     _cache = NO_CACHE
+    is_mongos = False
 
     def __init__(self) -> None:
         self.memory = MemoryStore()
@@ -103,6 +104,7 @@ class Secured:
 
     async def reply_bytes(self, user: str, message: bytes, gateway: int) -> bytes:
         peer = Peer(1, "a:1", "client:1", login=login_of(user, self.access.rules) if user else None)
+        peer.is_mongos = self.is_mongos
         reply = await reply_to(self.gateways[gateway], peer, parse_request(message))
         return encode(reply)
 

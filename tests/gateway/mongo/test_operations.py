@@ -8,6 +8,7 @@ from bson import Code as JavaScript
 from bson import Regex, encode
 
 from tests.gateway.mongo.secured import Secured, frame
+from zkv.core.access.rules import Right
 from zkv.documents.errors import Code
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.splicing import RawDocument
@@ -52,6 +53,29 @@ def test_idle_cursors_are_shown_to_their_user(secured: Secured) -> None:
     for user, wanted in (("reader", [cursor]), ("writer", [])):
         found = secured.ok(user, {"aggregate": 1, "pipeline": stages, "cursor": {}, **ADMIN})["cursor"]["firstBatch"]
         assert [one["cursor"]["cursorId"] for one in found] == wanted
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        {"aggregate": 1, "pipeline": [{"$currentOp": {"allUsers": True}}], "cursor": {"batchSize": 0}, **ADMIN},
+        {"aggregate": "databases", "pipeline": [], "cursor": {"batchSize": 0}, "$db": "config"},
+        {"find": "databases", "batchSize": 0, "$db": "config"},
+    ],
+)
+def test_a_cursor_ends_with_the_right_on_the_cluster(secured: Secured, command: dict[str, object]) -> None:
+    secured.insert("shop.people", {})
+    secured.is_mongos = True
+
+    def get_more() -> dict[str, object]:
+        cursor = secured.ok("guest", command)["cursor"]
+        return {"getMore": cursor["id"], "collection": cursor["ns"].partition(".")[2], "$db": command["$db"]}
+
+    before, after = get_more(), get_more()
+    secured.grant("other")
+    assert secured.ok("guest", before)["cursor"]["nextBatch"]
+    secured.grant("guest", (Right.READ, "documents"))
+    assert secured.run("guest", after).get("code") == Code.Unauthorized
 
 
 def test_records_have_the_plan_and_no_password(secured: Secured) -> None:

@@ -10,7 +10,7 @@ from bson import Int64
 
 from zkv.client.aio import AsyncClient
 from zkv.client.documents import new_store
-from zkv.core.access.rules import CLUSTER
+from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import type_name
@@ -181,6 +181,10 @@ class Call:
         if self.rights is not None:
             self.rights = Rights(self.caller, self.declared.on_data, opened)
         self.confirm()
+
+    def require_cluster(self) -> None:
+        """Raise ZkvError unless the client may read the cluster. The command's cursor needs that right, too."""
+        (self.rights or Rights(self.caller, Right.READ)).require_cluster()
 
     def confirm(self) -> None:
         """Raise ZkvError unless the command may go on after a wait."""

@@ -11,7 +11,6 @@ from typing import Any, Final, NamedTuple
 
 from bson import Int64, MaxKey, MinKey, ObjectId, Timestamp
 
-from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.shard.descriptor import ShardDescriptor, leader_of
 from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeState
 from zkv.core.shardmap.partitioner import after_prefix
@@ -138,7 +137,7 @@ CONFIG: Final[Mapping[str, Callable[[Placement], list[Document]]]] = {
 
 async def config_documents(name: str, call: Call) -> list[Document]:
     """The documents of a collection of `config`. Raises ZkvError."""
-    call.caller.require(Right.READ, CLUSTER)
+    call.require_cluster()
     return CONFIG[name](await _placement(call))
 
 
@@ -162,7 +161,7 @@ async def collection_stats(call: Call) -> list[Document]:
 
 async def data_distribution(call: Call) -> list[Document]:
     """The documents of `$shardedDataDistribution`. Raises ZkvError."""
-    call.caller.require(Right.READ, CLUSTER)
+    call.require_cluster()
     placement, found = await _placement(call), list[Document]()
     for collection in placement.sharded:
         stats = await call.run(call.store.collection_stats(collection.namespace))

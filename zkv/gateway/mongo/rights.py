@@ -8,7 +8,7 @@ from functools import lru_cache
 from typing import Final
 
 from zkv.core.access.changes import find_user, grants_of
-from zkv.core.access.rules import AccessRules, Right
+from zkv.core.access.rules import CLUSTER, AccessRules, Right
 from zkv.documents.store.authority import ALL, ALL_DOCUMENTS, Authority
 from zkv.documents.store.catalogue import check_name, is_temporary
 from zkv.documents.store.collection import Namespace
@@ -26,12 +26,13 @@ class Rights(Authority):
     `opened`: the rights that it has used. The commands of a transaction share them.
     """
 
-    __slots__ = ("_caller", "_confirmed", "least", "opened")
+    __slots__ = ("_caller", "_confirmed", "_reads_cluster", "least", "opened")
 
     def __init__(self, caller: Caller, least: Right, opened: Opened | None = None) -> None:
         self.least = least
         self.opened: Opened = {} if opened is None else opened
         self._caller = caller
+        self._reads_cluster = False
         self._confirmed: AccessRules | None = None if opened else caller.access.rules
 
     def may(self, right: Right, namespace: Namespace) -> bool:
@@ -59,6 +60,11 @@ class Rights(Authority):
         self._caller.require(right, *(_names(namespace) if namespace is ALL_DOCUMENTS else _checked_names(namespace)))
         self.opened[namespace] = right
 
+    def require_cluster(self) -> None:
+        """Raise AccessDeniedError unless the user may read the cluster. `confirm` repeats the check."""
+        self._caller.require(Right.READ, CLUSTER)
+        self._reads_cluster = True
+
     def confirm(self) -> None:
         """Raise AccessDeniedError unless the user still has all rights that were used. Call it after each wait."""
         access = self._caller.access
@@ -67,6 +73,8 @@ class Rights(Authority):
         access.require_rules()
         if not self._caller.is_admitted:
             raise AccessDeniedError("the login has ended while the command ran")
+        if self._reads_cluster and not self._caller.may(Right.READ, CLUSTER):
+            self.require_cluster()
         for namespace, right in self.opened.items():
             if not self.may(right, namespace):
                 self._caller.require(right, *_names(namespace))

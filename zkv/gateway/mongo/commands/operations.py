@@ -57,7 +57,7 @@ def operations(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any]]:
     """The documents of `$currentOp`. Raises ZkvError."""
     check_fields("$currentOp", options, _STAGE_FIELDS)
     if options.get("allUsers"):
-        call.caller.require(Right.READ, CLUSTER)
+        call.require_cluster()
     own = call.owner.id
     found = [(other.owner, _running(other)) for other in call.gateway.running] + list(_idle(call, options))
     return [

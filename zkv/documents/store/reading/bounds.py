@@ -23,7 +23,7 @@ class Bounds(NamedTuple):
     high: Mapping[str, Any]
 
 
-Hint = str | Mapping[str, Any] | Bounds | Index | None  # the name or the fields of an index; an Index can be hidden
+Hint = str | Mapping[str, Any] | Bounds | Index | None  # the name or the fields of an index, or itself
 
 
 def hint_of(command: Mapping[str, Any]) -> Hint:

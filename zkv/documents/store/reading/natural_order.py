@@ -31,20 +31,13 @@ _BY_WRITES: Final = KeyRange(bytes([order.STRING]), bytes([order.OBJECT_ID]))
 
 
 def natural_direction(sort: Mapping[str, Any], hint: Hint) -> int:
-    """1 or -1 if the sort or the hint is `$natural`, else 0. Raises DocumentError."""
+    """1 or -1 if the sort or the hint is `$natural`, else 0. As in release 0.2.0, the sort overrides the hint."""
+    if NATURAL in sort:
+        return int(sort[NATURAL])
     hint = hint.hint if isinstance(hint, Bounds) else hint
-    hinted = 0
     if isinstance(hint, Mapping) and NATURAL in hint:
-        if len(hint) > 1 or isinstance(hint[NATURAL], bool) or hint[NATURAL] not in (1, -1):
-            raise DocumentError("$natural hint cannot be set to a value other than -1 or 1.")
-        hinted = int(hint[NATURAL])
-    if NATURAL not in sort:
-        return hinted
-    if hint and not hinted:
-        raise DocumentError("index hint not allowed with $natural sort order")
-    if hinted and hinted != sort[NATURAL]:
-        raise DocumentError("$natural hint must be in the same direction as $natural sort order")
-    return int(sort[NATURAL])
+        return -1 if hint[NATURAL] == -1 else 1
+    return 0
 
 
 class NaturalOrder(NamedTuple):

@@ -4,7 +4,7 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import Collation, fold, without_strings
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import intervals
 from zkv.documents.store import limits
@@ -79,12 +79,13 @@ def _ordinary_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, c
     direction = natural_direction(sort, hint)
     if isinstance(hint, Bounds):
         return _within_bounds(collection, spec, sort, hint, collation)
+    hinted = _hinted(collection, hint) if hint else []
     if direction:
         is_natural = NATURAL in sort or (not sort and direction < 0)  # {$natural: 1} alone only asks for a scan
         reader = NaturalOrder(direction < 0) if is_natural else None
         return Plan(reader, is_sorted=is_natural, is_exact=not spec, needs_filter=bool(spec))
     if hint:
-        return _hinted_plan(_hinted(collection, hint), spec, sort, collation)
+        return _hinted_plan(hinted, spec, sort, collation)
     indexes = [index for index in collection.indexes if index.is_ready and not index.options.get("hidden")]
     best = _best(indexes, spec, sort, collation)
     if best.plan.ids is None:
@@ -161,10 +162,11 @@ def _union(choices: Sequence[_Choice]) -> Plan | None:
     return parts[0] if len(parts) == 1 else Plan(parts=tuple(parts))
 
 
-def _hinted_plan(index: Index | None, spec: Spec, sort: Spec, collation: Collation | None) -> Plan:
-    """Read by this index; None: by `_id`. As in MongoDB, a sparse or partial one gives only the documents it has."""
-    if index is None:
-        return _id_plan(spec, sort, collation)
+def _hinted_plan(indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None) -> Plan:
+    """Read by one of these or by `_id`. As in MongoDB, a single sparse or partial one gives only its documents."""
+    if len(indexes) != 1:
+        return _best(indexes, spec, sort, collation).plan
+    [index] = indexes
     found = _use(index, spec, sort, collation, is_hinted=True)
     if found is None:
         raise DocumentError(f"the index {index.name} of the hint cannot serve this query", _NO_PLAN)
@@ -194,7 +196,7 @@ def _use(
 
 def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bounds, collation: Collation | None) -> Plan:
     """Read a part of an index. Raises DocumentError if it has other fields."""
-    index = _hinted(collection, bounds.hint) if bounds.hint else None
+    index = next(iter(_hinted(collection, bounds.hint)), None) if bounds.hint else None
     index = index or next((one for one in collection.indexes if one.name == ID_INDEX), None)  # in the default collation
     if index is not None and index.kind:
         raise DocumentError("The index chosen is not compatible with min/max", 51174)
@@ -256,21 +258,22 @@ def _by_id(spec: Mapping[str, Any], sort: Mapping[str, Any]) -> Plan:
     return Plan(of_ids=KeyRange(ranges[0][0], ranges[-1][1]), reverse=reverse, is_sorted=is_sorted)
 
 
-def _hinted(collection: Collection, hint: str | Spec | Index) -> Index | None:
-    """The index of a hint; None: read by `_id`. Raises DocumentError."""
+def _hinted(collection: Collection, hint: str | Spec | Index) -> list[Index]:
+    """The indexes of a hint; none: read by `_id`. Raises DocumentError.
+
+    As in release 0.2.0, an index can be hidden, the fields can have another order, and any that begin with `_id` do.
+    """
+    indexes = collection.ready_indexes
     if isinstance(hint, Index):
-        found = [index for index in collection.ready_indexes if index.number == hint.number]
+        found = [index for index in indexes if index.number == hint.number]
     elif is_id_hint(hint) or (isinstance(hint, Mapping) and NATURAL in hint):
-        return None
+        return []
     else:
-        wanted = hint if isinstance(hint, str) else list(hint.items())
-        visible = [index for index in collection.ready_indexes if not index.options.get("hidden")]
-        found = [index for index in visible if wanted in (index.name, list(index.key_pattern.items()))]
-    if len(found) > 1:
-        raise DocumentError("Hint matched multiple indexes, must hint by index name", Code.IndexNotFound)
-    if not found:
+        found = [index for index in indexes if hint in (index.name, index.key_pattern)]
+        found = [index for index in found if list(index.key_pattern) == list(hint)] or found
+    if not found and not (isinstance(hint, Mapping) and next(iter(hint)) == "_id"):
         raise DocumentError("hint provided does not correspond to an existing index")
-    return found[0]
+    return found
 
 
 def _value(found: IndexUse) -> _Value:

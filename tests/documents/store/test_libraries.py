@@ -1,6 +1,9 @@
 """Indexes whose entries depend on the version of a library, and documents with very many entries."""
 
+import re
 import sys
+from contextlib import nullcontext
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -8,7 +11,7 @@ import pytest
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import checked_content, keep_house
 from zkv.documents.collation import icu
-from zkv.documents.errors import Code
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.text import languages
 
 
@@ -46,6 +49,42 @@ def test_unique_index_stays_unique_with_a_newer_icu(shop: Shop, monkeypatch: pyt
     keep_house(shop)
     assert codes(shop.insert({"_id": 2, "a": "ADA"})) == [Code.DuplicateKey]
     assert checked_content(shop)["users"][0] == ["a_1"]
+
+
+def test_a_renewal_that_finds_duplicates_is_not_repeated(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    pytest.importorskip("icu")
+    spec = {"key": {"a": 1}, "unique": True, "collation": {"locale": "pl"}}
+    shop.run(shop.client.create_indexes(USERS, [spec, {"key": {"b": 1}, "collation": {"locale": "pl"}}]))
+    shop.insert({"_id": 1, "a": "ada"}, {"_id": 2, "a": "ADA"})
+    monkeypatch.setattr(icu, "version", lambda: "999.1")
+    monkeypatch.setattr(icu, "_collator", lambda _: SimpleNamespace(getSortKey=lambda text: text.lower().encode()))
+    monkeypatch.setattr(icu, "defaults", lambda _: {})
+    with pytest.raises(DocumentError, match="duplicate key"):
+        keep_house(shop)
+    keep_house(shop)  # renews the other index
+    before = shop.run(shop.client._state.catalogue.current(USERS))
+    assert [index.library == "ICU 999.1" for index in before.indexes] == [False, True]
+    keep_house(shop)
+    assert shop.run(shop.client._state.catalogue.current(USERS)).next_index == before.next_index
+    [refusal] = shop.insert({"_id": 3, "a": "bob"})["writeErrors"]
+    assert re.search(r"rebuild with ICU 999\.1 failed: .*duplicate key.*drop the index", refusal["errmsg"])
+    shop.run(shop.client.drop_indexes(USERS, "a_1"))
+    shop.run(shop.client.delete(USERS, [{"q": {"_id": 2}, "limit": 1}]))
+    shop.run(shop.client.create_indexes(USERS, [spec]))
+    assert codes(shop.insert({"_id": 3, "a": "bob"}, {"_id": 4, "a": "Ada"})) == [Code.DuplicateKey]
+
+
+@pytest.mark.parametrize(
+    ("default", "given", "is_accepted"),
+    [("en", "en", True), ("en", "fr", False), ("en", "simple", False), ("simple", "pl", False), ("simple", "en", True)],
+)
+def test_the_index_of_id_has_the_default_collation(shop: Shop, default: str, given: str, is_accepted: bool) -> None:
+    """Release 0.2.0 has accepted the last case."""
+    pytest.importorskip("icu")
+    shop.run(shop.client.create_collection(USERS, {"collation": {"locale": default}}))
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"_id": 1}}]))
+    with nullcontext() if is_accepted else pytest.raises(DocumentError, match="same collation as the collection"):
+        shop.run(shop.client.create_indexes(USERS, [{"key": {"_id": 1}, "collation": {"locale": given}}]))
 
 
 def test_document_has_thousands_of_entries(shop: Shop) -> None:

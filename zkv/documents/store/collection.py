@@ -37,6 +37,7 @@ class Index(NamedTuple):
     `library`: the version of Snowball or ICU that the entries depend on, if any.
     `array_places`: the places in `fields` at which the entries of one document can differ; None: any. A gateway of
     release 0.2.0 would not maintain them, so an index has them only if `allows_new_forms` held at its creation.
+    `failed_renewal`: the newer library with which it could not be rebuilt, and the error; empty: there was none.
     """
 
     number: int
@@ -50,6 +51,7 @@ class Index(NamedTuple):
     kind: str = ""
     library: str = ""
     array_places: tuple[int, ...] | None = None
+    failed_renewal: tuple[str, ...] = ()
 
     def has_array(self, place: int) -> bool:
         """Whether a document may have several values in the field at this place."""
@@ -231,6 +233,7 @@ def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes)
                     "ready": index.is_ready,
                     "multikey": index.is_multikey,
                     **({} if index.array_places is None else {"arrays": index.array_places}),
+                    **({"failed": index.failed_renewal} if index.failed_renewal else {}),
                     **({} if index.is_ready else {"build": index.build, "progress": index.has_progress_rows}),
                 }
                 for index in indexes
@@ -268,6 +271,7 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             row["options"].get("kind", ""),
             row["options"].get("library", ""),
             tuple(row["arrays"]) if "arrays" in row else None,
+            tuple(row.get("failed", ())),
         )
         for row in content["indexes"]
     )

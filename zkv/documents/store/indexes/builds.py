@@ -21,7 +21,7 @@ from zkv.documents.store.collection import ID_INDEX, Collection, Index, Namespac
 from zkv.documents.store.garbage import delete_some
 from zkv.documents.store.gate import allows_new_forms, require_new_forms
 from zkv.documents.store.indexes.backfill import Backfill, CannotBuild, progress_key
-from zkv.documents.store.indexes.libraries import is_readable
+from zkv.documents.store.indexes.libraries import OtherLibrary, is_readable
 from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
 from zkv.documents.store.leases import Lease
@@ -31,6 +31,7 @@ from zkv.documents.store.state import StoreState, attempts
 from zkv.errors import NoSuchTable, Timeout, Unavailable
 
 _FAILURE_BYTES_MAX: Final = 16 * 1024
+_RENEWAL_ERROR_CHARACTERS: Final = 300
 
 
 def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
@@ -170,9 +171,10 @@ class _Build:
                 yield from backfill.run(self.lease)
                 self._collection = backfill.collection
         except CannotBuild as failure:
+            marked = _with_failed_renewal(backfill.collection, index, failure.error)
             if not is_own:
                 yield from self._report(failure.error)
-            return failure.error if (yield from _remove(self._state, backfill.collection, unready)) else None
+            return failure.error if (yield from _remove(self._state, marked, unready)) else None
         names = {index.name for index in unready}
         renewed = [index for index in self._collection.indexes if index.is_ready and index.name in names]
         indexes = [
@@ -196,6 +198,20 @@ class _Build:
             value = encode({**failure, "details": {}})
         if not self._state.is_in_transaction:
             yield requests.write([PutWithTtl(self._failure_key, value, limits.LEASE_MS)])
+
+
+def _with_failed_renewal(collection: Collection, failed: Index, error: DocumentError) -> Collection:
+    """If the index was to replace another, record the error in that one.
+
+    Raises the error if its cause is this process: the build then stays, and is continued later.
+    """
+    old = next((index for index in collection.indexes if index.is_ready and index.name == failed.name), None)
+    if old is None:
+        return collection
+    if error.code == Code.ExceededMemoryLimit or isinstance(error, OtherLibrary):
+        raise error
+    marked = old._replace(failed_renewal=(failed.library, error.what[:_RENEWAL_ERROR_CHARACTERS]))
+    return collection._replace(indexes=tuple(marked if index is old else index for index in collection.indexes))
 
 
 def _chosen(collection: Collection, wanted: object) -> list[Index]:

@@ -44,16 +44,28 @@ def is_readable(index: Index) -> bool:
 
 
 def is_outdated(index: Index) -> bool:
-    """Whether this process has a newer version of the library than the index."""
-    return bool(index.library) and _numbers(_installed(index)) > _numbers(index.library)
+    """Whether this process has a newer version of the library than the index, and than its failed renewal."""
+    tried = index.failed_renewal[0] if index.failed_renewal else index.library
+    return bool(index.library) and _numbers(_installed(index)) > _numbers(tried)
 
 
 def require_readable(index: Index) -> None:
     """Raise OtherLibrary unless this process can change the entries."""
     if not is_readable(index):
         what = f"the index {index.name} needs {index.library}, and this gateway has {_installed(index) or 'none'}"
-        remedy = "repeat the write when it is rebuilt" if is_outdated(index) else "install that version"
-        raise OtherLibrary(f"{what}; {remedy}", Code.IllegalOperation)
+        raise OtherLibrary(f"{what}; {_remedy(index)}", Code.IllegalOperation)
+
+
+def _remedy(index: Index) -> str:
+    if is_outdated(index):
+        return "repeat the write when it is rebuilt"
+    if not index.failed_renewal:
+        return "install that version"
+    library, error = index.failed_renewal
+    remedy = "drop the index, correct or delete these documents, and create it again"
+    if index.name == ID_INDEX:
+        remedy = "copy the documents without the duplicates to a new collection"
+    return f"its rebuild with {library} failed: {error}; {remedy}"
 
 
 def _installed(index: Index) -> str:

@@ -32,13 +32,24 @@ def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> l
         tick()
         inherited = {"collation": collection.options["collation"]} if collection.collation is not None else {}
         index = _index(collection.next_index + len(added), {**inherited, **spec})._replace(build=collection.next_index)
-        if index.fields != (("_id", False),) and not _exists(index, [*collection.ready_indexes, *added]):
+        if index.fields == (("_id", False),):
+            _check_id_collation(collection, index)
+        elif not _exists(index, [*collection.ready_indexes, *added]):
             added.append(index)
             _check_size(index, len(collection.ready_indexes) + len(added))
     if added and added[-1].number > limits.COLLECTION_INDEXES_MAX:
         what = f"{collection.namespace} has had {limits.COLLECTION_INDEXES_MAX} indexes, with dropped and failed ones"
         raise DocumentError(f"{what}; copy its documents to a new collection", Code.CannotCreateIndex)
     return added
+
+
+def _check_id_collation(collection: Collection, index: Index) -> None:
+    """Release 0.2.0 has accepted a built-in collation, and had no collections with a default one."""
+    if collection.collation is None and not index.library:
+        return
+    if index.kind or index.options.get("collation") == collection.options.get("collation"):
+        return
+    raise DocumentError("The _id index must have the same collation as the collection", Code.BadValue)
 
 
 def _check_size(index: Index, indexes: int) -> None:

@@ -39,12 +39,22 @@ def read_stream(reader: Reader, form: int) -> Items:
         if (name := reader.string()) in pending:
             raise Damaged("a consumer group occurs twice")
         state["groups"][name], pending[name] = _read_group(reader, form, name)
+    for group in state["groups"].values() if form < COUNTERS else ():
+        group[1] = _estimated_reads(entries, last, group[0])
     if form >= PRODUCERS and _has_producers(reader):
         raise Unsupported("a stream with the ids of idempotent producers")
     all_pending = [one for name in sorted(pending) for one in pending[name]]
     if any(one[3] is None for one in all_pending):
         raise Unsupported("a stream with entries that XNACK has released")
     return Items(StreamValue, [entries, all_pending], state)
+
+
+def _estimated_reads(entries: Sequence[Entry], last: list[int], delivered: list[int]) -> int:
+    """The entries that a group of Redis 6 has read, as later versions estimate them; -1: unknown."""
+    if not entries or delivered == last:
+        return len(entries)
+    first = [*entries[0][:2]]
+    return int(delivered == first) if delivered <= first else -1
 
 
 def _read_id(reader: Reader) -> list[int]:

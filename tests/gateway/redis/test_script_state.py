@@ -98,6 +98,16 @@ def test_a_library_that_only_release_0_2_0_accepted_is_restored_and_runs(redis, 
     assert (redis("FUNCTION", "LOAD", "REPLACE", old), redis("FCALL", "a-b", 0)) == (b"my-lib", b"PONG")
 
 
+def test_the_names_that_release_0_2_0_accepted_are_loaded(redis):
+    library = "#!lua name=my-lib\nredis.register_function('app.get:one', function() return 1 end)"
+    assert (redis("FUNCTION", "LOAD", library), redis("FCALL", "app.get:one", 0)) == (b"my-lib", 1)
+
+
+def test_set_repl_is_accepted_as_by_release_0_2_0_and_the_write_is_stored(redis, remote):
+    assert redis("EVAL", "redis.set_repl(redis.REPL_NONE) return redis.call('SET', 'a', 1)", 0) == b"OK"
+    assert remote("GET", "a") == b"1"
+
+
 def test_the_variables_of_a_library_belong_to_the_caller(users):
     users["app"]("FUNCTION", "LOAD", COUNTER)
     assert [users[name]("FCALL_RO", "count", 0) for name in ("reader", "reader", "app", "reader")] == [1, 2, 1, 3]

@@ -1,6 +1,5 @@
 """EVAL and its kin, and the libraries of functions. SCRIPT LOAD and FUNCTION LOAD store the text for all gateways."""
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -25,7 +24,6 @@ _NO_WRITES: Final = b"no-writes"
 # The others permit what a gateway always permits, or concern a Redis Cluster.
 _FLAGS: Final = (_NO_WRITES, b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 _SHEBANG_BYTES: Final = 4_096  # more of the first line is not read
-_NAME: Final = re.compile(rb"\w+")  # of a new library or function
 
 
 def _split(words: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]]:
@@ -200,18 +198,18 @@ def _library_name(source: bytes) -> bytes:
 
 
 async def _check_new(c: ScriptContext, name: bytes, source: bytes) -> None:
-    """Refuse what Redis refuses. Release 0.2.0 did not, so stored and restored libraries are not checked."""
+    """Refuse options that would have no effect. Release 0.2.0 did not, so stored and restored libraries skip this.
+
+    Names can have any characters, because programs that were written against that release use them.
+    """
     for word in _shebang(source)[1:]:
         if not word.startswith(b"name="):
             raise RedisError(f"ERR Invalid metadata value given: {word.decode(errors='replace')}")
     library = await c.runner.library(c, source)
     if library.objection is not None:
         raise RedisError(f"ERR Error registering functions: ERR {one_line(library.objection)}")
-    if not all(map(_NAME.fullmatch, (name, *library.functions))):
-        raise RedisError(
-            "ERR Library names can only contain letters, numbers, or underscores(_) "
-            "and must be at least one character long"
-        )
+    if not name or b"" in library.functions:
+        raise RedisError("ERR Library and function names must be at least one character long")
 
 
 async def _add(c: ScriptContext, libraries: dict[bytes, bytes], name: bytes, source: bytes) -> None:

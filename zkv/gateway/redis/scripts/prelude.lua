@@ -204,7 +204,7 @@ local redis = read_only({
     if wanted ~= 2 and wanted ~= 3 then error('RESP version must be 2 or 3.', 0) end
     version = wanted
   end,
-  set_repl = function(flags)
+  set_repl = function(flags) -- each write is replicated; programs written against release 0.2.0 can call it
     if registered then return object(nonexistent('set_repl')) end
     if flags ~= 0 and flags ~= 1 and flags ~= 2 and flags ~= 3 then
       error('Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.', 0)

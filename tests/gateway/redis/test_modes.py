@@ -49,6 +49,19 @@ def test_the_nodes_share_all_slots(nodes):
     assert (nodes[0]("ASKING"), nodes[0]("SELECT", 1)) == (b"OK", "ERR SELECT is not allowed in cluster mode")
 
 
+@pytest.mark.parametrize(
+    "words", [("SELECT", 1), ("MOVE", "foo", 1), ("COPY", "foo", "foo", "DB", 1), ("SWAPDB", 1, 2)]
+)
+def test_no_command_of_a_node_reaches_another_database(nodes, redis, words):
+    node, script = nodes[2], "redis.call('SELECT', 0) return redis.call(unpack(ARGV))"
+    node("SET", "foo", 1)
+    in_transaction = [node("MULTI"), node(*words), node("EXEC")][-1][0]
+    for reply in (node(*words), node("EVAL", script, 0, *words), str(in_transaction)):
+        assert reply.endswith("is not allowed in cluster mode")
+    assert (node("COPY", "foo", "bar", "DB", 0), node("FUNCTION", "LOAD", LIBRARY)) == (1, b"one")
+    assert (redis("SELECT", 1), redis("DBSIZE")) == (b"OK", 0)
+
+
 def test_each_key_has_one_node_and_the_others_name_it(nodes):
     for number in range(200):
         replies = [node("INCR", f"key:{number}") for node in nodes]

@@ -2,6 +2,7 @@
 
 import asyncio
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -250,6 +251,36 @@ def test_a_gateway_that_cannot_reach_the_cluster_disconnects_its_subscribers(gat
     monkeypatch.setattr(limits, "REQUEST_S", 0.01)
     assert connect()("SUBSCRIBE", "news").startswith("LOADING")
     assert [record.getMessage()[:38] for record in caplog.records] == ["redis: no messages of other gateways: "]
+
+
+def test_failed_subscriptions_leave_no_names_in_an_outage(gateway, table, monkeypatch):
+    monkeypatch.setattr(limits, "REQUEST_S", 0.001)
+    table.error = Unavailable("no answer")
+    client = gateway()()
+    assert {client("SUBSCRIBE", f"news {number}")[:7] for number in range(3)} == {"LOADING"}
+    assert client.session.channels.take_changed() == []
+
+
+def test_a_failed_subscription_that_was_reported_is_taken_back(gateway, table, monkeypatch):
+    asking, client = gateway()(), gateway()()
+    received(subscribed(client))
+    monkeypatch.setattr(client.session.relay, "catch_up", AsyncMock(side_effect=Timeout("no answer")))
+    assert client("SUBSCRIBE", "news").startswith("LOADING")
+    client("UNSUBSCRIBE")  # waits for the next report
+    assert asking("PUBSUB", "NUMSUB", "news") == [b"news", 0]
+    assert not client.session.channels._announced
+
+
+def test_publish_waits_once_in_an_outage_and_its_transaction_writes_nothing(gateway, table, monkeypatch):
+    monkeypatch.setattr(limits, "REQUEST_S", 0.001)
+    table.error = Unavailable("no answer")
+    client = gateway()()
+    waits = AsyncMock(wraps=client.session.relay._until)
+    monkeypatch.setattr(client.session.relay, "_until", waits)
+    assert (client("PUBLISH", "news", "a")[:7], waits.await_count) == ("LOADING", 1)
+    for words in [("MULTI",), ("SET", "a", 1), ("PUBLISH", "news", "a")]:
+        client(*words)
+    assert (client("EXEC")[:7], waits.await_count, client("GET", "a")) == ("LOADING", 2, None)
 
 
 def test_watch_writes_no_marker_beside_a_gateway_that_cannot_read_it(gateway, table, rows):

@@ -50,6 +50,7 @@ class CommandBatch:
         self.is_last_attempt = is_transaction
         self.is_refused = False  # the only reply is that of the whole transaction: a changed key, or an error
         self.reply_bytes = 0  # about the size of the replies
+        self.is_cluster = False  # the connection is in cluster mode
         self.may_stream = False  # the connection can send replies with a LargeString
         self.is_streamed = False  # one has
         self.outage: ZkvError | None = None  # the cluster did not reply
@@ -76,7 +77,7 @@ class CommandBatch:
         halves = [CommandBatch(calls, version=self.version, rights=self.rights) for calls in parts]
         for half in halves:
             half.list_keys()
-            half.may_stream = self.may_stream
+            half.may_stream, half.is_cluster = self.may_stream, self.is_cluster
         return halves
 
     def refuse(self, error: RedisError) -> list[Reply]:

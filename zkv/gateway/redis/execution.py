@@ -289,7 +289,7 @@ class Executor:
 
     def _context(self, kind: type[C], view: View, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:
         c = kind(view, call.database, view.random, self._subscribers, version=batch.version, rights=batch.rights)
-        c.is_last_attempt, c.memory = batch.is_last_attempt, outcome.memory
+        c.is_last_attempt, c.memory, c.is_cluster = batch.is_last_attempt, outcome.memory, batch.is_cluster
         c.may_stream = batch.may_stream and not batch.writes and not batch.flags & RUNS_SCRIPT
         return c
 

@@ -39,6 +39,7 @@ class Channels:
         self.on_change: Callable[[], None] | None = None
         self.changes = 0
         self._changed: dict[Subscription, None] = {}
+        self._announced: set[Subscription] = set()  # the other gateways can have a count above 0 for these
         self._expected = Counter[Subscription]()
 
     @property
@@ -58,17 +59,18 @@ class Channels:
         self._expected.update(expected)
         self.report_again(expected)
         self._count_event_names(kind, names, 1)
+        has_failed = True
         try:
             yield
-        except BaseException:
-            self.report_again(expected)
-            raise
+            has_failed = False
         finally:
             self._count_event_names(kind, names, -1)
             self._expected.subtract(expected)
             for one in expected:
                 if not self._expected[one]:
                     del self._expected[one]
+            if has_failed:
+                self.report_again(expected)
 
     def _count_event_names(self, kind: str, names: Sequence[bytes], step: int) -> None:
         databases = [database for name in names for database in databases_of(kind, name)]
@@ -90,11 +92,16 @@ class Channels:
                 receive(push)
 
     def report_again(self, changed: Iterable[Subscription]) -> None:
-        """Include these names in the next report."""
-        if self.on_change is not None:
-            self._changed.update(dict.fromkeys(changed))
-            self.changes += 1
-            self.on_change()
+        """Include these names in the next report, unless the other gateways certainly have their count of 0."""
+        if self.on_change is None:
+            return
+        for one in changed:
+            if one in self._announced or self._reported_count(*one):
+                self._changed[one] = None
+            else:
+                self._changed.pop(one, None)
+        self.changes += 1
+        self.on_change()
 
     def report_all_again(self) -> None:
         """Include all names in the next report."""
@@ -105,7 +112,17 @@ class Channels:
         changed, self._changed = [*self._changed], {}
         return changed
 
-    def reported_count(self, kind: str, name: bytes) -> int:
+    def announce(self, changed: Iterable[Subscription]) -> list[tuple[str, bytes, int]]:
+        """The counts for a report that is sent now."""
+        counts = [(kind, name, self._reported_count(kind, name)) for kind, name in changed]
+        self._announced.update([(kind, name) for kind, name, count in counts if count])
+        return counts
+
+    def end_report(self, changed: Iterable[Subscription]) -> None:
+        """The report of the result of `take_changed` has succeeded."""
+        self._announced -= {one for one in changed if one not in self._changed and not self._reported_count(*one)}
+
+    def _reported_count(self, kind: str, name: bytes) -> int:
         """The present and the expected subscribers of one name at this gateway."""
         return len(self._subscribers[kind].get(name, ())) + self._expected[kind, name]
 

@@ -77,13 +77,13 @@ class SubscriberReports:
         except BaseException:
             self._channels.report_again(changed)
             raise
+        self._channels.end_report(changed)
         self.reported = changes
         return is_heard
 
     async def _write(self, changed: Sequence[Subscription], *, is_first: bool = False) -> None:
         self._number += 1
-        counts = [(kind, name, self._channels.reported_count(kind, name)) for kind, name in changed]
-        await self._send(Report(self._name, self._number, is_first, counts))
+        await self._send(Report(self._name, self._number, is_first, self._channels.announce(changed)))
 
 
 def _parts(changed: Sequence[Subscription]) -> Iterator[Sequence[Subscription]]:

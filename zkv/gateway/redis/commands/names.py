@@ -8,7 +8,7 @@ from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import PUBLISHES, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.needs import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
-from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, wrong_arity
+from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, reachable, wrong_arity
 from zkv.gateway.redis.commands.sampling import scan_options
 from zkv.gateway.redis.patterns import compile_glob
 from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
@@ -88,7 +88,7 @@ def ping(c: Context, *text: bytes) -> Reply:
 @command("select", 2, no_keys, "Use another database", right=ANY_USER)
 def select(c: Context, database: bytes) -> Reply:
     """SELECT database"""
-    c.select(database_number(database))  # for the rest of a script
+    c.select(reachable("SELECT", database_number(database), is_cluster=c.is_cluster))  # for the rest of a script
     return OK
 
 

@@ -73,6 +73,7 @@ class Context(Keys):
         self.version = version  # of the protocol, for the few replies that differ in more than their types
         self.rights = rights  # None: all
         self.is_last_attempt = False  # of a blocking command: its time has passed
+        self.is_cluster = False  # the connection is in cluster mode
         self.may_stream = False  # replies can have a LargeString
         self.memory: dict[object, Any] = {}  # what a blocking command keeps for its next attempt
         self.messages: list[Message] = []  # to publish after the commit
@@ -107,8 +108,10 @@ class Context(Keys):
 
     def other_database(self, database: int) -> Keys:
         """The keys of a database that the command changes, or of the scripts. Raises RedisError."""
-        if self.rights is not None and database != SYSTEM_DATABASE:
-            self.rights.require_write(database)
+        if database != SYSTEM_DATABASE:
+            reachable("Another database", database, is_cluster=self.is_cluster)
+            if self.rights is not None:
+                self.rights.require_write(database)
         return Keys(self._view, database, self.rights)
 
     def publish(self, message: Message) -> int:
@@ -209,6 +212,13 @@ def find_command(words: Sequence[bytes]) -> tuple[Command | None, Sequence[bytes
 def without_session(c: Context, *arguments: bytes) -> Reply:
     """In place of `Command.run`, for a command that uses the state of a connection."""
     raise RedisError("ERR This command is not allowed in a transaction or a script")
+
+
+def reachable(what: str, database: int, *, is_cluster: bool) -> int:
+    """Return the database. Raises RedisError about `what` in cluster mode, which has only database 0."""
+    if database and is_cluster:
+        raise RedisError(f"ERR {what} is not allowed in cluster mode")
+    return database
 
 
 def check_channel(name: bytes) -> None:

@@ -13,11 +13,11 @@ from zkv.gateway.redis import limits
 from zkv.gateway.redis.command_batch import Call, CommandBatch
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
-from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, wrong_arity
+from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, reachable, wrong_arity
 from zkv.gateway.redis.data.large_strings import Received
 from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.data.store import RowAddress, Versions
-from zkv.gateway.redis.execution import Executor
+from zkv.gateway.redis.execution import Executor, error_reply
 from zkv.gateway.redis.pubsub import KINDS, Channels, Relay
 from zkv.gateway.redis.replies import EventPush, Push, RedisError, Reply, above_limit, encode, limited
 from zkv.gateway.redis.rights import Rights
@@ -141,10 +141,7 @@ class Session:
 
     def selectable(self, word: bytes) -> int:
         """The database that SELECT names. Raises RedisError."""
-        database = database_number(word)
-        if database and self.mode.name == "cluster":
-            raise RedisError("ERR SELECT is not allowed in cluster mode")
-        return database
+        return reachable("SELECT", database_number(word), is_cluster=self.mode.name == "cluster")
 
     def close(self) -> None:
         """End all subscriptions."""
@@ -286,9 +283,12 @@ class Session:
         """See Executor.execute. Large replies count for the process until they are encoded."""
         is_listening = any(self.subscriptions.values()) or self.number in self.sessions.monitors
         batch.may_stream = not (is_listening or self.silenced)  # no message may come amid a string
+        batch.is_cluster = self.mode.name == "cluster"
         if batch.flags & PUBLISHES:
-            with suppress(ZkvError):  # so that the reply counts all subscribers; sending the message reports an outage
-                await self.relay.catch_up()
+            try:
+                await self.relay.catch_up()  # so that the reply counts all subscribers
+            except ZkvError as error:  # sending would wait as long again, and clients give up before
+                return batch.refuse(error_reply(error.with_effect("none")))
         replies = await self.executor.execute(batch)
         self._is_streamed = batch.is_streamed
         if self.has_uploaded and batch.outage is None:

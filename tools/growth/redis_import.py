@@ -25,15 +25,16 @@ from zkv.moving.redis.connection import Connection, Words
 from zkv.testing import Cluster
 
 _BATCH = 2_000
+_CYCLE = 50
 _WAIT_S = 1_800
 _LIBRARY = "#!lua name=moved\nredis.register_function('one', function() return 1 end)"
 
 
 def commands(number: int) -> Iterator[Words]:
-    """Create a key. Of 20, 11 are strings, 3 hashes, 2 sets, and one each a list, sorted set, stream or HyperLogLog."""
-    key, kind = f"key:{number}", number % 20
-    if kind < 11:
-        yield "SET", key, number if kind == 0 else f"value {number} " * 3
+    """Create a key. Of 50, 41 are strings, 3 hashes, 2 sets, and one each a list, sorted set, stream or HyperLogLog."""
+    key, kind = f"key:{number}", number % _CYCLE
+    if not 11 <= kind < 20:
+        yield "SET", key, number if kind == 0 else f"value {number} " * (3 if kind < 5 else 1)
     elif kind < 14:
         yield "HSET", key, "name", f"user {number}", "age", number % 90, "city", "Paris"
     elif kind < 16:
@@ -72,7 +73,7 @@ def write(redis: Connection, count: int, per_s: int, stop: threading.Event) -> i
     random, rounds = Random(1), 0
     while not stop.wait(10 / per_s):
         rounds += 1
-        first, stream = random.randrange(count), f"key:{random.randrange(count // 20) * 20 + 18}"
+        first, stream = random.randrange(count), f"key:{random.randrange(count // _CYCLE) * _CYCLE + 18}"
         changes: list[Words] = [*commands(count + rounds), *commands(random.randrange(count)), ("INCR", "rounds")]
         changes += [("DEL", f"key:{first}"), ("RENAME", f"key:{first + 1}", f"renamed:{rounds % 50}")]
         changes += [("EXPIRE", f"key:{first + 2}", 90_000), ("PERSIST", f"key:{first + 3}")]

@@ -16,6 +16,7 @@ _ITEMS: Final = 60  # of a new key
 _COUNTS_MAX: Final = 30
 _CUTS_MAX: Final = 3
 _SCAN_CALLS_MAX: Final = 500
+_RESTORE: Final = "return redis.call('RESTORE', KEYS[1], 0, redis.call('DUMP', KEYS[1]), 'REPLACE')"
 
 
 class Trees(RedisLoad):
@@ -41,8 +42,8 @@ class Trees(RedisLoad):
         try:
             if len(self._scores) < _ITEMS // 2 or len(self._elements) < _ITEMS // 2:
                 await self._add(_ITEMS)
-            actions = (self._change, self._read, self._trim, self._rename, self._scan, self._cut)
-            for action in self.rng.choices(actions, (4, 4, 3, 2, 1, 1), k=3):
+            actions = (self._change, self._read, self._trim, self._rename, self._scan, self._cut, self._restore)
+            for action in self.rng.choices(actions, (4, 4, 3, 2, 1, 1, 1), k=3):
                 await action()
         except (Unanswered, ZkvError) as error:
             self._begin()
@@ -99,6 +100,10 @@ class Trees(RedisLoad):
         if self._elements:
             old, self._log = self._log, f"log:{self.unique()}"
             await self.call("RENAME", old, self._log)
+
+    async def _restore(self) -> None:
+        if self._scores:
+            await self.call("EVAL", _RESTORE, 1, self._board)
 
     async def _scan(self) -> None:
         cursor, missed = "0", set(self._scores)

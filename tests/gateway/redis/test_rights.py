@@ -31,7 +31,7 @@ FOR_APP = {"flushall", "swapdb", "function|delete", "function|flush", "function|
 FOR_APP |= {"publish", "spublish", "subscribe", "psubscribe", "ssubscribe"}
 FOR_APP |= {"pubsub|channels", "pubsub|numpat", "pubsub|numsub", "pubsub|shardchannels", "pubsub|shardnumsub"}
 FOR_ADMIN = {"client|list", "client|kill", "monitor", "config|resetstat", "slowlog|get", "slowlog|len", "slowlog|reset"}
-FOR_ADMIN |= {"acl|users", "acl|list", "acl|getuser", "acl|setuser", "acl|deluser"}
+FOR_ADMIN |= {"acl|users", "acl|list", "acl|getuser", "acl|setuser", "acl|deluser", "client|unblock"}
 
 
 def refusal(name: str, user: str) -> str:

@@ -107,9 +107,13 @@ EVENT_SETTING_S = 1.5  # how long a read of notify-keyspace-events is used; the 
 EVENT_ROW_BYTES = 64 * 1024
 EVENT_ROW_TTL_MS = 1_000
 EVENTS_KEPT_S = 60.0  # by the shards, for a gateway that lags
-ACL_WORDS_MAX = 100
-SLOW_COMMANDS_MAX = 10_000  # slowlog-max-len
 SENTINEL_TTL_S = 6.0  # of the row by which the other Sentinels know a gateway
+
+# The arguments of one ACL SETUSER. With more, it is refused.
+ACL_WORDS_MAX = 100
+
+# The entries of the slow log. A higher slowlog-max-len is refused.
+SLOW_COMMANDS_MAX = 10_000
 
 # The commands between MULTI and EXEC. A further one is refused, and so is EXEC.
 TRANSACTION_COMMANDS_MAX = 100_000

@@ -7,6 +7,8 @@ from tests.core.coordinator.fake_cluster import FakeCluster
 from tests.core.coordinator.test_split_operator import ranges, with_range_table
 from zkv import limits
 from zkv.core.coordinator.schedulers.splits import split_size
+from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
 from zkv.core.protocol import messages as m
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
@@ -54,3 +56,26 @@ def test_table_grows_beyond_the_shard_limit_of_a_new_table(monkeypatch: pytest.M
     cluster = with_range_table()
     monkeypatch.setattr(limits, "SHARDS_PER_TABLE_MAX", 1)
     assert splits_after_report(cluster, 100 * MIB, is_too_fast=False)
+
+
+@pytest.mark.parametrize(
+    ("cause", "size", "is_split"),
+    [(Cause.BALANCE, 130, True), (Cause.BALANCE, 100, False), (Cause.REQUESTED, 130, False)],
+)
+def test_a_move_for_balance_yields_to_the_split_of_a_growing_shard(cause: Cause, size: int, is_split: bool) -> None:
+    cluster = with_range_table("n1", "n2", "n3", "n4")
+    (info,) = cluster.shards_of("ordered")
+    (free,) = {*cluster.nodes} - {voter.node for voter in info.membership.voters}
+    cluster.on_order = lambda node, order: getattr(order, "action", "") != "promote"  # the copy never ends
+    changeset = Changeset(cluster.state)
+    new_replica = changeset.new_member(changeset.node(NodeId(free)))
+    changeset.put_operator(
+        ReplacePlan(changeset.new_operator(), info.shard, info.membership.voters[-1:], new_replica, "a test", cause)
+    )
+    cluster.rows.apply(cluster.state.changes(command := changeset.command()))
+    cluster.coordinator.applied(command, cluster.state.apply(command))
+    cluster.run_until(lambda: bool(cluster.shards_of("ordered")[0].membership.learners))
+    for _ in range(4):
+        if len(ranges(cluster)) == 1:
+            splits_after_report(cluster, size * MIB, is_too_fast=False)
+    assert (len(ranges(cluster)) > 1) == is_split

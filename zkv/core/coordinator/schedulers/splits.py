@@ -27,6 +27,7 @@ from zkv.core.coordinator.schedulers.gathering import Homes
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
+from zkv.core.coordinator.state.replace_plan import Cause, roll_back
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.placement.shard_counts import spread_size
 from zkv.core.protocol.messages import ShardStats
@@ -38,6 +39,7 @@ from zkv.core.shardmap.slots import nearest_split_key
 from zkv.ids import ShardId, TableId
 
 CONCURRENT_SPLITS_MAX: Final = 4  # size and load splits that run at a time in the whole cluster
+OVERGROWN: Final = 2  # times the split size; a move for balance then yields to the split
 HOT_SHARE: Final = 0.6  # of the average request rate of a node; two evenly loaded shards for each node stay below it
 HOT_SHARDS_MAX: Final = 2_048  # a table with this number of shards is split by size only
 
@@ -106,6 +108,9 @@ class SplitScheduler:
 
     def schedule(self, changeset: Changeset, is_excluded: Callable[[ShardId], bool]) -> None:
         """Plan splits by size, largest first, then by load, up to CONCURRENT_SPLITS_MAX."""
+        for shard in sorted(self._large):
+            if self.latest[shard].bytes > OVERGROWN * self._split_size and not is_excluded(shard):
+                _undo_balancing(changeset, self.latest[shard])
         plans = changeset.splits()
         busy = (
             {plan.shard for plan in plans} | {plan.split.shard for plan in plans} | shards_in_merge(changeset.merges())
@@ -262,3 +267,17 @@ def hot_above(split_requests: int, asked: float, nodes: int) -> float:
 def is_valid_split_key(info: ShardDescriptor, size: ShardStats, at: bytes) -> bool:
     """Whether the key lies inside the shard, and its range has not changed since the report."""
     return size.range_version == info.range_version and info.owns(at) and at != info.start and bool(at)
+
+
+def _undo_balancing(changeset: Changeset, size: ShardStats) -> None:
+    """A split waits for a copy of the shard. Each failure restarts that copy, and the shard grows meanwhile."""
+    info = changeset.shard(size.shard)
+    if info is None or not info.membership.learners or not changeset.has_room():
+        return
+    can_split = is_valid_split_key(
+        info, size, nearest_split_key(info, size.size_split_key, changeset.delimiter_of(info))
+    )
+    for plan in changeset.operators_of(info.shard) if can_split else ():
+        is_copying = plan.cause == Cause.BALANCE and plan.new_replica in info.membership.learners
+        if is_copying and (undone := roll_back(plan, info.membership)) is not None:
+            changeset.put_operator(undone)

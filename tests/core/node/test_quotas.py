@@ -235,6 +235,7 @@ def test_the_known_tables_are_those_of_the_gateways() -> None:
     assert all(
         map(known_tables.never_evicted, (names[-1], redis_tables.CHANNELS_TABLE, REQUESTS_TABLE, document_keys.TABLE))
     )
+    assert not redis_tables.SETTINGS_TABLE.startswith("redis-")  # a grant for all databases must not cover it
     redis, head = layout_of(names[0]), redis_rows.head_key(b"p")
     assert redis.is_bookkeeping(head, redis_rows.encode_marker(5))
     assert not redis.is_dependent(head)

@@ -14,7 +14,7 @@ from zkv.client.aio import AsyncClient
 from zkv.errors import ConditionFailed, NoSuchTable, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.event_setting import EventSetting, sent_flags
-from zkv.gateway.redis.tables import CHANNELS_TABLE, create_table
+from zkv.gateway.redis.tables import SETTINGS_TABLE, create_table
 from zkv.net import machine
 
 _ROW: Final = b"settings/notify-keyspace-events"
@@ -45,8 +45,11 @@ class StoredSetting:
     async def read(self) -> str:
         """Return the row."""
         until_s, row = machine.monotonic_s() + limits.EVENT_SETTING_S, None
-        with suppress(NoSuchTable):
-            row = await self._client.get(_ROW, table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
+        try:
+            row = await self._client.get(_ROW, table=SETTINGS_TABLE, timeout_s=limits.REQUEST_S)
+        except NoSuchTable:  # each read of a missing table would ask the coordinator
+            with suppress(ZkvError):
+                await create_table(self._client, SETTINGS_TABLE)
         text = (row or b"").decode("latin-1")
         if until_s >= self.known.known_until_s:
             self.known.learn(text.removeprefix(_PENDING), until_s)
@@ -70,12 +73,12 @@ class StoredSetting:
         if old == flags:
             return
         adds = not set(sent_flags(flags)) <= set("" if old.startswith(_PENDING) else sent_flags(old))
-        await create_table(client, CHANNELS_TABLE)
-        version = await client.put(_ROW, _PENDING * adds + flags, table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
+        await create_table(client, SETTINGS_TABLE)
+        version = await client.put(_ROW, _PENDING * adds + flags, table=SETTINGS_TABLE, timeout_s=limits.REQUEST_S)
         if adds:
             await asyncio.sleep(limits.EVENT_SETTING_S * limits.CLOCK_MARGIN)
             with suppress(ConditionFailed):  # a later change has replaced it
-                await client.put(_ROW, flags, if_version=version, table=CHANNELS_TABLE, timeout_s=limits.REQUEST_S)
+                await client.put(_ROW, flags, if_version=version, table=SETTINGS_TABLE, timeout_s=limits.REQUEST_S)
         try:
             await self.read()
         except ZkvError as error:

@@ -11,7 +11,7 @@ from zkv.core.client.transactions.transaction import scan_range
 from zkv.core.client.transactions.waiting import wait_for_range
 from zkv.errors import Timeout, ZkvError
 from zkv.gateway.background import keep_running
-from zkv.gateway.redis.tables import ADDRESSES_TABLE, create_table
+from zkv.gateway.redis.tables import SETTINGS_TABLE, create_table
 from zkv.gateway.redis.topology.modes import Address, View
 from zkv.net import machine
 
@@ -62,20 +62,20 @@ class Members:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         with suppress(ZkvError):  # the rows expire by themselves
             for key in self._rows:
-                await self._client.delete(key, table=ADDRESSES_TABLE, timeout_s=1)
+                await self._client.delete(key, table=SETTINGS_TABLE, timeout_s=1)
 
     async def _announce(self) -> None:
-        await create_table(self._client, ADDRESSES_TABLE)
+        await create_table(self._client, SETTINGS_TABLE)
         began_s = machine.monotonic_s()
         for key, value in self._rows.items():
-            await self._client.put(key, value, table=ADDRESSES_TABLE, ttl_s=self._ttl_s, timeout_s=self._ttl_s)
+            await self._client.put(key, value, table=SETTINGS_TABLE, ttl_s=self._ttl_s, timeout_s=self._ttl_s)
         self._renewed_s = began_s
 
     async def _extend(self) -> bool:
         """Whether all rows were still there."""
         began_s, ttl_s = machine.monotonic_s(), self._ttl_s
         for key in self._rows:
-            if not await self._client.expire(key, ttl_s, table=ADDRESSES_TABLE, timeout_s=ttl_s):
+            if not await self._client.expire(key, ttl_s, table=SETTINGS_TABLE, timeout_s=ttl_s):
                 return False
         self._renewed_s = began_s
         return True
@@ -103,11 +103,11 @@ class Members:
                 await asyncio.sleep(_RETRY_S)
 
     async def _read(self, *, waits: bool = False) -> None:
-        rows = [row async for row in self._client.scan(prefix=self._prefix, table=ADDRESSES_TABLE).with_versions()]
+        rows = [row async for row in self._client.scan(prefix=self._prefix, table=SETTINGS_TABLE).with_versions()]
         found = {row.key: row.value.decode() for row in rows}
         self._is_listed = self._rows.keys() <= found.keys()
         named = {key.removeprefix(self._prefix).decode(): data for key, data in (found | self._rows).items()}
         self._on_view({Address.parse(name): Address.parse(named[name]) for name in sorted(named)})
         if waits:
-            change = wait_for_range(ADDRESSES_TABLE, *scan_range(None, None, self._prefix), rows)
+            change = wait_for_range(SETTINGS_TABLE, *scan_range(None, None, self._prefix), rows)
             await self._client.ask(change, timeout_s=_WATCH_S)

@@ -8,6 +8,7 @@ from zkv.documents.aggregation.stage import Document, check_length, parse_stage
 from zkv.documents.aggregation.stages.shaping import TRANSFORMS
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, compile_expression
+from zkv.documents.expressions.evaluation import deferred_errors
 from zkv.documents.meter import tick
 
 
@@ -20,7 +21,8 @@ def compile_transformation(stages: list[Any], names: Iterable[str] = ()) -> Call
         name, spec = parse_stage(stage)
         if name not in TRANSFORMS:
             raise DocumentError(f"{name} is not allowed to be used within an update", Code.InvalidOptions)
-        transforms.append(TRANSFORMS[name](spec, compile_value))
+        with deferred_errors():  # as in MongoDB, an update without a match evaluates nothing
+            transforms.append(TRANSFORMS[name](spec, compile_value))
 
     def apply(document: Document, variables: Variables) -> Document:
         for transform in transforms:

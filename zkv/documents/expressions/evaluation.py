@@ -1,6 +1,8 @@
 """What all operators of expressions share: compiled operands, arguments by place or by name, and constants."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from bson import Decimal128
@@ -20,6 +22,7 @@ Variables = Mapping[str, Any]
 Evaluate = Callable[[Any, Variables], Any]  # of `$$CURRENT` and the variables; MISSING if there is no value
 
 _CONSTANT_BYTES = 4_096
+_DEFERS_ERRORS = ContextVar("defers_errors", default=False)
 RANDOM = "$random"  # the variable with the source of random numbers; no expression can name it
 
 
@@ -170,6 +173,16 @@ def _call(function: Callable[..., Any], operands: list[Evaluate]) -> Evaluate:
     return lambda document, variables: produced(function(*[one(document, variables) for one in each(operands)]))
 
 
+@contextmanager
+def deferred_errors() -> Iterator[None]:
+    """In expressions that are compiled meanwhile, an error of constant operands shows only at their evaluation."""
+    token = _DEFERS_ERRORS.set(True)
+    try:
+        yield
+    finally:
+        _DEFERS_ERRORS.reset(token)
+
+
 def folded(operands: Iterable[Evaluate], evaluate: Evaluate) -> Evaluate:
     """Return the expression as a constant if its operands are. A large result is not kept: caches keep expressions."""
     if not all(isinstance(operand, Constant) for operand in operands):
@@ -181,6 +194,10 @@ def folded(operands: Iterable[Evaluate], evaluate: Evaluate) -> Evaluate:
         is_large = meter.used - used > _CONSTANT_BYTES and isinstance(value, str | list | dict)
     except LIMITS_OF_PYTHON as error:
         raise refusal_for(error) from None
+    except DocumentError:
+        if _DEFERS_ERRORS.get():
+            return evaluate
+        raise
     finally:
         meter.shrink_to(used)
     return evaluate if is_large else Constant(value)

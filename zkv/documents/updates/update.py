@@ -159,7 +159,8 @@ class _Operators(NamedTuple):
         if "_id" in document and not _is_identical(result.get("_id"), document["_id"]):
             message = "Performing an update on the path '_id' would modify the immutable field '_id'"
             raise DocumentError(message, Code.ImmutableField)
-        _check_names(document, result)
+        if not is_insert:
+            _check_names(document, result)
         result = _checked(document, result)
         return Rewritten(result) if situation.rewritten and not is_insert else result
 
@@ -204,7 +205,7 @@ def with_timestamps(document: Mapping[str, Any], environment: Environment, count
 
 
 def _check_names(document: Mapping[str, Any], result: Mapping[str, Any]) -> None:
-    """Refuse new names that begin with `$`. Only a pipeline can create them."""
+    """Refuse new names that begin with `$`. Only a pipeline, or the operators of an upsert, can create them."""
     for name in result:
         if name.startswith("$") and name not in document:
             message = f"The dollar ($) prefixed field '{name}' in '{name}' is not allowed in the context of an update's"

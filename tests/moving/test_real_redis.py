@@ -92,6 +92,22 @@ def test_server_is_copied_followed_and_compared(program, cluster, tmp_path):
     assert run_command([*file, "--verify", "--skip-unsupported"]) == 0
 
 
+def test_keys_that_only_zkv_has_are_reported(program, cluster, tmp_path):
+    with redis_server(program, tmp_path) as redis:
+        redis.ask("SET", "k", 1)
+        redis.ask("SAVE")
+        assert run_command(["import", str(tmp_path / "dump.rdb"), "--address", cluster.address]) == 0
+        redis.ask("DEL", "k")
+        with moving(cluster, f"redis://{redis}/0", verifies=True) as (move, run):
+            run_move(move, run)
+            assert run.report.differences == ["key 'k' of database 0: only zkv has it"]
+        redis.ask("SET", "other", 1)
+        with moving(cluster, f"redis://{redis}") as (move, run):
+            with pytest.raises(NotPossible, match="overwrite"):
+                move.check()
+            assert run.report.existing == ["database 0, including keys that the source lacks"]
+
+
 def test_redis_loads_payloads_and_the_export(program, cluster, tmp_path):
     if re.search(r"Redis server v=(6|7\.0)", subprocess.check_output([program, "--version"], text=True)):
         pytest.skip("the export needs Redis 7.2")

@@ -10,8 +10,10 @@ from tests.gateway.redis.test_rdb import DUMPS, content, unchecked_file
 from zkv.cli.main import run
 from zkv.errors import Unavailable
 from zkv.gateway.redis.data.collections import ListValue, SortedSet
+from zkv.gateway.redis.data.rows import head_key
 from zkv.gateway.redis.rdb.contents import Items
 from zkv.gateway.redis.rdb.files import Library, Record, encode_file, read_file
+from zkv.gateway.redis.tables import table_name
 from zkv.moving.redis import file_move, target
 from zkv.testing import Cluster
 
@@ -71,9 +73,10 @@ def test_a_file_is_imported_compared_and_exported(cluster, imported, tmp_path, m
     assert [one.split(": ")[1] for one in report["differences"]] == ["the expiry times differ", "the values differ"]
 
 
-def test_an_interrupted_import_continues(imported, tmp_path, monkeypatch):
+def test_an_interrupted_import_continues(cluster, imported, tmp_path, monkeypatch):
     monkeypatch.setattr(file_move, "BATCH_KEYS", 2)
     path = saved(tmp_path / "dump.rdb", [Record(2, b"%d" % one, b"v") for one in range(7)])
+    assert imported(saved(tmp_path / "old.rdb", [Record(2, b"5", b"old")]))[0] == 0
     write = target.Target.write
 
     def cut_off(self, records):
@@ -84,8 +87,11 @@ def test_an_interrupted_import_continues(imported, tmp_path, monkeypatch):
 
     with monkeypatch.context() as patch:
         patch.setattr(target.Target, "write", cut_off)
-        assert imported(path)[0] != 0
-    assert (imported(path)[0], imported(path, "--verify")[0]) == (0, 0)
+        assert imported(path, "--replace")[0] != 0
+    with cluster.client(timeout_s=30) as client:  # as after FLUSHDB by a user that wants to start again
+        client.delete(head_key(b"0"), table=table_name(2))
+    assert imported(path, "--replace")[1]["copied"] == 7
+    assert imported(path, "--verify")[1]["differences"] == []
 
 
 def test_a_damaged_or_unsupported_file_writes_nothing(imported, tmp_path):

@@ -91,7 +91,13 @@ def import_rows(
     verify: Annotated[
         bool, typer.Option("--verify", help="Only compare the source with zkv; with --follow, at the end.")
     ] = False,
-    replace: Annotated[bool, typer.Option("--replace", help="Overwrite data in zkv that the source has too.")] = False,
+    replace: Annotated[
+        bool,
+        typer.Option(
+            "--replace",
+            help="Replace whole collections or Redis databases: what only zkv has is deleted. A file replaces keys.",
+        ),
+    ] = False,
     skip_unsupported: Annotated[
         bool, typer.Option("--skip-unsupported", help="Leave out the parts of the source that zkv does not support.")
     ] = False,

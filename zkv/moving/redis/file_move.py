@@ -109,13 +109,19 @@ class FileMove:
         self._read += len(batch)
         live = [*filter(_is_live, batch)]
         if self._read <= self._written:
-            self._run.report.copied += sum([not isinstance(one.content, str) for one in live])
+            self._write_missing(batch[0].database, [one for one in live if not isinstance(one.content, str)])
             return False
         self._begun = max(self._begun, self._read)
         self._state.save(_PROGRESS, b"%d %d" % (self._written, self._begun))
         self._run.report.copied += self._copier.write(live, deletes_unsupported=False)
         self._written = self._read
         return False
+
+    def _write_missing(self, database: int, written: list[Record]) -> None:
+        """Keys of an earlier run can have been deleted since, such as by FLUSHDB."""
+        found = {*self._target.existing(database, [one.key for one in written])}
+        missing = [one for one in written if one.key not in found]
+        self._run.report.copied += len(found) + self._copier.write(missing, deletes_unsupported=False)
 
     def settle(self) -> bool:
         """See Move."""

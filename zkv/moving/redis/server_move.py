@@ -75,7 +75,8 @@ class ServerMove:
 
     def _require_free(self, databases: Sequence[int], libraries: dict[bytes, bytes]) -> None:
         new = [one for one in databases if one not in self._allowed and one < DATABASES]
-        existing = [f"database {one}" for one in new if any(self._target.keys(one))]
+        filled = [one for one in new if any(self._target.keys(one))]
+        existing = [f"database {one}, including keys that the source lacks" for one in filled]
         if libraries.keys() - self._own.libraries:
             existing += self._copier.existing_libraries(libraries, self._own.libraries)
         self._run.add_existing(existing)
@@ -183,7 +184,8 @@ class ServerMove:
     def verify(self) -> None:
         """See Move."""
         self._run.report.total = sum(self._source.sizes().values())
-        for database in self._databases():
+        named = self._source.only_database  # also if it is empty
+        for database in self._databases() if named is None else [named]:
             for keys in (some for side in (self._source.keys, self._only_in_zkv) for some in side(database)):
                 for dumps in self._dumps(database, keys):
                     self._copier.compare(database, [_record(database, one) for one in dumps], self._source.inexact_ms)

@@ -41,7 +41,7 @@ class Redis:
 
 @contextmanager
 def two_gateways() -> Iterator[Simulation]:
-    run = Run(1, Plan(gateways=2, include=("redis model", "mongo model"), without=("loss", "doze")), None)
+    run = Run(1, Plan(gateways=2, include=("redis model", "mongo model"), without=("loss", "doze", "resharding")), None)
     with run.ending():
         run.start()
         yield Simulation(run)

@@ -86,12 +86,12 @@ async def check_indexes(load: MongoLoad, collection: str) -> None:
     indexes = list(filter(_is_ordinary, await load.read({"listIndexes": collection})))
     documents = await load.read({"find": collection})
     for index in [index for index in indexes if index["name"] != "_id_" and set(index["key"].values()) == {1}]:
-        [field] = index["key"]
+        field, *later = index["key"]
         ids: dict[str, list[str]] = {}
         for document in documents:
             for value in _values(document, field):
                 ids.setdefault(value, []).append(str(document["_id"]))
-        if index.get("unique"):
+        if index.get("unique") and not later:
             expect([value for value in ids if len(ids[value]) > 1], [], f"the duplicates in the unique index {field}")
         find = {"find": collection, "filter": {field: {"$gte": ""}}, "hint": index["name"]}
         found = sorted(str(document["_id"]) for document in await load.read(find))

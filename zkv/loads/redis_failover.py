@@ -13,7 +13,7 @@ from zkv.loads.load import PATIENT_S, Scale, Step, WrongReply, persist
 from zkv.loads.redis_load import RedisLoad, success_of
 
 _REDIRECTS_MAX: Final = 16  # as in the common clients
-_COUNTERS: Final = [f"counter:{number}" for number in range(6)]
+_COUNTERS: Final = [f"redirected:{number}" for number in range(6)]
 _CHANNELS: Final = ("left", "right")
 
 

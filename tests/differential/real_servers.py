@@ -39,6 +39,7 @@ def mongod() -> Iterator[int]:
     """Yield the port of an empty replica set with one member."""
     options = ["--bind_ip", "127.0.0.1", "--nounixsocket", "--replSet", "rs0", "--wiredTigerCacheSizeGB", "0.25"]
     with _running("mongod", *options, "--setParameter", "enableTestCommands=1", "--dbpath") as port:
+        client: pymongo.MongoClient[dict[str, object]]
         with pymongo.MongoClient("127.0.0.1", port, directConnection=True) as client:
             members = [{"_id": 0, "host": f"127.0.0.1:{port}"}]
             client.admin.command("replSetInitiate", {"_id": "rs0", "members": members})

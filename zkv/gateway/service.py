@@ -8,6 +8,9 @@ from typing import Final, NamedTuple, Protocol, cast
 from zkv.client.aio import AsyncClient
 from zkv.gateway.access.access import Access
 
+# The addresses to which clients are sent, and what only administrators change. A grant on `redis-*` does not cover it.
+SETTINGS_TABLE: Final = "gateway-settings"
+
 
 class Listener(NamedTuple):
     """An address that a service listens on."""

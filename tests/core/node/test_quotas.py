@@ -26,6 +26,7 @@ from zkv.documents.store import keys as document_keys
 from zkv.gateway.http.transactions import REQUESTS_TABLE
 from zkv.gateway.redis import tables as redis_tables
 from zkv.gateway.redis.data import rows as redis_rows
+from zkv.gateway.service import SETTINGS_TABLE
 from zkv.ids import TableId
 
 VALUE = bytes(88)  # with a key of three bytes and the header, a row has 100 bytes
@@ -235,7 +236,7 @@ def test_the_known_tables_are_those_of_the_gateways() -> None:
     assert all(
         map(known_tables.never_evicted, (names[-1], redis_tables.CHANNELS_TABLE, REQUESTS_TABLE, document_keys.TABLE))
     )
-    assert not redis_tables.SETTINGS_TABLE.startswith("redis-")  # a grant for all databases must not cover it
+    assert not SETTINGS_TABLE.startswith("redis-")  # a grant for all databases must not cover it
     redis, head = layout_of(names[0]), redis_rows.head_key(b"p")
     assert redis.is_bookkeeping(head, redis_rows.encode_marker(5))
     assert not redis.is_dependent(head)

@@ -1,22 +1,32 @@
 """What the commands of all protocols do when they change users."""
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.core.access.scram import SALT_BYTES, Verifier, make_verifier
 from zkv.errors import ZkvError
 from zkv.gateway.access.access import READ_S, Access
+from zkv.gateway.service import SETTINGS_TABLE
 from zkv.net import machine
 
-ROLES_LOCK: Final = b"users/lock"  # roles are read and then replaced, so two gateways could undo each other's change
+_ROLES_LOCK: Final = b"users/lock"
 _LOOKS: Final = 20  # for the changed rules, which the gateway reads by itself
 
 
 async def new_verifier(password: str) -> Verifier:
     """The verifier of a password, computed while other clients are served."""
     return await asyncio.to_thread(make_verifier, password, machine.token_bytes(SALT_BYTES))
+
+
+@asynccontextmanager
+async def changing_roles(client: AsyncClient) -> AsyncIterator[None]:
+    """Exclude the changes of other gateways and protocols: roles are read and then replaced. Raises ZkvError."""
+    await client.create_table(SETTINGS_TABLE, "range", delimiter=b"/", if_not_exists=True)
+    async with client.lock(_ROLES_LOCK, table=SETTINGS_TABLE):
+        yield
 
 
 async def await_changed_rules(client: AsyncClient, access: Access) -> None:

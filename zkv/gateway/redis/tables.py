@@ -12,8 +12,6 @@ from zkv.gateway.redis import limits
 DATABASES: Final = 16
 SYSTEM_DATABASE: Final = 16  # has the scripts and functions; clients cannot select it
 CHANNELS_TABLE: Final = "redis-channels"
-# The addresses to which clients are sent, and what only administrators change. A grant on `redis-*` does not cover it.
-SETTINGS_TABLE: Final = "gateway-settings"
 TABLES: Final = tuple([f"redis-{database}" for database in range(SYSTEM_DATABASE + 1)])
 
 

@@ -10,9 +10,8 @@ from zkv.core.client.request import AdminRequest
 from zkv.core.client.users import requests
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
-from zkv.documents.store.keys import TABLE
 from zkv.documents.store.parallel import at_once
-from zkv.gateway.access.user_changes import ROLES_LOCK, await_changed_rules, new_verifier
+from zkv.gateway.access.user_changes import await_changed_rules, changing_roles, new_verifier
 from zkv.gateway.mongo import roles
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.logins import MECHANISM
@@ -113,7 +112,7 @@ async def _verifier(call: Call) -> Verifier:
 
 async def _change_roles(call: Call, change: RolesChange, verifier: Verifier | None = None) -> Reply:
     _user(call, await _policy(call))
-    async with call.gateway.client.lock(ROLES_LOCK, table=TABLE):
+    async with changing_roles(call.gateway.client):
         policy = await _policy(call)
         user = _user(call, policy)
         own = {name for name in user.roles if grants_of(policy, name)}  # a removed role permits nothing

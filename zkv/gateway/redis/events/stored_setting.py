@@ -14,7 +14,8 @@ from zkv.client.aio import AsyncClient
 from zkv.errors import ConditionFailed, NoSuchTable, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.event_setting import EventSetting, sent_flags
-from zkv.gateway.redis.tables import SETTINGS_TABLE, create_table
+from zkv.gateway.redis.tables import create_table
+from zkv.gateway.service import SETTINGS_TABLE
 from zkv.net import machine
 
 _ROW: Final = b"settings/notify-keyspace-events"

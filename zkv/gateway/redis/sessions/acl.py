@@ -10,7 +10,7 @@ from zkv.core.access.rules import AccessPolicy
 from zkv.core.client.request import AdminRequest
 from zkv.core.client.users import requests
 from zkv.errors import InvalidRequest, ZkvError
-from zkv.gateway.access.user_changes import ROLES_LOCK, await_changed_rules, new_verifier
+from zkv.gateway.access.user_changes import await_changed_rules, changing_roles, new_verifier
 from zkv.gateway.redis import acl_rules, limits
 from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import SECRET
@@ -20,7 +20,6 @@ from zkv.gateway.redis.execution import error_reply
 from zkv.gateway.redis.replies import OK, RedisError, Reply
 from zkv.gateway.redis.sessions.registry import Words, session_command
 from zkv.gateway.redis.sessions.session import Session
-from zkv.gateway.redis.tables import SETTINGS_TABLE, create_table
 from zkv.net import machine
 
 _BITS: Final = 256
@@ -96,8 +95,7 @@ async def _acl_setuser(session: Session, words: Words) -> Reply:
     if len(words) > limits.ACL_WORDS_MAX:
         raise RedisError(f"ERR ACL SETUSER has at most {limits.ACL_WORDS_MAX} arguments")
     try:
-        await create_table(client, SETTINGS_TABLE)
-        async with client.lock(ROLES_LOCK, table=SETTINGS_TABLE):
+        async with changing_roles(client):
             await _set_user(session, client, words[0].decode("latin-1"), words[1:])
     except ZkvError as error:
         raise _error_reply(error) from error

@@ -11,8 +11,9 @@ from zkv.core.client.transactions.transaction import scan_range
 from zkv.core.client.transactions.waiting import wait_for_range
 from zkv.errors import Timeout, ZkvError
 from zkv.gateway.background import keep_running
-from zkv.gateway.redis.tables import SETTINGS_TABLE, create_table
+from zkv.gateway.redis.tables import create_table
 from zkv.gateway.redis.topology.modes import Address, View
+from zkv.gateway.service import SETTINGS_TABLE
 from zkv.net import machine
 
 log = logging.getLogger("zkv")

@@ -82,6 +82,9 @@ class Secured:
     async def access_rules(self) -> AccessRules:
         return self.access.rules
 
+    async def create_table(self, *arguments: Any, **options: Any) -> None:
+        """The table of the locks needs no creation."""
+
     def lock(self, name: bytes, *, table: str) -> asyncio.Lock:
         return self._locks.setdefault((table, name), asyncio.Lock())
 

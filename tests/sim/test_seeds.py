@@ -111,6 +111,7 @@ def test_requests_succeed_without_faults() -> None:
     assert set(report.outcomes) <= {"done", "ConditionFailed"}
 
 
+@pytest.mark.release
 def test_cluster_changes_complete() -> None:
     injected: set[str] = set()
     for seed in ELASTIC_SLICE:
@@ -120,6 +121,7 @@ def test_cluster_changes_complete() -> None:
     assert injected >= set(CLUSTER_CHANGE_FAULTS)
 
 
+@pytest.mark.release
 def test_coordinator_group_recovers_from_faults() -> None:
     injected: set[str] = set()
     for seed in GROUP_SLICE:

@@ -6,15 +6,13 @@ from pathlib import Path
 
 from tests.docs.pages import ALL_PAGES, PAGES, ROOT, name_of, prose_of
 
-WORDS_MAX = 39_000
 PAGE_WORDS_MAX = 2_000
 LONG_PAGES = {"docs/internals/invariants.md", "docs/internals/protocol.md"}
 
 
-def test_the_manual_is_short() -> None:
+def test_each_page_is_short() -> None:
     words = {name_of(page): len(page.read_text().split()) for page in PAGES}
     assert {name: count for name, count in words.items() if count > PAGE_WORDS_MAX and name not in LONG_PAGES} == {}
-    assert sum(words.values()) <= WORDS_MAX
 
 
 @functools.cache

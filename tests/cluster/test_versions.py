@@ -78,7 +78,7 @@ def test_node_two_versions_apart_is_refused_at_start(cluster: Cluster) -> None:
     cluster.kill("node1")
     command = with_version(6, cluster.command("node1"))
     completed = subprocess.run(command, capture_output=True, text=True, timeout=_START_S, check=False)
-    line = "node node1 speaks protocol 6, this coordinator 4: more than one version apart they do not work together"
+    line = "node node1 speaks protocol 7, this coordinator 5: more than one version apart they do not work together"
     assert completed.returncode == Exit.STORAGE
     assert f"the coordinator refuses this node: {line}" in completed.stderr
     assert f"refused a registration: {line}" in cluster.log("coordinator")
@@ -96,7 +96,7 @@ def test_peer_two_versions_apart_is_refused(cluster: Cluster) -> None:
     socket.connect(f"tcp://{cluster.address_of('node1')}")
     try:
         socket.send(codec.encode(frame))
-        line = "refused node node9: it speaks protocol 6, this node 4: more than one version apart"
+        line = "refused node node9: it speaks protocol 7, this node 5: more than one version apart"
         wait_until(lambda: line in cluster.log("node1"), "node1 logs the refusal")
     finally:
         context.destroy(linger=0)
@@ -115,7 +115,7 @@ def test_client_two_versions_apart_is_refused(
         assert run(["get", "greeting"]) == 0
         assert capfd.readouterr().out == f"{protocol}\n"
     monkeypatch.setattr(versions, "PROTOCOL_VERSION", 6)
-    line = "speaks protocol 4, this client 6: more than one version apart they do not work together"
+    line = "speaks protocol 5, this client 7: more than one version apart they do not work together"
     assert run(["get", "greeting"]) == 1
     printed = capfd.readouterr()
     assert (printed.out, printed.err.count("\n"), line in printed.err) == ("", 1, True)

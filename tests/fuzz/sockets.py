@@ -115,7 +115,7 @@ class Peer:
 
 def invalid_messages() -> dict[str, list[bytes]]:
     """Return messages of several frames, or with too deep, too large or empty content."""
-    before, _, _ = codec.encode(PeerFrame(123, NodeId("node2"), 1, (), protocol=3)).rpartition(b"\x90")
+    before, _, _ = codec.encode(PeerFrame(123, NodeId("node2"), 1, (), protocol=4)).rpartition(b"\x90")
     return {
         "nothing": [b""],
         "nested arrays": [b"\x91" * 1_000_000],

@@ -58,7 +58,7 @@ def _snapshot_frame(random_values: RandomValues) -> bytes:
     stream = tuple(
         [random_values.value(SnapshotOffer | SnapshotChunk | ResumeCredit | SnapshotDigest) for _ in range(2)]
     )
-    return codec.encode(PeerFrame(1, NodeId("n1"), 1, stream, protocol=3))  # type: ignore[arg-type]  # random values
+    return codec.encode(PeerFrame(1, NodeId("n1"), 1, stream, protocol=4))  # type: ignore[arg-type]  # random values
 
 
 _SALT = 7

@@ -54,7 +54,7 @@ def filled(frame: Message, part: bytes) -> bytes:
     return before + b"\xdd" + count.to_bytes(4, "big") + part * count + after
 
 
-PEER_FRAME = PeerFrame(7, NodeId("n1"), 1, (), protocol=3)
+PEER_FRAME = PeerFrame(7, NodeId("n1"), 1, (), protocol=4)
 CHUNK = SnapshotChunk(ReplicaId(1), ReplicaId(1), 1, 1, (), 1, True)
 CREDIT = SnapshotCredit(ReplicaId(1), ReplicaId(1), 1, 1, 1)
 BEFORE, _, _ = codec.encode(PEER_FRAME).rpartition(b"\x90")

@@ -30,7 +30,7 @@ from zkv.storage.errors import REJOIN_ADVICE, CorruptionError, DiskFull
 from zkv.storage.open_engine import stored_kind
 from zkv.storage.segment_file import SUFFIX
 
-FORMAT = 4
+FORMAT = 5
 Migration = Callable[[Path], None]
 
 
@@ -40,13 +40,14 @@ def _no_change(path: Path) -> None:
     Format 2 adds splits and merges to the log, and ranges in several spaces. Format 3 adds atomic batches to the log,
     and shard metadata beside the sessions.
     Format 4 adds the versions of dropped tables (rule 37), and rows of the gateways.
+    Format 5 adds the drop of a table to the log.
     """
 
 
 # Each migration is listed under its source format and upgrades the files by one format. `identity.json` is updated
 # after the migration returned. An interrupted migration therefore runs again, and its partial output must still be
 # readable as the old format: it only adds files.
-MIGRATIONS: Final[dict[int, Migration]] = {1: _no_change, 2: _no_change, 3: _no_change}
+MIGRATIONS: Final[dict[int, Migration]] = {1: _no_change, 2: _no_change, 3: _no_change, 4: _no_change}
 _IDENTITY, _LOCK, _PID, _FAILED, _STARTS = "identity.json", "lock", "pid", "failed", "starts"
 _IDENTITY_TMP = _IDENTITY + ".new"
 _IGNORED_NAMES = frozenset({_LOCK, _PID, _IDENTITY_TMP, "lost+found"})  # in a directory without an owner

@@ -89,7 +89,7 @@ def test_moved_node_is_published_with_new_address() -> None:
     ("change", "text"),
     [
         ({"cluster": 12345}, "belongs to cluster 0000000000003039"),
-        ({"protocol": 6}, "node n9 speaks protocol 6, this coordinator 4: more than one version apart"),
+        ({"protocol": 7}, "node n9 speaks protocol 7, this coordinator 5: more than one version apart"),
         ({"weight": 0.0}, "above 0"),
         ({"weight": float("nan")}, "above 0"),
         ({"zone": "z" * 65}, "a node id has 1 to 64 characters"),

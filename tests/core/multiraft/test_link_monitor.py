@@ -112,18 +112,18 @@ def test_returned_timestamp_that_was_never_sent_is_ignored() -> None:
 
 def test_peer_two_versions_ahead_is_refused() -> None:
     watch = LinkMonitor()
-    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=5), 1_000)
+    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=6), 1_000)
     assert watch.drain_events() == []
     for _ in range(2):
-        assert not watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=6), 2_000)
+        assert not watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=7), 2_000)
     assert watch.received_since(1_500) == [], "an incompatible peer counts as silent"
     assert watch.drain_events() == [
-        "refused node b: it speaks protocol 6, this node 4: more than one version apart they do not work together, "
+        "refused node b: it speaks protocol 7, this node 5: more than one version apart they do not work together, "
         "so upgrade one version at a time"
     ]
     assert watch.drain_events() == []
-    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=3), 3_000)
-    assert watch.drain_events() == ["node b now speaks protocol 3, which is compatible"]
+    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=4), 3_000)
+    assert watch.drain_events() == ["node b now speaks protocol 4, which is compatible"]
     assert watch.received_since(1_500) == [B]
 
 

@@ -7,7 +7,7 @@ with a reason. A feature of a new version is used only when all processes suppor
 
 from typing import Final
 
-PROTOCOL_VERSION = 4
+PROTOCOL_VERSION = 5
 SPLITS_SINCE: Final = 2  # first version with log entries that split a shard
 MERGES_SINCE: Final = 2  # first version with log entries that merge shards
 RESUME_SINCE: Final = 2  # first version with resumable snapshots

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.core.client.test_large_commits import ROWS, TABLE, Site
+from tests.core.client.large_commits import ROWS, TABLE, Site
 from zkv.backup.format import rows_in
 from zkv.backup.points.merging import read_point
 from zkv.backup.points.recording import Recorder, record_point

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.gateway.http.test_service import FakeClient
+from tests.gateway.http.fake_client import FakeClient
 from zkv.client.async_locks import AsyncLock
 
 

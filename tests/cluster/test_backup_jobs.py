@@ -15,9 +15,9 @@ import pytest
 
 from tests.backup.saved import KEY
 from tests.backup.seaweedfs import s3, s3_server  # noqa: F401
-from tests.cluster.test_continuous_backup import Follower
-from tests.cluster.test_users import command as as_administrator
-from tests.cluster.test_users import target
+from tests.cluster.backup_follower import Follower
+from tests.cluster.users import command as as_administrator
+from tests.cluster.users import target
 from tests.cluster.waits import wait_until
 from zkv.backup.locations import open_location
 from zkv.backup.names import backup_name, backups_in, named

@@ -2,7 +2,6 @@
 
 import json
 import random
-import subprocess
 import sys
 import threading
 import time
@@ -21,6 +20,7 @@ import redis
 
 import zkv
 from tests.backup.seaweedfs import s3, s3_server  # noqa: F401
+from tests.cluster.backup_follower import Follower
 from zkv.cli.main import run
 from zkv.client.transaction import Transaction
 from zkv.testing import Cluster
@@ -29,34 +29,6 @@ pytestmark = [pytest.mark.cluster, pytest.mark.release]
 LETTERS = "bhpw"
 ACCOUNTS = [(table, f"{letter}/account") for table in ("east", "west") for letter in LETTERS]
 LARGE = random.Random(1).randbytes(3_000_000)
-
-
-class Follower:
-    """A process of `zkv backups follow`."""
-
-    def __init__(self, cluster: Cluster, location: str, *options: str) -> None:
-        command = ["backups", "follow", location, "--every", "500ms", "--json", "--address", cluster.address, *options]
-        self.process = subprocess.Popen([sys.executable, "-m", "zkv", *command], stdout=subprocess.PIPE, text=True)
-        self.points: list[dict[str, Any]] = []
-
-    def next_point(self) -> dict[str, Any]:
-        assert self.process.stdout is not None
-        self.points.append(json.loads(self.process.stdout.readline()))
-        return self.points[-1]
-
-    def point_after_now(self) -> str:
-        """The time of a point that began after this call."""
-        now = datetime.now(UTC)
-        while datetime.fromisoformat(self.next_point()["point"]) <= now:
-            pass
-        return str(self.next_point()["point"])
-
-    def __enter__(self) -> "Follower":
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.process.kill()
-        self.process.communicate()
 
 
 class Bank:

@@ -12,8 +12,8 @@ from unittest.mock import Mock
 import pytest
 
 import zkv
-from tests.cluster import test_users
-from tests.cluster.test_full_disks import shows_full
+from tests.cluster import users
+from tests.cluster.full_disks import shows_full
 from tests.cluster.waits import wait_until
 from tests.small_disk import SmallDisk
 from zkv import limits
@@ -203,17 +203,17 @@ def test_login_and_rights_are_checked_with_the_restored_users(tmp_path: Path) ->
     with Cluster(nodes=1, secure=True) as cluster, cluster.client(timeout_s=30) as client:
         fill(client)
         for words in (["role", "grant", "owners", "admin", "*"], ["user", "add", "ann", "--role", "owners"]):
-            assert test_users.command(cluster, *words).returncode == 0
-        assert test_users.command(cluster, "backup", str(tmp_path / "b.zkv")).returncode == 0
-        assert test_users.command(cluster, "user", "passwd", "ann", password="another password").returncode == 0
-        address = test_users.target(cluster, password="another%20password")
+            assert users.command(cluster, *words).returncode == 0
+        assert users.command(cluster, "backup", str(tmp_path / "b.zkv")).returncode == 0
+        assert users.command(cluster, "user", "passwd", "ann", password="another password").returncode == 0
+        address = users.target(cluster, password="another%20password")
         ended = as_ann(["restore", str(tmp_path / "b.zkv"), "--replace", "--address", address])
         assert contents(client) == [OLD, OLD]
         assert "the login of ann is refused" in ended.stderr
 
         for change in (["grant", "owners", "admin", "east"], ["grant", "owners", "admin", "redis-1"]):
-            assert test_users.command(cluster, "role", *change).returncode == 0
-        assert test_users.command(cluster, "role", "revoke", "owners", "admin", "*").returncode == 0
-        ended = as_ann(restore_words(tmp_path, test_users.target(cluster), Quota("redis-2", 10**6)))
+            assert users.command(cluster, "role", *change).returncode == 0
+        assert users.command(cluster, "role", "revoke", "owners", "admin", "*").returncode == 0
+        ended = as_ann(restore_words(tmp_path, users.target(cluster), Quota("redis-2", 10**6)))
         assert contents(client) == [OLD, OLD]
         assert "no table was dropped" in ended.stderr

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import zkv
+from tests.cluster.full_disks import shows_full
 from tests.cluster.supervised import Supervised
 from tests.cluster.waits import wait_until
 from tests.small_disk import SmallDisk
@@ -14,12 +15,6 @@ from zkv import limits
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
-
-
-def shows_full(cluster: Cluster, name: str) -> bool:
-    with cluster.client() as client:
-        figures = client.status()[name]
-    return figures is not None and figures["disk_full"] is True
 
 
 def log_position(cluster: Cluster, name: str) -> int:

@@ -10,7 +10,7 @@ from http.client import HTTPConnection
 import pytest
 
 from tests.cluster.waits import wait_until
-from tests.server.test_metrics_endpoint import get
+from tests.server.http_get import get
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 

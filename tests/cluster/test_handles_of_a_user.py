@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 import zkv
-from tests.conformance.test_client_guards import run_in_child
+from tests.conformance.forks import run_in_child
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
 from zkv.core.client.users import requests as users

@@ -8,7 +8,7 @@ import pytest
 import zkv
 from tests.client.fake_server import open_lane
 from tests.cluster.waits import wait_until
-from tests.conformance.test_client_guards import run_in_child
+from tests.conformance.forks import run_in_child
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]

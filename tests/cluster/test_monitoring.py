@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.waits import wait_until
-from tests.gateway.access.test_gateway_of_users import RedisConnection, command, documents_of, status_of
+from tests.gateway.access.probes import RedisConnection, command, documents_of, status_of
+from tests.monitoring.alert_rules import RULES
 from tests.monitoring.clusters import parsed
-from tests.monitoring.test_alerts import RULES
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 

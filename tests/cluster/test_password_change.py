@@ -14,10 +14,10 @@ import pytest
 from pymongo.errors import PyMongoError
 
 import zkv
-from tests.cluster.test_upgrade import LAST_RELEASE, ROOT, RUN_RELEASE, without_new_options
-from tests.cluster.test_users import command, target
+from tests.cluster.released_cluster import LAST_RELEASE, ROOT, RUN_RELEASE, without_new_options
+from tests.cluster.users import command, target
 from tests.cluster.waits import wait_until
-from tests.gateway.access.test_gateway_of_users import RedisConnection
+from tests.gateway.access.probes import RedisConnection
 from zkv.errors import ZkvError
 from zkv.testing import Cluster
 

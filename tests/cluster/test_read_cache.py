@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import zkv
-from tests.conformance.test_client_guards import run_in_child
+from tests.conformance.forks import run_in_child
 from zkv import limits
 from zkv.core.client.cache.read_cache import MISS
 from zkv.testing import Cluster

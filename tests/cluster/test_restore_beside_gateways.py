@@ -13,7 +13,7 @@ import pytest
 import redis
 
 import zkv
-from tests.cluster.test_continuous_backup import Follower
+from tests.cluster.backup_follower import Follower
 from tests.cluster.waits import wait_until
 from zkv.backup.format import ArchivedTable, Header
 from zkv.backup.row_writer import RowWriter

@@ -1,109 +1,24 @@
 """A cluster of the last release is upgraded process by process, with its gateways, and serves all the while."""
 
-import io
 import subprocess
 import sys
-import tarfile
-import threading
-from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import islice
-from pathlib import Path
 
 import pymongo
 import pytest
 import redis
 
 import zkv
-from tests.cluster.test_continuous_backup import Follower
-from tests.cluster.waits import wait_until
+from tests.cluster.backup_follower import Follower
+from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster
 from zkv.cli.main import run
 from zkv.client.transaction import Transaction
 from zkv.testing import Cluster
 
-LAST_RELEASE = "2a8a7f40"  # 0.2.0
-ROOT = Path(__file__).parents[2]
-RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
-GATEWAYS = ("gateway1", "gateway2")
+__all__ = ["cluster"]
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
-
-
-def without_new_options(arguments: Sequence[str]) -> list[str]:
-    """The arguments of a command, without the options that a gateway of the last release lacks."""
-    kept = list(arguments)
-    for option in ("--mongos", "--id"):
-        if kept[0] == "gateway" and option in kept:
-            del kept[(at := kept.index(option)) : at + 2]
-    return kept
-
-
-class ReleasedCluster(Cluster):
-    """A cluster whose processes in `old` run the last release from the directory `code`."""
-
-    def __init__(self, code: Path) -> None:
-        self.code = code
-        self.old = {"coordinator", "node1", "node2", "node3", *GATEWAYS}
-        super().__init__(nodes=3, gateways=len(GATEWAYS))
-
-    def command(self, name: str) -> list[str]:
-        """The command line of the process."""
-        python, _, _, *arguments = super().command(name)
-        return self.released(*arguments) if name in self.old else [python, "-m", "zkv", *arguments]
-
-    def released(self, *arguments: str) -> list[str]:
-        """A command of the last release."""
-        return [sys.executable, "-c", RUN_RELEASE, str(self.code), *without_new_options(arguments)]
-
-    def upgrade(self, name: str) -> None:
-        """Restart the process with the present version."""
-        assert self.terminate(name) == 0
-        self.old.remove(name)
-        self.start(name)
-        self.wait_until_whole(lag_max=10_000)
-
-
-class Load:
-    """Repeats a call until `stop`. Each call must succeed."""
-
-    def __init__(self, call: Callable[[], object], pause_s: float = 0.02) -> None:
-        self.done = 0
-        self._pause_s = pause_s
-        self.errors: list[Exception] = []
-        self._call = call
-        self._stopped = threading.Event()
-        self._thread = threading.Thread(target=self._run)
-        self._thread.start()
-
-    def stop(self) -> None:
-        """Wait for the last call."""
-        self._stopped.set()
-        self._thread.join()
-
-    def wait_for_progress(self, calls: int = 5) -> None:
-        """Return after some more calls, unless the load is stopped."""
-        wanted = self.done + calls
-        wait_until(lambda: self.done >= wanted or not self._thread.is_alive(), "the load continues")
-        assert self.errors == []
-
-    def _run(self) -> None:
-        while not self._stopped.wait(self._pause_s) and not self.errors:
-            try:
-                self._call()
-                self.done += 1
-            except (AssertionError, zkv.ZkvError, redis.RedisError, pymongo.errors.PyMongoError) as error:
-                self.errors.append(error)
-
-
-@pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[ReleasedCluster]:
-    archive = subprocess.run(["git", "archive", LAST_RELEASE, "zkv"], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip("needs the git history")
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(tmp_path, filter="data")
-    with ReleasedCluster(tmp_path) as cluster:
-        yield cluster
 
 
 def transfer(txn: Transaction) -> None:

@@ -13,7 +13,7 @@ import redis
 from pymongo.collection import Collection
 
 import zkv
-from tests.cluster.test_upgrade import GATEWAYS, Load, ReleasedCluster, cluster
+from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster
 from tests.cluster.waits import wait_until
 from zkv.documents.store.keys import CATALOGUE, PIECE, TABLE, kind_of
 

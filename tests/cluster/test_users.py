@@ -11,13 +11,13 @@ import pytest
 
 import zkv
 from tests.client.fake_server import open_lane
+from tests.cluster.users import PASSWORD, command, target
 from zkv.net.keys import CLIENT_FILE
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
 
 TIMEOUT_S = 60.0  # far above the time of a refusal
-PASSWORD = "correct horse"
 PROCESSES = ("coordinator", "node1", "node2", "node3")
 
 
@@ -38,23 +38,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             ended = command(running, *words)
             assert (ended.returncode, ended.stderr) == (0, "")
         yield running
-
-
-def command(cluster: Cluster, *words: str, password: str = PASSWORD) -> subprocess.CompletedProcess[str]:
-    """Run a command with all rights. `password`: its standard input."""
-    options = ["--address", cluster.address, "--keys", str(cluster.keys)]
-    return subprocess.run(
-        [sys.executable, "-m", "zkv", *words, *options],
-        input=f"{password}\n",
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-
-
-def target(cluster: Cluster, user: str = "ann", password: str = PASSWORD.replace(" ", "%20")) -> str:
-    """The connection string of a user."""
-    return f"zkv://{user}:{password}@{','.join(cluster.addresses())}/?keys={cluster.data / CLIENT_FILE}"
 
 
 def test_a_user_reads_and_writes_its_tables_only(cluster: Cluster) -> None:

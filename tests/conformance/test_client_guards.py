@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import multiprocessing
 import os
 import signal
 import threading
@@ -16,12 +15,12 @@ import pytest
 import zkv
 from tests.client.client_adapters import AsyncAdapter, SyncAdapter
 from tests.client.fake_server import FakeServer
+from tests.conformance.forks import _DEADLINE_S, run_in_child
 from tests.core.client.fake_shards import REPLY_LOST
 from zkv.core.shard.commands import ScanGroup
 from zkv.core.shard.groups import Group
 
 Adapter = SyncAdapter | AsyncAdapter
-_DEADLINE_S = 10
 _RETRY_S = 0.4  # a client that misses the signal of a reply notices the reply at its next retry
 
 
@@ -81,15 +80,6 @@ def run_in_thread(call: Callable[[], object]) -> None:
     thread.start()
     thread.join(_DEADLINE_S)
     assert not thread.is_alive(), "the call hangs"
-
-
-def run_in_child(call: Callable[[], object]) -> int:
-    """Run the call in a forked child. Returns its exit code: 0 if it ended without an exception."""
-    child = multiprocessing.get_context("fork").Process(target=call)
-    child.start()
-    child.join(_DEADLINE_S)
-    assert child.exitcode is not None, "the child hangs"
-    return child.exitcode
 
 
 def usual_call_s(adapter: Adapter, server: FakeServer) -> float:

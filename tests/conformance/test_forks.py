@@ -18,7 +18,7 @@ import pytest
 
 import zkv
 from tests.client.fake_server import FakeServer
-from tests.conformance.test_client_guards import run_in_child
+from tests.conformance.forks import run_in_child
 from tests.core.client.fake_shards import REQUEST_LOST
 from zkv.client import guards
 from zkv.testing.cluster import Cluster

@@ -3,23 +3,11 @@
 import re
 from collections import Counter
 
-from zkv.core.latency_histogram import LatencyHistogram, RecentLatencies
-from zkv.core.prometheus import FIELDS, Metrics, add_requests, add_statuses
+from tests.core.node_statistics import node
+from zkv.core.latency_histogram import LatencyHistogram
+from zkv.core.prometheus import Metrics, add_requests, add_statuses
 
 SAMPLE = re.compile(r'(\w+?)(?:_bucket|_sum|_count)?(?:{((?:\w+="(?:[^"\\]|\\.)*",?)+)})? (\S+)')
-
-
-def node(rows: int = 1) -> dict[str, object]:
-    latencies = RecentLatencies()
-    latencies.total.add(0.001, 3)
-    latencies.total.add(1_000.0)
-    return dict.fromkeys([field.key for field in FIELDS], 7) | {
-        "role": "node",
-        "disk_full": False,
-        "shards": {"1": {"role": "leader", "rows": rows}, "2": {"role": "follower", "rows": rows}},
-        "latencies": dict.fromkeys(("read", "write", "flush", "loop_delay"), latencies.summary()),
-        "round_trips": {"node2": latencies.summary()},
-    }
 
 
 COORDINATOR = {

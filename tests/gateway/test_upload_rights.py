@@ -6,7 +6,7 @@ import hiredis
 import pytest
 
 from tests.gateway.access.policies import access_of, rules_of
-from tests.gateway.connections.test_connections import in_loop
+from tests.gateway.connections.loops import in_loop
 from tests.gateway.http.connections import FakeTransport
 from tests.gateway.http.memory_gateway import MemoryGateway
 from tests.gateway.redis.memory_rows import MemoryRows

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from tests.core.coordinator.fake_cluster import FakeCluster, status_of
-from tests.core.test_prometheus import node
+from tests.core.node_statistics import node
 from zkv.core.prometheus import Metrics
 from zkv.monitoring.cluster_view import ClusterView, view_of
 from zkv.monitoring.gateways import Gateway, GatewayReport

@@ -10,12 +10,11 @@ from typing import NamedTuple
 import pytest
 
 from tests.core.coordinator.fake_cluster import serving_cluster
+from tests.monitoring.alert_rules import ROOT, RULES
 from tests.monitoring.clusters import NODES, answers_of, gateway, parsed, samples
 from tools.reference.metrics import sections
 from zkv.cli.main import run
 
-ROOT = Path(__file__).parents[2]
-RULES = (ROOT / "zkv/monitoring/alerts.yml").read_text()
 DAY_S = 86_400
 BACKUP = 'zkv_backup_last_success_timestamp_seconds{kind="full"}'
 POINT = BACKUP.replace("full", "continuous")

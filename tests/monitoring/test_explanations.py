@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from tests.core.coordinator.fake_cluster import status_of
-from tests.core.coordinator.test_range_balance_scheduler import RangeCluster, with_new_node
+from tests.core.coordinator.range_cluster import RangeCluster, with_new_node
 from zkv import limits
 from zkv.core.coordinator.schedulers.range_balance import EVERY_MS, FIRST_MS
 from zkv.core.protocol import messages as m

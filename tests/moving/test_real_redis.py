@@ -12,8 +12,8 @@ from redis import Redis
 
 from tests.differential import real_servers
 from tests.gateway.redis.dumps import COMMANDS, UNSUPPORTED
+from tests.moving.redis_samples import LATER_MS, LIBRARY
 from tests.moving.redis_servers import redis_server
-from tests.moving.test_redis_files import LATER_MS, LIBRARY
 from zkv.cli.main import run as run_command
 from zkv.errors import AccessDeniedError, NotPossible
 from zkv.gateway.redis.data.rows import slot_of

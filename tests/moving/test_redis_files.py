@@ -6,7 +6,8 @@ import pytest
 from redis import Redis
 
 from tests.gateway.redis.dumps import KEYS, file_bytes
-from tests.gateway.redis.test_rdb import DUMPS, content, unchecked_file
+from tests.gateway.redis.rdb_files import DUMPS, content, unchecked_file
+from tests.moving.redis_samples import LATER_MS, LIBRARY
 from zkv.cli.main import run
 from zkv.errors import Unavailable
 from zkv.gateway.redis.data.collections import HashValue, ListValue, SortedSet
@@ -18,8 +19,6 @@ from zkv.moving.redis import file_move, target
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
-LIBRARY = b"#!lua name=moved\nredis.register_function('one', function() return 1 end)"
-LATER_MS = 4_000_000_000_000
 
 
 @pytest.fixture(scope="module")

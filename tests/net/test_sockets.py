@@ -12,11 +12,11 @@ from typing import cast
 import pytest
 import zmq
 
+from tests.net.round_trip import WITHIN_MS, reaches
 from zkv.errors import StartError
-from zkv.net import socket_io, sockets
+from zkv.net import sockets
 from zkv.server.process_tuning import raise_open_files_limit
 
-WITHIN_MS = 10_000
 Listen = Callable[[zmq.Context[zmq.Socket[bytes]], str], zmq.Socket[bytes]]
 
 
@@ -27,18 +27,6 @@ def has_ipv6() -> bool:
     except OSError:
         return False
     return True
-
-
-def reaches(context: zmq.Context[zmq.Socket[bytes]], listening: str, target: str) -> bool:
-    """Whether a message reaches the router and its reply returns."""
-    with sockets.router(context, listening) as router, sockets.dealer(context, target) as dealer:
-        assert dealer.poll(WITHIN_MS, zmq.POLLOUT), f"{target} does not connect to {listening}"
-        assert socket_io.send_nowait(dealer, b"message")
-        assert router.poll(WITHIN_MS)
-        ((peer, body),) = socket_io.receive_all_from_router(router)
-        assert socket_io.send_to_peer(router, peer, body)
-        assert dealer.poll(WITHIN_MS)
-        return socket_io.receive_all(dealer) == [b"message"]
 
 
 @pytest.mark.parametrize(
@@ -105,7 +93,7 @@ ip addr add fd00::6/128 dev lo nodad
 mount --bind "$1" /etc/hosts
 exec "$2" -c '
 from zkv.net import sockets
-from tests.net.test_sockets import reaches
+from tests.net.round_trip import reaches
 context = sockets.context()
 print(reaches(context, "six:7410", "six:7410"))
 '

@@ -12,7 +12,7 @@ import trustme
 from tests.cluster.waits import wait_until
 from tests.docs.pages import ROOT, blocks_of
 from tests.packaging.containers import Machine, Sandbox, run_isolated
-from tests.server.test_metrics_endpoint import get
+from tests.server.http_get import get
 from zkv.net.keys import make_key_files
 
 PASSWORD = "a-long-password"

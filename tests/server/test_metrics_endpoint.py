@@ -1,11 +1,11 @@
 """The address of a process for Prometheus and for probes."""
 
 import socket
-from contextlib import closing, suppress
 from http.client import HTTPConnection
 
 import pytest
 
+from tests.server.http_get import get
 from zkv.errors import StartError
 from zkv.server.metrics_endpoint import metrics_endpoint
 from zkv.server.probes import Probes
@@ -14,15 +14,6 @@ from zkv.testing.ports import ClaimedPorts
 
 def no_metrics(timeout_s: float) -> None:
     return None
-
-
-def get(port: int, path: str, host: str = "127.0.0.1") -> tuple[int, str]:
-    """The status and the text of a response; (0, "") without a connection."""
-    with closing(HTTPConnection(host, port, timeout=10)) as connection, suppress(ConnectionError):
-        connection.request("GET", path)
-        response = connection.getresponse()
-        return response.status, response.read().decode().strip()
-    return 0, ""
 
 
 def test_address_in_use_ends_the_start() -> None:

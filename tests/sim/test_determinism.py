@@ -1,29 +1,15 @@
 """Equal seeds and plans give equal runs, in any process."""
 
-import json
 import os
-import subprocess
-import sys
 
 import pytest
 
-from zkv.sim.plan import Plan, encode_plan
+from tests.sim.traces import traces_in_another_process
+from zkv.sim.plan import Plan
 from zkv.sim.run import simulate
 
 SHORT = Plan(burst_ms=1_500)
 WITH_QUIET_PERIOD = Plan(bursts=2, burst_ms=300, calm_ms=20_000)  # long enough for shards to hibernate
-
-
-def traces_in_another_process(hash_seed: str, seeds: range, plan: Plan) -> list[str]:
-    command = [sys.executable, "-m", "zkv", "sim", "--json", "--keep-going", "--plan", encode_plan(plan)]
-    result = subprocess.run(
-        [*command, "--seed", str(seeds.start), "--runs", str(len(seeds))],
-        capture_output=True,
-        text=True,
-        check=True,
-        env=os.environ | {"PYTHONHASHSEED": hash_seed},
-    )
-    return [json.loads(line)["trace"] for line in result.stdout.splitlines()]
 
 
 @pytest.mark.parametrize(

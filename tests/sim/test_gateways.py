@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.test_determinism import traces_in_another_process
+from tests.sim.traces import traces_in_another_process
 from zkv.loads.kinds import LOADS
 from zkv.sim.plan import Plan
 from zkv.sim.run import simulate

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from tests.sim.test_coordinator_group import GroupCluster
+from tests.sim.group_cluster import GroupCluster
 from zkv.core.coordinator.readiness import coordinator_problems
 from zkv.core.multiraft.readiness import STALE_MS, TOLERATED_MS, Readiness
 from zkv.core.node.readiness import node_problems

@@ -12,48 +12,13 @@ from types import FrameType
 
 import pytest
 
-from tests.storage.powercut import UnsyncedDisk
-from zkv.core.raft.messages import Entry, HardState, LogBatch, LogItem
+from tests.storage.disk_logs import ONE, SEGMENT, TWO, batch, create_log, open_log, read_log, read_open_log
+from zkv.core.raft.messages import HardState, LogBatch, LogItem
 from zkv.ids import ReplicaId
 from zkv.storage import log as log_module
-from zkv.storage import recovery
 from zkv.storage.disk import Disk
 from zkv.storage.errors import DiskFull, FlushFailed
-from zkv.storage.log import Log, Recovered, RecoveredReplica
-
-ONE, TWO = ReplicaId(1), ReplicaId(2)
-SEGMENT = 4096
-
-
-def batch(index: int, *, replica: ReplicaId = ONE, term: int = 1, size: int = 60) -> LogBatch:
-    """A batch with entry `index` of a replica. All earlier entries are committed."""
-    entry = Entry(term, index, 1, bytes([index % 251]) * size)
-    return LogBatch((LogItem(replica, hard_state=HardState(term, replica), entries=(entry,), commit=index - 1),))
-
-
-def open_log(directory: Path, disk: Disk | None = None) -> tuple[Log, Recovered]:
-    return Log.open(directory, segment_bytes=SEGMENT, disk=disk or UnsyncedDisk())
-
-
-def read_log(directory: Path) -> dict[ReplicaId, RecoveredReplica]:
-    """The content of the log. Opens and closes it."""
-    log, recovered = open_log(directory)
-    log.close()
-    return recovered.replicas
-
-
-def read_open_log(directory: Path) -> dict[ReplicaId, RecoveredReplica]:
-    """The content of the log, read while it is open."""
-    found = recovery.read(directory, Disk())
-    assert found is not None
-    return found.replay.replicas
-
-
-def create_log(directory: Path, *indexes: int) -> Log:
-    log, _ = open_log(directory)
-    for index in indexes:
-        log.write(log.encode(batch(index)))
-    return log
+from zkv.storage.log import Log, RecoveredReplica
 
 
 def checkpoint_batch(replicas: dict[ReplicaId, RecoveredReplica], *, start: int) -> LogBatch:
@@ -324,10 +289,10 @@ def test_macos_flushes_the_cache_of_the_drive(tmp_path: Path, monkeypatch: pytes
 
 OUT_OF_FILES = """
 import os, resource, sys
-from tests.storage.test_disk_log import SEGMENT
-from tests.storage.test_disk_log import Log
-from tests.storage.test_disk_log import Path
-from tests.storage.test_disk_log import batch
+from tests.storage.disk_logs import SEGMENT
+from tests.storage.disk_logs import Log
+from tests.storage.disk_logs import Path
+from tests.storage.disk_logs import batch
 from zkv.storage.errors import OutOfFiles
 log, _ = Log.open(Path(sys.argv[1]), segment_bytes=SEGMENT)
 payload = log.encode(batch(1, size=2 * SEGMENT))  # larger than a segment, so it needs a new file
@@ -354,10 +319,10 @@ def test_log_without_free_descriptor_can_retry(tmp_path: Path) -> None:
 
 FULL = """
 import resource, sys
-from tests.storage.test_disk_log import DiskFull
-from tests.storage.test_disk_log import batch
-from tests.storage.test_disk_log import create_log
-from tests.storage.test_disk_log import Path
+from tests.storage.disk_logs import DiskFull
+from tests.storage.disk_logs import batch
+from tests.storage.disk_logs import create_log
+from tests.storage.disk_logs import Path
 log = create_log(Path(sys.argv[1]))
 resource.setrlimit(resource.RLIMIT_FSIZE, (8192, 8192))
 try:

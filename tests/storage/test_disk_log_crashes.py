@@ -5,15 +5,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.storage.disk_logs import FIRST, ONE, SEGMENT, batch, create_log, open_log, read_log, read_open_log
 from tests.storage.powercut import SURVIVING_BYTES, SURVIVING_NAMES, PowerCut, PowerDisk
-from tests.storage.test_disk_log import ONE, SEGMENT, batch, create_log, open_log, read_log, read_open_log
 from zkv.core.raft.messages import Entry, HardState, LogBatch, LogItem
 from zkv.ids import ReplicaId
 from zkv.storage import log as log_module
 from zkv.storage.log import Log, RecoveredReplica
 
 State = dict[ReplicaId, RecoveredReplica]
-FIRST = "000000000001.log"
 WRITTEN = 31  # entries in the log at the start of a scenario
 
 

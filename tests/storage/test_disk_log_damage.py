@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.test_disk_log import ONE, batch, create_log, open_log, read_log
-from tests.storage.test_disk_log_crashes import FIRST
+from tests.storage.disk_logs import FIRST, ONE, batch, create_log, open_log, read_log
 from zkv.storage import segment_format
 from zkv.storage.errors import CorruptionError
 from zkv.storage.log import Log

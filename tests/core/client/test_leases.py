@@ -2,51 +2,18 @@
 
 import pytest
 
+from tests.core.client.lease_steps import GONE, Clock, by_lists, finish, operations
 from zkv.core.client.operations import VersionedValue
-from zkv.core.client.request import CommitRequest, KeyRequest, ReplyInfo, Request
-from zkv.core.client.steps import Steps, TimeLimited, Together
+from zkv.core.client.request import ReplyInfo
+from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.leases import KEYS_MAX, LeaseKeys
 from zkv.core.shard.atomic_batch import ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete
 from zkv.errors import ConditionFailed, Timeout, TooLarge, ZkvError
 
-GONE = ConditionFailed("the version has changed")
-
-
-class Clock:
-    def __init__(self) -> None:
-        self.ms = 1_000
-
-    def __call__(self) -> int:
-        return self.ms
-
-
-def by_lists(steps: Steps[object]) -> Steps[object]:
-    """The same operation, for a test that answers each step with a list of results and errors."""
-    try:
-        step = next(steps)
-        while True:
-            answers = yield step
-            if isinstance(step, Together):
-                step = steps.send(answers)
-            else:
-                (answer,) = answers
-                step = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
-    except StopIteration as end:
-        return end.value
-    finally:
-        steps.close()
-
 
 def put(keys: LeaseKeys, name: str) -> Steps[object]:
     return by_lists(keys.put(name, "v", "default", None, if_absent=False))
-
-
-def finish(steps: Steps[object], *results: object) -> object:
-    """Send the results of the last step. Returns the result of the call."""
-    with pytest.raises(StopIteration) as end:
-        steps.send(results)
-    return end.value.value
 
 
 def lease_with(clock: Clock, *names: str, ttl_s: float = 10) -> LeaseKeys:
@@ -57,15 +24,6 @@ def lease_with(clock: Clock, *names: str, ttl_s: float = 10) -> LeaseKeys:
         next(steps)
         finish(steps, version)
     return keys
-
-
-def operations(step: Request[object]) -> list[object]:
-    found: list[object] = []
-    step = step.request if isinstance(step, TimeLimited) else step
-    for request in step.requests if isinstance(step, Together) else [step]:
-        assert isinstance(request, KeyRequest | CommitRequest)
-        found += [item[1] for item in request.items] if isinstance(request, CommitRequest) else request.items
-    return found
 
 
 def entry(version: int) -> VersionedValue:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.core.client.test_leases import GONE, Clock, by_lists, finish, operations
+from tests.core.client.lease_steps import GONE, Clock, by_lists, finish, operations
 from zkv.core.client.lock_rules import LockState
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import ReplyInfo

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from tests.core.coordinator.fake_cluster import CLIENT, RANGE, FakeCluster, create, serving_cluster
-from tests.core.coordinator.test_map_recovery import lose_map
+from tests.core.coordinator.lost_map import lose_map
 from zkv import limits
 from zkv.core.coordinator.admin import first_versions, tables
 from zkv.core.coordinator.admin.first_versions import UNKNOWN_VERSIONS

@@ -3,7 +3,7 @@
 from msgspec import structs
 
 from tests.core.coordinator.fake_cluster import FakeCluster, status_of
-from tests.core.coordinator.test_split_operator import HALVES, WHOLE, ranges, request_split, with_range_table
+from tests.core.coordinator.range_tables import HALVES, WHOLE, ranges, request_split, with_range_table
 from zkv.core.coordinator.operators.merge import MERGE_MS_MAX
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m

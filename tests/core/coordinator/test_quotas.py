@@ -3,7 +3,7 @@
 import pytest
 
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serving_cluster
-from tests.core.coordinator.test_map_recovery import lose_map
+from tests.core.coordinator.lost_map import lose_map
 from zkv.core.access.rules import CLUSTER
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.quotas import KnownQuotas, Quota, SetQuota, ShardUse, TableUse, UseReport, WhenFull

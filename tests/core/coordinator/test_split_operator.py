@@ -5,6 +5,7 @@ from msgspec import structs
 
 from tests.core.coordinator.builders import shard, snapshot, table
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serving_cluster, status_of
+from tests.core.coordinator.range_tables import HALVES, WHOLE, ranges, request_split, with_range_table
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.schedulers.replicas import EXCLUDE_MS
 from zkv.core.coordinator.state.indexed_map import IndexedMap
@@ -14,25 +15,6 @@ from zkv.core.raft.messages import Membership
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.ids import NodeId, ReplicaId
-
-WHOLE = [(b"", b"")]
-HALVES = [(b"", b"m"), (b"m", b"")]
-
-
-def with_range_table(*names: str) -> FakeCluster:
-    """Return a cluster with a range table of one shard."""
-    cluster = serving_cluster(*names)
-    cluster.ask(create(1, "ordered", partitioner=RANGE))
-    cluster.run_until(lambda: cluster.serves("ordered"))
-    return cluster
-
-
-def ranges(cluster: FakeCluster) -> list[tuple[bytes, bytes]]:
-    return [(info.start, info.end) for info in cluster.shards_of("ordered")]
-
-
-def request_split(cluster: FakeCluster, at: bytes = b"m", number: int = 5) -> None:
-    cluster.ask(m.SplitTable(number, "ordered", at))
 
 
 def drop_splits(cluster: FakeCluster) -> list[m.SplitShard]:

@@ -6,7 +6,7 @@ from itertools import accumulate
 import pytest
 
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, status_of
-from tests.core.coordinator.test_split_operator import ranges
+from tests.core.coordinator.range_tables import ranges
 from zkv import limits
 from zkv.core.coordinator.schedulers import splits
 from zkv.core.coordinator.schedulers.merges import COLD_REQUESTS, PARTS, requests_together_max

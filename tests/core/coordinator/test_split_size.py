@@ -4,7 +4,7 @@ import pytest
 
 from tests.core.coordinator.builders import node, shard, snapshot, table
 from tests.core.coordinator.fake_cluster import FakeCluster
-from tests.core.coordinator.test_split_operator import ranges, with_range_table
+from tests.core.coordinator.range_tables import ranges, with_range_table
 from zkv import limits
 from zkv.core.coordinator.schedulers.splits import split_size
 from zkv.core.coordinator.state.changeset import Changeset

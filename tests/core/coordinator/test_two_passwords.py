@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from tests.core.coordinator.fake_cluster import FakeCluster
-from tests.core.coordinator.test_users import change, cluster
+from tests.core.coordinator.users import change, cluster
 from zkv.core.access.changes import without_secrets
 from zkv.core.access.logins import Logins
 from zkv.core.access.rules import AccessRules

@@ -1,11 +1,10 @@
 """Changes of users and roles: the replicated policy, its way to the nodes, and the requests that are refused."""
 
-from typing import Any
-
 import pytest
 
 from tests.core.coordinator.fake_cluster import CLIENT, FakeCluster, FakeNode
-from tests.core.coordinator.test_map_recovery import lose_map
+from tests.core.coordinator.lost_map import lose_map
+from tests.core.coordinator.users import change, cluster
 from zkv import limits
 from zkv.core.access.rules import AccessPolicy, AccessRules, Right
 from zkv.core.access.scram import ClientLogin, make_verifier
@@ -24,33 +23,11 @@ from zkv.core.protocol.access_messages import (
 )
 from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 
+__all__ = ["cluster"]
+
 VERIFIER, OTHER = (make_verifier("secret", salt, 4_096) for salt in (b"one", b"two"))
 ANN = PutUser(2, "ann", VERIFIER, (), True)
 GRANT = ChangeGrant(1, "reader", Right.READ, "shop*", True)
-
-
-@pytest.fixture
-def cluster() -> FakeCluster:
-    """A cluster with keys, whose nodes confirm each policy."""
-    found = FakeCluster("a", "b", "c")
-    found.coordinator.requests.users.has_keys = True
-
-    def confirm(node: FakeNode, message: Message) -> bool:
-        if isinstance(message, PolicyAnswer) and message.policy is not None:
-            found.coordinator.receive(node.source, PolicyRequest(0, message.policy.version))
-        return True
-
-    found.on_order = confirm
-    found.run_until(lambda: found.serves("default"))
-    return found
-
-
-def change(cluster: FakeCluster, *requests: Any) -> list[Message | None]:
-    """The replies to the requests, one after the other."""
-    for request in requests:
-        cluster.ask(request)
-        cluster.run_until(lambda number=request.id: cluster.answer_to(number) is not None)  # type: ignore[misc]
-    return [cluster.answer_to(request.id) for request in requests]
 
 
 def test_a_change_is_answered_when_all_nodes_have_it(cluster: FakeCluster) -> None:

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.core.node.test_request_service import read, write
+from tests.core.node.requests import read, write
 from tests.core.node.three_nodes import NAMES, SHARD, Trio
 from zkv.core.raft.messages import AppendRequest
 from zkv.core.raft.ready import Timing

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.core.node.test_request_service import write
+from tests.core.node.requests import write
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.node.waiting import change_waiters
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion

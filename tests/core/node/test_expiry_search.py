@@ -6,11 +6,11 @@ from collections.abc import Iterator
 import pytest
 from msgspec import structs
 
-from tests.core.node.test_merge_driver import begin_merge, info_of
-from tests.core.node.test_request_service import read, rows, write
-from tests.core.node.test_shard_clocks import batch, transfer_to
+from tests.core.node.merges import begin_merge, info_of
+from tests.core.node.requests import read, rows, write
+from tests.core.node.shard_clocks import batch, transfer_to
 from tests.core.node.three_nodes import RIGHT, SHARD, Trio
-from tests.core.snapshot.test_snapshot import credit, offer
+from tests.core.snapshot.transfers import credit, offer
 from zkv import limits
 from zkv.core.node.expiry.due_rows import DueRows
 from zkv.core.node.expiry.expiry_heap import ExpiryHeap

@@ -5,10 +5,10 @@ from collections.abc import Callable
 import pytest
 from msgspec import structs
 
-from tests.core.node import test_users as users
-from tests.core.node.test_merge_driver import begin_merge, info_of
-from tests.core.node.test_quotas import VALUE, Limited, puts
-from tests.core.node.test_request_service import ME, read, results, rows, write
+from tests.core.node import users
+from tests.core.node.merges import begin_merge, info_of
+from tests.core.node.quotas import VALUE, Limited, puts
+from tests.core.node.requests import ME, read, results, rows, write
 from tests.core.node.three_nodes import CLUSTER, RIGHT, SHARD, Trio
 from tests.core.shard.atomic_groups import as_part, atomic_group
 from zkv import limits

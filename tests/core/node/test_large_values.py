@@ -6,10 +6,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.core.node.test_request_service import ME, read, results
+from tests.core.node.requests import ME, read, results
 from tests.core.node.three_nodes import CLUSTER, NAMES, SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
-from tests.core.shard.test_split import CLIENT, SPLIT, Shard
+from tests.core.shard.splits import CLIENT, SPLIT, Shard
 from zkv import errors, limits
 from zkv.core.client import operations as ops
 from zkv.core.client.changefeeds.changefeed import Changefeed

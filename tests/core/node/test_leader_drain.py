@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.core.node.test_request_service import write
+from tests.core.node.requests import write
 from tests.core.node.three_nodes import NAMES, SHARD, Trio
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from tests.core.node.test_request_service import ME
+from tests.core.node.requests import ME
 from tests.core.node.three_nodes import NAMES, SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.protocol.messages import TransferLeader

@@ -3,13 +3,14 @@
 import msgspec
 import pytest
 
+from tests.core.node.merges import begin_merge, info_of
 from tests.core.node.three_nodes import RIGHT, SHARD, Trio
 from zkv.core.node.conditions import Turn
 from zkv.core.node.merge import merge_source
 from zkv.core.protocol import messages as m
 from zkv.core.raft.messages import Entry, EntryKind, Member
 from zkv.core.shard.commands import MAJORITY, Put, WriteGroup
-from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.merge.entries import MERGED_KEPT, Merge, PrepareMerge, encode
 from zkv.core.shard.merge.messages import MergeOutcome
@@ -98,20 +99,6 @@ def test_replica_that_is_not_frozen_is_dropped_on_command() -> None:
     node = trio.machines["n1"].node
     node.from_coordinator(m.DropShard(1, SHARD, node.host.hosted[SHARD].replica.id))
     assert SHARD not in node.host.hosted
-
-
-def info_of(trio: Trio, name: str, shard: ShardId) -> ShardDescriptor:
-    machine = trio.machines[name].node.host.hosted[shard].machine
-    assert machine is not None
-    return machine.descriptor
-
-
-def begin_merge(trio: Trio, name: str, *, bytes_max: int = 1_000_000) -> None:
-    """Order the leader of both halves of a split to merge them."""
-    left, right = info_of(trio, name, SHARD), info_of(trio, name, RIGHT)
-    versions = (left.range_version, right.range_version, right.membership.version)
-    merge = Merge(7, SHARD, RIGHT, right.start, right.end, *versions, right.membership, bytes_max, 1)
-    trio.machines[name].node.from_coordinator(m.MergeShard(merge))
 
 
 def test_merge_during_snapshot_makes_progress() -> None:

@@ -1,24 +1,22 @@
 """Quotas on three nodes. The test is their coordinator: it replies to each report with the sum of that report."""
 
 import pytest
-from msgspec import structs
 
-from tests.core.node.test_request_service import ME, results
-from tests.core.node.three_nodes import SHARD, Trio
-from tests.core.shard.atomic_groups import as_part, atomic_group
+from tests.core.node.quotas import VALUE, Limited, puts
+from tests.core.node.requests import results
+from tests.core.node.three_nodes import SHARD
+from tests.core.shard.atomic_groups import as_part
 from zkv import limits
-from zkv.core.node.conditions import Turn
 from zkv.core.node.quotas import node_quotas
 from zkv.core.node.quotas.node_quotas import VALID_MS
 from zkv.core.protocol.messages import MapRequest
-from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, TableUse, UseReply, UseReport, WhenFull
+from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, WhenFull
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard import eviction
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutLarge, PutPiece, PutWithTtl
-from zkv.core.shard.commands import ABOVE_QUOTA, MAJORITY, Delete, Increment, Put, PutIf, Reason, Rejected
+from zkv.core.shard.atomic_batch import CheckVersion, ExtendTtl, PutLarge, PutPiece, PutWithTtl
+from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.messages import LargeValue
-from zkv.core.shard.space_map import scan
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap import known_tables
 from zkv.core.shardmap.known_tables import layout_of
@@ -29,57 +27,7 @@ from zkv.gateway.redis.data import rows as redis_rows
 from zkv.gateway.service import SETTINGS_TABLE
 from zkv.ids import TableId
 
-VALUE = bytes(88)  # with a key of three bytes and the header, a row has 100 bytes
 HOUR_MS = 3_600_000
-
-
-class Limited(Trio):
-    """`is_silent`: the coordinator does not reply. `used`: the last sum."""
-
-    def __init__(self, max_bytes: int, when_full: WhenFull, name: str = "default") -> None:
-        self.name = name
-        super().__init__()
-        self.is_silent, self.used, self._sequence = False, 0, 1
-        self.watch = self._reply
-        self.first = self.leader()
-        for machine in self.machines.values():
-            machine.node.from_coordinator(UseReply(0, Quotas(1, (Quota(name, max_bytes, when_full),))))
-
-    def map(self):
-        whole = super().map()
-        return structs.replace(whole, tables=(structs.replace(whole.tables[0], name=self.name),))
-
-    def _reply(self, name: str, turn: Turn) -> None:
-        for report in [one for one in turn.coordinator if isinstance(one, UseReport) and not self.is_silent]:
-            sums = tuple([TableUse(TableId(1), one.size, one.size * one.can_evict, SHARD) for one in report.shards])
-            self.used = sums[0].size if sums else self.used
-            self.machines[name].node.from_coordinator(UseReply(report.number, None, sums))
-
-    def batch(self, *operations: AtomicOperation):
-        first, self._sequence = self._sequence, self._sequence + len(operations)
-        return atomic_group(first, SHARD, 1, 5_000, ME, first, 1, MAJORITY, False, operations)
-
-    def write(self, *operations: AtomicOperation):
-        return self.answer(self.first, self.batch(*operations))[0]
-
-    def is_refused(self, *operations: AtomicOperation) -> bool:
-        reply = self.write(*operations)
-        if not isinstance(reply, Rejected):
-            return False
-        assert (reply.reason, reply.effect, reply.detail.startswith(ABOVE_QUOTA)) == (Reason.DISK_FULL, 0, True)
-        return True
-
-    def settled_keys(self) -> list[bytes]:
-        """The keys after some reports. They are the same on all replicas."""
-        self.pass_ms(2_500, 25)
-        machines = [(one.rows, one.node.host.hosted[SHARD].machine) for one in self.machines.values()]
-        found = [[key[SPACE_BYTES:] for key, _ in scan(engine, machine.row_ranges())] for engine, machine in machines]
-        assert found[0] == found[1] == found[2]
-        return found[0]
-
-
-def puts(numbers) -> list[Put]:
-    return [Put(b"%03d" % number, VALUE) for number in numbers]
 
 
 def test_a_full_table_accepts_only_what_adds_no_bytes() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.core.node.test_request_service import ME, results, write
+from tests.core.node.requests import ME, results, write
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.node.conditions import Turn

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from tests.core.node.requests import ME, read, results, rows, write
 from tests.core.node.three_nodes import CLIENT, NAMES, SHARD, Trio
 from zkv import limits
 from zkv.core.client.session import timestamp_above
@@ -21,11 +22,9 @@ from zkv.core.shard.commands import (
     Failed,
     Increment,
     Incremented,
-    Operation,
     Page,
     Put,
     PutIf,
-    ReadGroup,
     Reason,
     Rejected,
     ScanGroup,
@@ -35,31 +34,9 @@ from zkv.core.shard.commands import (
     invalid_write_level,
 )
 from zkv.core.shard.groups import GroupReply
-from zkv.core.shard.key_layout import Row, unpack_row
+from zkv.core.shard.key_layout import Row
 from zkv.core.shard.sessions import client_id_birth_max
 from zkv.ids import ClientId
-
-ME = b"\0\0\0\0\0\x09" + b"client-one"
-
-
-def write(
-    first: int, *operations: Operation, copies: int = -1, retry: bool = False, range_version: int = 1
-) -> WriteGroup:
-    return WriteGroup(first, SHARD, range_version, 5_000, ME, first, 1, copies, retry, operations)
-
-
-def read(*keys: bytes, any_replica: bool = False) -> ReadGroup:
-    return ReadGroup(900, SHARD, 1, 5_000, any_replica, keys)
-
-
-def results(answer: GroupReply) -> tuple[object, ...]:
-    assert isinstance(answer, Written), answer
-    return answer.results
-
-
-def rows(answer: GroupReply) -> tuple[Row | None, ...]:
-    assert isinstance(answer, Values), answer
-    return tuple(unpack_row(row) if row else None for row in answer.rows)
 
 
 @pytest.fixture

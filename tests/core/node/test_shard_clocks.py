@@ -3,21 +3,17 @@
 import pytest
 from msgspec import structs
 
-from tests.core.node.test_request_service import ME, read, results, rows, write
+from tests.core.node.requests import ME, read, results, rows, write
+from tests.core.node.shard_clocks import batch, transfer_to
 from tests.core.node.three_nodes import RIGHT, SHARD, Trio
 from tests.core.shard.atomic_groups import as_part, atomic_group
 from zkv import limits
-from zkv.core.protocol.messages import TransferLeader
-from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
+from zkv.core.shard.atomic_batch import CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, GetWithTtl, Page, Put, Reason, Rejected, ScanGroup, Values
 from zkv.core.shard.key_layout import Row, unpack_row_with_ttl
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 from zkv.ids import TableId
-
-
-def batch(first: int, *operations: AtomicOperation) -> AtomicGroup:
-    return atomic_group(first, SHARD, 1, 5_000, ME, first, 1, MAJORITY, False, operations)
 
 
 @pytest.fixture
@@ -123,12 +119,6 @@ def test_returning_leader_follows_the_clock_of_the_other(trio: Trio) -> None:
     assert rows(trio.answer(leader, read(b"k", b"long"))[0]) == (Row(2, b"v"), Row(1, b"v"))
     trio.pass_ms(2_500)
     assert rows(trio.answer(leader, read(b"k"))[0]) == (None,)
-
-
-def transfer_to(trio: Trio, name: str) -> None:
-    replica = trio.machines[name].node.host.hosted[SHARD].replica.id
-    trio.machines[trio.leader()].node.from_coordinator(TransferLeader(SHARD, replica))
-    trio.run(lambda: trio.leads(name))
 
 
 def test_many_ended_rows_are_deleted_in_steps(trio: Trio, monkeypatch: pytest.MonkeyPatch) -> None:

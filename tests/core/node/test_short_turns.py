@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 import pytest
 
-from tests.core.node.test_turn import RecordingIo
+from tests.core.node.recording_io import RecordingIo
 from tests.core.node.three_nodes import CLIENT, CLUSTER, SHARD, Trio
 from zkv import limits
 from zkv.core.message import Message

@@ -4,30 +4,18 @@ import msgspec
 import pytest
 
 from tests.core.node.three_nodes import CLUSTER, NAMES, SHARD, Trio
-from zkv.core.access.changes import remove_grant
-from zkv.core.access.rules import AccessPolicy, AccessRules, Grant, Right, Role, User
-from zkv.core.access.scram import make_verifier
+from tests.core.node.users import POLICY, REVOKED, TOKEN, adopt, answer, reason_of
 from zkv.core.message import Message
-from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest, UserRequest
+from zkv.core.protocol.access_messages import PolicyRequest, UserRequest
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.changefeed.messages import ReadChanges
-from zkv.core.shard.commands import ReadGroup, Reason, Rejected, Values
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.commands import ReadGroup, Reason, Values
+from zkv.core.shard.groups import Group
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.wire import codec
 
-GRANT = Grant(Right.READ, "default")
-POLICY = AccessPolicy(
-    version=1,
-    secret=b"random",
-    users=(User("ann", ("reader",), make_verifier("secret", b"salt", 4_096)),),
-    roles=(Role("reader", (GRANT,)),),
-    had_users=True,
-)
-REVOKED = msgspec.structs.replace(remove_grant(POLICY, "reader", GRANT), version=2)
-TOKEN = AccessRules(POLICY).token("ann")
 READ = ReadGroup(1, SHARD, 1, 5_000, False, (b"k",))
 
 
@@ -38,22 +26,6 @@ def trio() -> Trio:
     for name in NAMES:
         adopt(found, name, POLICY)
     return found
-
-
-def adopt(trio: Trio, name: str, policy: AccessPolicy) -> None:
-    trio.machines[name].node.from_coordinator(PolicyAnswer(0, policy))
-
-
-def answer(trio: Trio, name: str, group: Group, token: bytes = TOKEN) -> GroupReply:
-    """The reply to a request of a user at this node."""
-    before = len(trio.answers[name])
-    trio.machines[name].inbox.append(codec.encode(UserRequest(token, RequestFrame(CLUSTER, 1, (group,)))))
-    trio.run(lambda: len(trio.answers[name]) > before)
-    return trio.answers[name][before]
-
-
-def reason_of(reply: GroupReply) -> Reason | None:
-    return reply.reason if isinstance(reply, Rejected) else None
 
 
 def test_the_leader_also_checks_forwarded_requests(trio: Trio) -> None:

@@ -3,24 +3,20 @@
 import pytest
 from msgspec import structs
 
-from tests.core.shard.atomic_groups import atomic_group
-from tests.core.shard.test_state_machine import ALICE, Shard
+from tests.core.shard.batches import apply, apply_entry, batch, value
+from tests.core.shard.shards import Shard
 from zkv.core.node.read_service import read_page
-from zkv.core.raft.messages import EntryKind
-from zkv.core.shard import records
 from zkv.core.shard.atomic_apply import atomic_group_bytes
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     Append,
     AtomicBatch,
-    AtomicGroup,
     AtomicOperation,
     CheckRange,
     CheckVersion,
     appended_key,
 )
 from zkv.core.shard.commands import (
-    MAJORITY,
     ConditionError,
     Delete,
     Failed,
@@ -28,32 +24,12 @@ from zkv.core.shard.commands import (
     Incremented,
     Put,
     PutIf,
-    Rejected,
-    Result,
     ScanGroup,
 )
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import ShardId
 
 NOT_APPLIED = Failed(ConditionError.NOT_APPLIED, 0)
-
-
-def batch(first: int, *operations: AtomicOperation, lowest: int = 1) -> AtomicGroup:
-    return atomic_group(1, ShardId(1), 3, 1_000, ALICE, first, lowest, MAJORITY, False, operations)
-
-
-def apply(shard: Shard, group: AtomicGroup) -> list[Result] | Rejected:
-    (outcome,) = apply_entry(shard, group)
-    return outcome
-
-
-def apply_entry(shard: Shard, *groups: AtomicGroup) -> list[list[Result] | Rejected]:
-    return shard.entry(EntryKind.BATCH, records.encode(groups))
-
-
-def value(shard: Shard, key: bytes) -> bytes | None:
-    row = shard.get(key)
-    return row.value if row is not None else None
 
 
 def test_all_operations_take_effect_together() -> None:

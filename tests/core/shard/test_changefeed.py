@@ -4,70 +4,30 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.core.shard.test_merge import LEFT, MEMBERS, MERGE, RIGHT, Shard, chunks, finish, freeze, merged
-from tests.core.shard.test_transactions import MINE, batch, resolve, restart
-from tests.core.snapshot.test_snapshot import SPACE, transfer
+from tests.core.shard.changefeeds import keep, merge_back, seen, split
+from tests.core.shard.merges import LEFT, MERGE, RIGHT, Shard, chunks, finish, freeze, merged
+from tests.core.shard.transactions import MINE, batch, resolve, restart
+from tests.core.snapshot.transfers import SPACE, transfer
 from zkv import limits
-from zkv.core.raft.messages import EntryKind, Member, Membership
+from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import Append, PutWithTtl, appended_key
 from zkv.core.shard.changefeed import history
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.changefeed.page import read_changes
-from zkv.core.shard.changefeed.records import KeptPart, SetChangeRetention, has_all, position_of, unpack_change
+from zkv.core.shard.changefeed.records import KeptPart, has_all, position_of, unpack_change
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.expiry.records import AdvanceClock
-from zkv.core.shard.key_layout import SPACE_BYTES, WriteBatch, session_key
-from zkv.core.shard.merge.entries import BeginMerge, FinishMerge, Merge, PrepareMerge
-from zkv.core.shard.split import Split
+from zkv.core.shard.key_layout import SPACE_BYTES
+from zkv.core.shard.merge.entries import BeginMerge
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import CommitShard, ResolveTransactions
 from zkv.core.snapshot.row_stream import PinnedRows
 from zkv.ids import ReplicaId, TableId
 
-Seen = tuple[int, bytes, bytes | None]  # version, key, value
-
-
-def keep(shard: Shard, keep_ms: int = 1_000, drop_to: int = 0) -> None:
-    entry = SetChangeRetention(shard.machine.descriptor.range_version, keep_ms, drop_to)
-    shard.apply((EntryKind.CHANGE_RETENTION, entry))
-
-
-def seen(shard: Shard, position: bytes = b"") -> list[Seen]:
-    found = shard.machine.kept_changes(position)
-    changes = [unpack_change(key[SPACE_BYTES:], value) for key, value in found]
-    return [change[:3] for change in changes if not change.is_only_ttl]
-
 
 def stored_changes(shard: Shard) -> Iterator[tuple[bytes, bytes]]:
     return shard.rows.scan(b"p", b"q")
-
-
-def split(shard: Shard, at: bytes) -> Shard:
-    """Split the shard. Returns the new one, whose rows and older changes are in the same engine."""
-    info = shard.machine.descriptor
-    voters = tuple(Member(ReplicaId(voter.replica + 20), voter.node, voter.incarnation) for voter in MEMBERS.voters)
-    entry = Split(at, info.range_version, info.membership.version, RIGHT.shard, Membership(1, voters))
-    shard.apply((EntryKind.SPLIT, entry))
-    result = shard.machine.take_split_result()
-    assert result is not None
-    changes: WriteBatch = {session_key(300, key): value for key, value in result.metadata.items()}
-    changes[b"a" + (8).to_bytes(8, "big")] = records.encode(records.Applied(1, 1, result.counter, result.floor))
-    record = records.ReplicaRecord(result.descriptor, result.spaces.space, 300, result.spaces.more, older=result.older)
-    changes[b"d" + (8).to_bytes(8, "big")] = records.encode(record)
-    shard.rows.apply(changes)
-    right = Shard(result.descriptor, rows=shard.rows)
-    right.restart()
-    return right
-
-
-def merge_back(left: Shard, right: Shard) -> None:
-    info, other = left.machine.descriptor, right.machine.descriptor
-    versions = (info.range_version, other.range_version, other.membership.version)
-    merge = Merge(MERGE.number, info.shard, other.shard, other.start, other.end, *versions, other.membership, 10**6, 1)
-    right.apply((EntryKind.FREEZE, PrepareMerge(merge)))
-    committed = FinishMerge(merge.number, merge.target_version, committed=True)
-    left.apply((EntryKind.ABSORB, BeginMerge(merge)), *chunks(right), (EntryKind.MERGE, committed))
 
 
 def test_each_change_is_kept_once_with_its_version() -> None:

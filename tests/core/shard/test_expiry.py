@@ -5,8 +5,8 @@ from itertools import count
 import pytest
 
 from tests.core.shard.atomic_groups import as_part
-from tests.core.shard.test_atomic_batch import apply, batch, value
-from tests.core.shard.test_state_machine import Shard
+from tests.core.shard.batches import apply, batch, value
+from tests.core.shard.shards import Shard
 from zkv import limits
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.core.shard.test_changefeed import keep, merge_back, seen, split
-from tests.core.shard.test_merge import LEFT, MERGE, RIGHT, Shard, chunks, finish, freeze
-from tests.core.shard.test_state_machine import BOB
-from tests.core.shard.test_transactions import HOME, MINE, batch, resolve, restart
+from tests.core.shard.changefeeds import keep, merge_back, seen, split
+from tests.core.shard.merges import LEFT, MERGE, RIGHT, Shard, chunks, finish, freeze
+from tests.core.shard.shards import BOB
+from tests.core.shard.transactions import HOME, MINE, batch, resolve, restart
 from zkv import limits
 from zkv.client.locks import lock_owner
 from zkv.core.node.quotas.candidates import Candidates

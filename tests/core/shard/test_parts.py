@@ -5,8 +5,8 @@ from itertools import combinations, product
 from msgspec import structs
 
 from tests.core.shard.atomic_groups import atomic_group
-from tests.core.shard.test_merge import LEFT, Shard
-from tests.core.shard.test_transactions import ALICE, BOB, HOME, MINE, TABLE, batch, resolve, restart
+from tests.core.shard.merges import LEFT, Shard
+from tests.core.shard.transactions import ALICE, BOB, HOME, MINE, TABLE, batch, resolve, restart
 from zkv import limits
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, PartGroup, ReleaseLocks

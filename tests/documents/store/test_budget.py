@@ -3,14 +3,14 @@
 import asyncio
 import gc
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import bson
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
-from zkv.client.async_metering import run_metered
+from tests.documents.store.time_slices import ENDLESS, Operation, loop, run, update
 from zkv.documents import limits
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import held_bytes, ordered
@@ -19,16 +19,10 @@ from zkv.documents.store.requests import Steps
 from zkv.errors import Timeout
 from zkv.net import machine
 
-Operation = Callable[[Shop], Steps[Any]]
 MIB = 1024 * 1024
 NUMBERS = list(range(2_000))
 
 
-def loop(inner: Any) -> Any:
-    return {"$reduce": {"input": {"$range": [0, 2000]}, "initialValue": 0, "in": inner}}
-
-
-ENDLESS = loop(loop(loop({"$add": ["$$value", 1]})))
 DOUBLED = {"$reduce": {"input": {"$range": [0, 60]}, "initialValue": 1, "in": ["$$value", "$$value"]}}
 LARGE = {"$range": ["$n", 10_000]}  # 400 kB
 UNWINDS = [stage for name in "xyz" for stage in ({"$set": {name: "$a"}}, {"$unwind": f"${name}"})]
@@ -48,16 +42,6 @@ def find(**query: Any) -> Operation:
 
 def aggregate(*stages: Any) -> Operation:
     return lambda shop: results(shop.client.aggregate(USERS, list(stages)))
-
-
-def update(change: Any, filter: Any = None, **options: Any) -> Operation:
-    def steps(shop: Shop) -> Steps[Any]:
-        answer = yield from shop.client.update(USERS, [{"q": filter or {"_id": 1}, "u": change, **options}])
-        for error in answer.get("writeErrors", ()):
-            raise DocumentError(error["errmsg"], error["code"])
-        return answer
-
-    return steps
 
 
 def validated(validator: Any) -> Operation:
@@ -85,22 +69,6 @@ def joined(inner: list[Any]) -> Any:
 
 def window(output: Any) -> Any:
     return {"$setWindowFields": {"sortBy": {"x": 1}, "output": {"w": output}}}
-
-
-async def run(shop: Shop, operation: Operation, slices: float = float("inf")) -> Any:
-    """Run an operation on the event loop. It has so many further slices before its time limit."""
-
-    async def ask(request: Any) -> Any:
-        await asyncio.sleep(0)
-        return shop.memory.ask(request)
-
-    def check() -> None:
-        nonlocal slices
-        slices -= 1
-        if slices < 0:
-            raise Timeout("operation exceeded time limit")
-
-    return await run_metered(operation(shop), ask, check)
 
 
 @pytest.fixture

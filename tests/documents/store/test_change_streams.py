@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.documents.store.change_streams import all_events, events, kinds, watch
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.change_streams.differences import differences
-from zkv.documents.store.change_streams.stream import ChangeStream
 from zkv.documents.store.collection import Namespace
 
 ORDERS = Namespace("shop", "orders")
@@ -23,39 +23,12 @@ def shop() -> Shop:
     return Shop()
 
 
-def watch(
-    shop: Shop, *stages: Mapping[str, Any], collection: str = "users", database: str = "shop", **options: Any
-) -> ChangeStream:
-    """Begin a change stream with another client, as after a change of the gateway."""
-    pipeline: Sequence[Mapping[str, Any]] = [{"$changeStream": options}, *stages]
-    return shop.run(shop.new_client().watch(database, collection, pipeline))
-
-
-def events(shop: Shop, stream: ChangeStream, count: int = 100) -> list[dict[str, Any]]:
-    """The next events, without the fields that name a time."""
-    found = [bson.decode(one) for one in shop.run(stream.next_batch(count, wait_ms=100))]
-    return [{name: value for name, value in one.items() if not name.endswith("Time")} for one in found]
-
-
-def all_events(shop: Shop, stream: ChangeStream) -> list[dict[str, Any]]:
-    """All events that there are. Shards reply in any order."""
-    found: list[dict[str, Any]] = []
-    while some := events(shop, stream):
-        found += some
-    return found
-
-
 def by_document(found: Sequence[Mapping[str, Any]]) -> dict[Any, list[str]]:
     """The types of the events of each document, in their order."""
     types: dict[Any, list[str]] = {}
     for one in found:
         types.setdefault(one["documentKey"]["_id"], []).append(one["operationType"])
     return types
-
-
-def kinds(found: Sequence[Mapping[str, Any]]) -> list[tuple[str, Any]]:
-    """The types of events and the documents that they are about."""
-    return [(one["operationType"], one.get("documentKey", {}).get("_id")) for one in found]
 
 
 def test_events_say_what_has_happened(shop: Shop) -> None:

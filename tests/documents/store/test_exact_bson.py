@@ -5,19 +5,11 @@ from typing import Any
 import bson
 import pytest
 
+from tests.documents.store.raw_bson import FIELDS, ID, SYMBOL, Z, document, element
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.bson_codec import encode
 from zkv.documents.store.collection import Namespace
-
-
-def document(*elements: bytes) -> bytes:
-    content = b"".join(elements) + b"\0"
-    return (len(content) + 4).to_bytes(4, "little") + content
-
-
-def element(name: str, value: Any) -> bytes:
-    return bson.encode({name: value})[4:-1]
 
 
 def stored(shop: Shop) -> bytes:
@@ -28,23 +20,6 @@ def stored(shop: Shop) -> bytes:
 
 def update(shop: Shop, change: Any) -> dict[str, Any]:
     return shop.run(shop.client.update(USERS, [{"q": {"_id": 1}, "u": change}]))
-
-
-ID, Z = element("_id", 1), element("z", 1)
-SYMBOL = b"\x0e" + element("a", "x")[1:]
-FIELDS = {
-    "repeated name": element("a", 1) + element("b", 1) + element("a", 2),
-    "symbol": SYMBOL,
-    "undefined": b"\x06a\0",
-    "DBPointer": b"\x0c" + element("a", "c")[1:] + bytes(12),
-    "DBRef": element("a", {"x": 1, "$id": 1, "$ref": "c"}),
-    "regex flags": b"\x0ba\0x\0zmi\0",
-    "binary subtypes": element("a", bson.Binary(b"x", 2)) + element("b", bson.Binary(bytes(16), 3)),
-    "NaN payload": b"\x01a\0" + bytes.fromhex("010000000000f07f"),
-    "date out of range": element("a", bson.DatetimeMS(-(2**63))),
-    "code with scope": b"\x0fa\0\x18\0\0\0\2\0\0\0f\0" + document(SYMBOL),
-    "in an array": b"\x04a\0" + document(b"\x030\0" + document(SYMBOL), b"\x061\0"),
-}
 
 
 @pytest.mark.parametrize("change", [{"$set": {"z": 1}}, [{"$set": {"z": 1}}]], ids=["operator", "pipeline"])

@@ -4,33 +4,12 @@ import random
 from typing import Any
 
 import pytest
-from bson import Int64
 
+from tests.documents.store.conditions import PLAIN, SHORT, VALUES, random_condition
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.reading.bounds import Bounds
 
-VALUES: list[Any] = [
-    None,
-    0,
-    1,
-    1.5,
-    Int64(2),
-    "a",
-    "ab",
-    "b",
-    True,
-    [],
-    [1, 5],
-    [2],
-    ["a", 7],
-    {"c": 1},
-    {"c": [1, 3]},
-    [{"c": 1, "d": 5}, {"c": 5, "d": 1}],
-    "z" * 2_500,
-]
-PLAIN = [value for value in VALUES if not isinstance(value, list | dict)]
-SHORT = PLAIN[:-1]
 INDEXES: list[dict[str, Any]] = [
     {"key": {"a": 1}},
     {"key": {"a": -1, "b": 1}},
@@ -45,21 +24,6 @@ def random_document(source: random.Random, number: int, *, has_arrays: bool) -> 
     """Only `a` has arrays: an index cannot have two. Without them, an index has the order of a sort."""
     values = {"a": VALUES if has_arrays else SHORT, "b": SHORT, "c": PLAIN if has_arrays else SHORT}
     return {"_id": number} | {name: source.choice(values[name]) for name in "abc" if source.random() < 0.8}
-
-
-def random_condition(source: random.Random) -> Any:
-    value = source.choice(VALUES)
-    operators = ["$gt", "$gte", "$lt", "$lte", "$eq", "$ne"]
-    match source.randrange(6):
-        case 0 | 1:
-            return value
-        case 2:
-            return {"$in": source.sample(VALUES, 3)}
-        case 3:
-            return {source.choice(operators): value, source.choice(operators): source.choice(VALUES)}
-        case 4:
-            return {"$exists": source.random() < 0.5}
-    return {source.choice(operators): value}
 
 
 def random_filter(source: random.Random) -> dict[str, Any]:

@@ -11,7 +11,7 @@ import pytest
 
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.test_budget import run, update
+from tests.documents.store.time_slices import run, update
 from zkv.documents import limits as query_limits
 from zkv.documents.errors import Code, refusal_for
 from zkv.documents.meter import CURRENT, Meter, held_bytes

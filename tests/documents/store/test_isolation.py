@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from tests.documents.store.bank import ORDERS, bank, found, move
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.test_transactions import ORDERS, bank, found, move
 from zkv.core.shard.commands import ConditionError, Failed
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from tests.documents.store.change_streams import all_events, kinds, watch
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.test_change_streams import all_events, kinds, watch
 from zkv import limits
 from zkv.documents.errors import Code
 from zkv.documents.methods import CollectionMethods

@@ -7,9 +7,9 @@ import bson
 import pytest
 from bson import ObjectId
 
+from tests.documents.store.conditions import SHORT, VALUES, random_condition
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.test_indexes import SHORT, VALUES, random_condition
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter, compile_sort
 from zkv.documents.store import limits

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from tests.documents.store.paused import Paused
+from tests.documents.store.retryable_writes import ORDERS, RETRY, WRITES, insert, new_shop, pay, reply, update, user
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of
-from tests.documents.store.test_retries import ORDERS, RETRY, WRITES, insert, new_shop, pay, reply, update, user
 from zkv.documents.store import limits
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.keys import CATALOGUE_FORMER

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from tests.documents.store.bank import found, move
+from tests.documents.store.change_streams import events, kinds, watch
 from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.test_change_streams import events, kinds, watch
-from tests.documents.store.test_transactions import found, move
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.collection import Namespace

@@ -4,7 +4,7 @@ import asyncio
 
 import bson
 
-from tests.gateway.mongo.test_frames import message, section
+from tests.gateway.mongo.frames import message, section
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.gateway.access.access import Access
 from zkv.gateway.http.messages import Response

@@ -1,7 +1,6 @@
 """What all protocols share: the number of connections, their memory, their turns, and their end."""
 
 import asyncio
-import functools
 import gc
 import itertools
 import logging
@@ -20,7 +19,8 @@ from tests.gateway.connections.clients import (
     until,
     upload,
 )
-from tests.gateway.mongo.test_frames import message, section, sequence
+from tests.gateway.connections.loops import in_loop
+from tests.gateway.mongo.frames import message, section, sequence
 from zkv.core.access.rules import Right
 from zkv.gateway import client_log, limits
 from zkv.gateway.http.connection import Pending
@@ -37,14 +37,6 @@ from zkv.gateway.redis.sessions.session import Session
 from zkv.net import machine
 
 each_protocol = pytest.mark.parametrize("protocol", PROTOCOLS)
-
-
-def in_loop(test):
-    @functools.wraps(test)
-    def run(*arguments, **named):
-        asyncio.run(test(*arguments, **named))
-
-    return run
 
 
 def with_users():

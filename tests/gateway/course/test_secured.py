@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.waits import wait_until
-from tests.gateway.access.test_gateway_of_users import command
+from tests.gateway.access.probes import command
 from tests.gateway.gateways import running_gateway
 from zkv.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 from zkv.testing import Cluster

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.gateway.connections.test_connections import in_loop
+from tests.gateway.connections.loops import in_loop
 from tests.gateway.http.memory_gateway import Connection, MemoryCluster, MemoryGateway
 from zkv import limits as core_limits
 from zkv.budget import PROCESS

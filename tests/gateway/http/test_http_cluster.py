@@ -10,6 +10,7 @@ from http.client import HTTPConnection
 import pytest
 
 from tests.gateway.gateways import running_gateway
+from tests.gateway.http.requests import ask
 from zkv.gateway.http.transactions import REQUESTS_TABLE
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
@@ -38,17 +39,6 @@ def address(cluster: Cluster, ports: list[int]) -> Iterator[str]:
     address = f"127.0.0.1:{ports[0]}"
     with running_gateway(cluster, "--http", address):
         yield address
-
-
-def ask(address: str, method: str, path: str, body: str = "", **headers: str) -> tuple[int, str]:
-    """Send a request. Returns status and body."""
-    connection = HTTPConnection(address, timeout=60)
-    try:
-        connection.request(method, path, body, {name.replace("_", "-"): value for name, value in headers.items()})
-        response = connection.getresponse()
-        return response.status, response.read().decode()
-    finally:
-        connection.close()
 
 
 def test_cursor_of_another_table_gives_none_of_its_changes(cluster: Cluster, address: str) -> None:

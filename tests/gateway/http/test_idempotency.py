@@ -8,7 +8,7 @@ from http.client import HTTPException
 
 import pytest
 
-from tests.gateway.http.test_http_cluster import ask
+from tests.gateway.http.requests import ask
 from zkv.gateway.http.transactions import REQUESTS_TABLE
 from zkv.testing import Cluster
 

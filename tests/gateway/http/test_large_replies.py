@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.gateway.http.test_http_cluster import ask
+from tests.gateway.http.requests import ask
 from tests.gateway.second_client import MEMORY_CAP_BYTES, SecondClient, cap_memory, peak_bytes
 from zkv.testing import Cluster
 

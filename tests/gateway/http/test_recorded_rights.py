@@ -1,33 +1,14 @@
 """`rights.txt` states which users each route serves. A change of a right must change that file."""
 
 import asyncio
-import re
-from pathlib import Path
 
 from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.http.memory_gateway import MemoryCluster, MemoryGateway
-from zkv.core.access.rules import Right
+from tests.gateway.http.recorded_rights import RECORDED, USERS, filled
 from zkv.gateway.access.access import Access
 from zkv.gateway.course import service as course
 from zkv.gateway.course.nodes import CourseNode
 from zkv.gateway.http import service
-
-USERS = {
-    "other": (Right.ADMIN, "another"),
-    "reader": (Right.READ, "default"),
-    "writer": (Right.WRITE, "default"),
-    "owner": (Right.ADMIN, "default"),
-    "guest": (Right.READ, "*"),
-    "editor": (Right.WRITE, "*"),
-    "admin": (Right.ADMIN, "*"),
-}
-_LINES = Path(__file__).with_name("rights.txt").read_text().splitlines()
-RECORDED = [[part.strip() for part in line.split("|")] for line in _LINES if not line.startswith("#")]
-
-
-def filled(route: str) -> str:
-    """The request line of a route, with `default` for each variable."""
-    return re.sub("{.*?}", "default", route)
 
 
 def test_routes_serve_the_recorded_users() -> None:

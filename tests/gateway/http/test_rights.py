@@ -11,7 +11,7 @@ import pytest
 from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.http.connections import settle
 from tests.gateway.http.memory_gateway import LISTENER, Connection, MemoryCluster, MemoryGateway, Reply, basic
-from tests.gateway.http.test_recorded_rights import RECORDED, USERS, filled
+from tests.gateway.http.recorded_rights import RECORDED, USERS, filled
 from zkv.core.access.failed_logins import FAILURES_MAX
 from zkv.core.access.rules import AccessRules, Right
 from zkv.errors import AccessDeniedError

@@ -8,10 +8,9 @@ from io import BytesIO
 import pytest
 
 from tests.gateway.http.connections import FakeTransport, settle
-from tests.gateway.http.memory_gateway import MemoryCluster
+from tests.gateway.http.fake_client import FakeClient
 from zkv import errors
 from zkv.core.client.operations import VersionedValue
-from zkv.core.client.request import KeyRequest
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.gateway.access.access import Access
@@ -20,24 +19,6 @@ from zkv.gateway.service import Listener
 
 LISTENER = Listener("127.0.0.1", 7480)
 KEY = "/v1/tables/t/keys/a%2Fb"
-
-
-class FakeClient(MemoryCluster):
-    """Keeps each request, and returns one outcome."""
-
-    def __init__(self, outcome: object = 17) -> None:
-        super().__init__()
-        self.outcome = outcome
-        self.requests: list[KeyRequest[object]] = []
-
-    def ask(self, request: KeyRequest[object], *, timeout_s: float | None = None) -> "asyncio.Future[object]":
-        self.requests.append(request)
-        future: asyncio.Future[object] = asyncio.get_running_loop().create_future()
-        if isinstance(self.outcome, errors.ZkvError):
-            future.set_exception(self.outcome)
-        else:
-            future.set_result(self.outcome)
-        return future
 
 
 def ask(

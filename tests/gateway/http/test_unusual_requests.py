@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from tests.gateway.http.memory_gateway import MemoryGateway, Reply
-from tests.gateway.http.test_recorded_rights import RECORDED, filled
+from tests.gateway.http.recorded_rights import RECORDED, filled
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Response, encode

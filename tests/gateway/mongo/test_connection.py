@@ -8,7 +8,7 @@ import bson
 import pytest
 import uvloop
 
-from tests.gateway.mongo.test_frames import message, section
+from tests.gateway.mongo.frames import message, section
 from zkv.gateway import limits
 from zkv.gateway.mongo import frames
 from zkv.gateway.mongo.call import Gateway

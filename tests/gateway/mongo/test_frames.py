@@ -3,6 +3,7 @@ import struct
 import bson
 import pytest
 
+from tests.gateway.mongo.frames import message, section, sequence
 from zkv.documents.errors import Code
 from zkv.errors import BadFrame
 from zkv.gateway.mongo import frames
@@ -10,20 +11,6 @@ from zkv.gateway.mongo.limits import MESSAGE_BYTES_MAX
 from zkv.gateway.mongo.splicing import cursor_reply
 
 DOCUMENTS = [bson.encode({"_id": number, "text": "x" * number}) for number in range(3)]
-
-
-def section(body):
-    return b"\0" + bson.encode(body)
-
-
-def sequence(name, documents):
-    content = name + b"\0" + b"".join(documents)
-    return b"\1" + struct.pack("<i", len(content) + 4) + content
-
-
-def message(*sections, flags=0, trailer=b""):
-    content = struct.pack("<I", flags) + b"".join(sections) + trailer
-    return frames.HEADER.pack(len(content) + 16, 7, 0, frames.OP_MSG) + content
 
 
 def test_documents_of_a_sequence_stay_as_they_were_sent():

@@ -9,6 +9,7 @@ import bson
 import pytest
 from bson import Int64
 
+from tests.gateway.mongo.cursors import more
 from tests.gateway.mongo.examples import EXAMPLES, pipeline
 from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
 from zkv.core.access.rules import Right
@@ -33,11 +34,6 @@ def token_of(reply: Document, **changes: object) -> Document:
 
 def resumed(token: Document, on: object = "people") -> Document:
     return pipeline({"$changeStream": {"resumeAfter": token}}, on=on)
-
-
-def more(reply: Document, **fields: object) -> Document:
-    cursor = reply["cursor"]
-    return {"getMore": cursor["id"], "collection": cursor["ns"].partition(".")[2], "maxTimeMS": 5, **fields}
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,9 @@ import bson
 import pytest
 from bson import Binary, Int64
 
+from tests.gateway.mongo.cursors import more
 from tests.gateway.mongo.examples import pipeline
 from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
-from tests.gateway.mongo.test_opening import more
 from zkv.client.documents import new_store
 from zkv.documents.errors import Code
 from zkv.documents.store import limits as store_limits

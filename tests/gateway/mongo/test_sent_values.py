@@ -6,7 +6,7 @@ import pytest
 from bson import Binary, Int64
 from bson.raw_bson import RawBSONDocument
 
-from tests.documents.store.test_exact_bson import FIELDS, ID, document, element
+from tests.documents.store.raw_bson import FIELDS, ID, document, element
 from tests.gateway.mongo.secured import Document, Secured, frame
 from zkv.documents.errors import Code
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.test_budget import ENDLESS
+from tests.documents.store.time_slices import ENDLESS
 from zkv.client.cache import NO_CACHE
 from zkv.core.client.request import Request as ClusterRequest
 from zkv.documents.errors import Code

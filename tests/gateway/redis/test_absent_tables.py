@@ -3,7 +3,7 @@
 import pytest
 
 import zkv
-from tests.gateway.redis.test_shards import Connection
+from tests.gateway.redis.direct_client import Connection
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.cluster_rows import ClusterRows
 from zkv.gateway.redis.service import RedisService

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.gateway.redis.celery_workers import STALL_S, stop
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release, pytest.mark.filterwarnings("default")]
@@ -17,7 +18,6 @@ pytestmark = [pytest.mark.cluster, pytest.mark.release, pytest.mark.filterwarnin
 APPLICATION = "tests.gateway.redis.queues.celery_counts"
 JOBS = 5_000
 BACKLOG = 4_800  # jobs that are queued before the worker starts
-STALL_S = 60.0  # without a finished job
 
 
 def payload(number: int) -> str:
@@ -60,12 +60,3 @@ def wait_for_jobs(done: Path, count: int, log: Path) -> None:
             seen, progress_s = finished, time.monotonic()
         assert time.monotonic() - progress_s < STALL_S, f"stalled after {seen} jobs:\n{log.read_text()[-3_000:]}"
         time.sleep(0.05)
-
-
-def stop(worker: subprocess.Popen[bytes]) -> None:
-    """Let the worker acknowledge its last jobs. It returns those that it has not done to the queue."""
-    worker.terminate()
-    try:
-        worker.wait(STALL_S)
-    finally:
-        worker.kill()

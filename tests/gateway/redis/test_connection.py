@@ -6,6 +6,7 @@ import pytest
 
 from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.redis.memory_rows import MemoryRows
+from tests.gateway.redis.transport import Transport
 from zkv.core.access.rules import Right
 from zkv.errors import NoSuchTable, Unavailable
 from zkv.gateway.redis.plain_strings import PlainBatch
@@ -13,35 +14,6 @@ from zkv.gateway.redis.pubsub import Channels
 from zkv.gateway.redis.service import RedisServer
 
 ONE, TWO = [b"$1\r\n1\r\n"], [b"$1\r\n2\r\n"]  # results of requests
-
-
-class Transport(asyncio.Transport):
-    def __init__(self):
-        super().__init__()
-        self.written = b""
-        self.is_closed = asyncio.Event()
-
-    def close(self):
-        self.is_closed.set()
-
-    abort = close
-
-    def can_write_eof(self):
-        return False
-
-    def write(self, data):
-        self.written += data
-
-    def is_closing(self):
-        return self.is_closed.is_set()
-
-    def get_write_buffer_size(self):
-        return 0
-
-    def pause_reading(self):
-        pass
-
-    resume_reading = pause_reading
 
 
 def replies(pieces, requests=(), access=None):

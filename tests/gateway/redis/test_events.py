@@ -9,12 +9,12 @@ import pytest
 
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
-from tests.gateway.redis.test_cluster import Connection, clients
+from tests.gateway.redis.keyspace_events import taken_events
+from tests.gateway.redis.socket_clients import Connection, clients
 from zkv.client.aio import AsyncClient
 from zkv.core.access.rules import Right
 from zkv.errors import HistoryGone
 from zkv.gateway.redis.commands.registry import Message
-from zkv.gateway.redis.data.event_rows import decode_events, is_event_row
 from zkv.gateway.redis.data.event_setting import parse_flags
 from zkv.gateway.redis.events.channel_names import databases_of
 from zkv.gateway.redis.events.first_changes import feed_of_new_table, look_at
@@ -24,12 +24,6 @@ from zkv.gateway.redis.topology.modes import Address, ClusterMode
 
 __all__ = ["clients"]
 RECORDED = Path(__file__).with_name("events.txt")  # commands, with the events of a real Redis for each key
-
-
-def taken_events(rows):
-    found = [(one, rows.rows.pop(one).value) for one in sorted(rows.rows) if is_event_row(one.key)]
-    events = [(f"{one.database}/{key.decode()}", name) for one, row in found for _, name, key in decode_events(row)[1]]
-    return [":".join(event) for event in sorted(events, key=lambda event: event[0])]
 
 
 def test_commands_have_the_events_of_redis(redis, rows):

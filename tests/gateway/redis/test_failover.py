@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.gateway.redis.test_celery_long_queue import stop
+from tests.gateway.redis.celery_workers import stop
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.gateway.redis import dumps
 from tests.gateway.redis.dumps import file_bytes
-from tests.gateway.redis.test_events import taken_events
+from tests.gateway.redis.keyspace_events import taken_events
 from zkv.core.shard.atomic_batch import PutLarge
 from zkv.errors import Overloaded
 from zkv.gateway.redis import limits

@@ -3,7 +3,7 @@
 import pytest
 import redis
 
-from tests.cluster.test_full_disks import shows_full
+from tests.cluster.full_disks import shows_full
 from tests.cluster.waits import wait_until
 from tests.small_disk import SmallDisk
 from zkv import limits

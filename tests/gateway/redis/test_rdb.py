@@ -6,13 +6,12 @@ from random import Random
 
 import pytest
 
-from tests.gateway.redis.dumps import COMMANDS, KEYS, file_bytes, recorded
+from tests.gateway.redis.dumps import COMMANDS, KEYS, file_bytes
+from tests.gateway.redis.rdb_files import DUMPS, content, unchecked_file
 from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.dump import open_payload
-from zkv.gateway.redis.rdb.files import Library, ModuleData, Record, content_or_reason, read_file
+from zkv.gateway.redis.rdb.files import Library, ModuleData, Record, read_file
 from zkv.gateway.redis.rdb.strings import Damaged, encode_length
 
-DUMPS = recorded()
 PAYLOADS = [one for keys in DUMPS.values() for one in keys.values()]
 READS = {
     b"string": ["GET k"],
@@ -32,17 +31,6 @@ def seen(redis, key):
     if key.endswith("visitors"):
         return redis("PFCOUNT", key)
     return [redis(*[key if word == "k" else word for word in read.split()]) for read in READS[redis("TYPE", key)]]
-
-
-def content(payload):
-    reader, version = open_payload(payload)
-    result = content_or_reason(reader, reader.byte(), version)
-    assert reader.is_at_end
-    return result
-
-
-def unchecked_file(body, version=12):
-    return b"REDIS%04d" % version + body + b"\xff" + bytes(8)
 
 
 @pytest.mark.parametrize("name", DUMPS)

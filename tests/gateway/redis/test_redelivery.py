@@ -7,7 +7,7 @@ import sys
 import hiredis
 import pytest
 
-from tests.gateway.redis.test_connection import Transport
+from tests.gateway.redis.transport import Transport
 from zkv.errors import StartError, Timeout
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.held_elements import held_key

@@ -10,7 +10,7 @@ import pytest
 from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
-from tests.gateway.redis.test_connection import Transport
+from tests.gateway.redis.transport import Transport
 from zkv.client.cache import NO_CACHE
 from zkv.core.access.rules import Right
 from zkv.core.client.request import READ, ReplyInfo

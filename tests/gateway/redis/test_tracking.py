@@ -13,7 +13,8 @@ from redis.cache import CacheConfig
 
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.gateways import running_gateway
-from tests.gateway.redis.test_cluster import Connection
+from tests.gateway.redis.invalidations import ALL, invalidation
+from tests.gateway.redis.socket_clients import Connection
 from zkv.core.access.rules import Right
 from zkv.errors import HistoryGone, TooLarge
 from zkv.gateway.redis import limits
@@ -23,12 +24,6 @@ from zkv.gateway.redis.service import RedisServer
 from zkv.gateway.redis.tracking import tracked_keys
 from zkv.testing.cluster import Cluster
 from zkv.testing.ports import ClaimedPorts
-
-ALL = [b"invalidate", None]
-
-
-def invalidation(key):
-    return [b"invalidate", [key.encode()]]
 
 
 class Client(asyncio.Protocol):

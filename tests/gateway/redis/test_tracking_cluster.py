@@ -8,8 +8,8 @@ from contextlib import closing
 import pytest
 
 from tests.gateway.gateways import running_gateway
-from tests.gateway.redis.test_cluster import Connection
-from tests.gateway.redis.test_tracking import ALL, invalidation
+from tests.gateway.redis.invalidations import ALL, invalidation
+from tests.gateway.redis.socket_clients import Connection
 from zkv.cli.main import run
 from zkv.gateway.redis import limits
 from zkv.testing.cluster import Cluster

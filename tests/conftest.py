@@ -10,6 +10,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.small_disk import SmallDisk
 from zkv.bench.peers.zkv_builds import is_compiled
+from zkv.core.protocol import versions
 from zkv.net import sockets
 from zkv.server.process_tuning import tune_gc
 
@@ -52,6 +53,12 @@ def _skipped_if_compiled() -> Generator[None, None, None]:
         if is_compiled() and re.search("read-only|interpreted classes cannot inherit from compiled", str(error)):
             pytest.skip(f"needs the interpreted build: {error}")
         raise
+
+
+@pytest.fixture
+def protocol_4(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The processes in memory speak protocol 4, so they accept peers of protocol 3."""
+    monkeypatch.setattr(versions, "PROTOCOL_VERSION", 4)
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ def with_version(protocol: int, command: list[str]) -> list[str]:
     return [python, "-c", RUN_WITH_VERSION, str(protocol), *arguments]
 
 
-@pytest.mark.parametrize("protocol", [3, 5])
+@pytest.mark.parametrize("protocol", [4, 6])
 def test_node_one_version_apart_is_a_full_member(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, protocol: int
 ) -> None:
@@ -62,7 +62,7 @@ def test_node_one_version_apart_is_a_full_member(
 
 def test_coordinator_one_version_ahead_is_accepted(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     usual = cluster.command
-    monkeypatch.setattr(cluster, "command", lambda name: with_version(5, usual(name)))
+    monkeypatch.setattr(cluster, "command", lambda name: with_version(6, usual(name)))
     cluster.kill("coordinator")
     cluster.start("coordinator")
     with cluster.client(timeout_s=30) as client:
@@ -76,7 +76,7 @@ def test_coordinator_one_version_ahead_is_accepted(cluster: Cluster, monkeypatch
 
 def test_node_two_versions_apart_is_refused_at_start(cluster: Cluster) -> None:
     cluster.kill("node1")
-    command = with_version(6, cluster.command("node1"))
+    command = with_version(7, cluster.command("node1"))
     completed = subprocess.run(command, capture_output=True, text=True, timeout=_START_S, check=False)
     line = "node node1 speaks protocol 7, this coordinator 5: more than one version apart they do not work together"
     assert completed.returncode == Exit.STORAGE
@@ -90,7 +90,7 @@ def test_peer_two_versions_apart_is_refused(cluster: Cluster) -> None:
     with cluster.client() as client:
         shard_map = client.shard_map()
     (incarnation,) = [info.incarnation for info in shard_map.nodes if info.node == "node1"]
-    frame = PeerFrame(shard_map.cluster, NodeId("node9"), incarnation, (), protocol=6)
+    frame = PeerFrame(shard_map.cluster, NodeId("node9"), incarnation, (), protocol=7)
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     socket = context.socket(zmq.DEALER)
     socket.connect(f"tcp://{cluster.address_of('node1')}")
@@ -108,13 +108,13 @@ def test_client_two_versions_apart_is_refused(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("ZKV_ADDRESS", cluster.address)
-    for protocol in (3, 5):
+    for protocol in (4, 6):
         monkeypatch.setattr(versions, "PROTOCOL_VERSION", protocol)
         assert run(["put", "greeting", str(protocol)]) == 0
         capfd.readouterr()
         assert run(["get", "greeting"]) == 0
         assert capfd.readouterr().out == f"{protocol}\n"
-    monkeypatch.setattr(versions, "PROTOCOL_VERSION", 6)
+    monkeypatch.setattr(versions, "PROTOCOL_VERSION", 7)
     line = "speaks protocol 5, this client 7: more than one version apart they do not work together"
     assert run(["get", "greeting"]) == 1
     printed = capfd.readouterr()

@@ -44,6 +44,7 @@ from tests.core.shard.atomic_groups import atomic_group
 from zkv import limits
 from zkv.core.node.conditions import Turn
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import (
@@ -126,7 +127,7 @@ class Script:
             self._send_command(leader, m.TransferLeader(SHARD, ReplicaId(11)))
             cluster.run(lambda: cluster.leads("n1"))
         for machine in cluster.machines.values():
-            machine.node.from_coordinator(m.Registered(CLUSTER, cluster.map(), 4))
+            machine.node.from_coordinator(m.Registered(CLUSTER, cluster.map(), PROTOCOL_VERSION))
         cluster.pass_ms(190)  # to the middle between two heartbeats
         self._origin_ms = cluster.now_ms
         self._last_leaders = self._leaders()

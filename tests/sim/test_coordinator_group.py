@@ -1,5 +1,7 @@
 """Scripted tests of coordinator groups in a simulated cluster without random faults."""
 
+import pytest
+
 from tests.sim.group_cluster import GroupCluster
 from zkv.core.client.admin import add_coordinator
 from zkv.core.protocol import messages as m
@@ -111,6 +113,7 @@ def test_coordinator_with_lost_disk_never_votes() -> None:
     group.wait_until(lambda: lost.map_version == group.map.version)
 
 
+@pytest.mark.usefixtures("protocol_4")
 def test_older_coordinator_cannot_join_an_upgraded_group() -> None:
     """It could not read the version floor (rule 37)."""
     group = GroupCluster()

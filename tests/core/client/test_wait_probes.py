@@ -1,13 +1,10 @@
 """How a wait ends at its deadline if the leader's reply is late."""
 
 import pytest
-from msgspec import structs
 
 from tests.core.client.fake_cluster import Call, FakeCluster
 from tests.core.client.fake_shards import COORDINATOR, REQUEST_LOST
 from zkv.core.client.transactions.waiting import wait_for_range, wait_for_row
-from zkv.core.message import Message
-from zkv.core.protocol import messages as m
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
@@ -22,10 +19,6 @@ class LateLeaders(FakeCluster):
         given = (COORDINATOR,) if direct else ("n1:1",)
         super().__init__(partitioner=Partitioner.RANGE, splits=(b"m",), given=given, direct=direct)
         self.fault = self.reply_to_wait
-
-    def reply_to(self, address: str, frame: Message) -> Message | None:
-        reply = super().reply_to(address, frame)
-        return structs.replace(reply, protocol=3) if isinstance(reply, m.Welcome) else reply
 
     def reply_to_wait(self, address: str, group: Group) -> GroupReply | str:
         assert isinstance(group, WaitForChange)

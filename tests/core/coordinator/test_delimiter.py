@@ -10,6 +10,7 @@ from zkv import limits
 from zkv.core.coordinator.admin.table_options import stated_protocols
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.coordinator_group import CoordinatorHello, CoordinatorInfo
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.creation_options import with_options
@@ -150,8 +151,8 @@ def test_versions_of_unconnected_processes_are_unknown() -> None:
     connections = dict(cluster.coordinator.liveness.connections)
     del connections[NodeId("n3")]
     assert stated_protocols(cluster.state, connections, {NodeId("c2"): hello}, "c1") == {
-        "node n1": 4,
-        "node n2": 4,
+        "node n1": PROTOCOL_VERSION,
+        "node n2": PROTOCOL_VERSION,
         "node n3": 0,
         "coordinator c2": 2,
         "coordinator c3": 0,

@@ -145,6 +145,7 @@ def test_recovery_of_the_map_skips_versions_that_no_node_can_report() -> None:
 
 
 @pytest.mark.parametrize(("protocol", "begins_at"), [(4, 1 + COUNTER_STEP), (3, 1)])
+@pytest.mark.usefixtures("protocol_4")
 def test_shard_that_is_lost_during_its_creation_skips_its_versions(protocol: int, begins_at: int) -> None:
     """Two replicas serve before the third exists. An older node cannot skip versions."""
     cluster = serving_cluster()
@@ -174,6 +175,7 @@ def test_creation_that_is_retried_during_a_drop_continues_the_versions() -> None
     assert {info.range_version for info in cluster.shards_of("t")} == {701}
 
 
+@pytest.mark.usefixtures("protocol_4")
 def test_older_node_gets_no_shard_that_skips_versions() -> None:
     cluster = FakeCluster("n1")
     for name in ("n2", "n3"):

@@ -123,6 +123,7 @@ def test_second_password_waits_for_the_upgrade_of_all_nodes(cluster: FakeCluster
     assert rules_of(cluster).verifiers("ann") == (OLD,)
 
 
+@pytest.mark.usefixtures("protocol_4")
 def test_readers_of_protocol_3_get_the_old_password_in_their_encoding(cluster: FakeCluster) -> None:
     change(cluster, ANN, ADD)
     cluster.join("d", protocol=3)

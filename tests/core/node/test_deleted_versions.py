@@ -78,6 +78,7 @@ def test_heartbeats_have_the_version_until_one_is_acknowledged() -> None:
     assert {type(heartbeat) for heartbeat in sent} == {m.NodeHeartbeat}
 
 
+@pytest.mark.usefixtures("protocol_4")
 def test_older_coordinator_gets_no_version() -> None:
     trio = Trio()
     assert type(drop(trio, trio.leader(), protocol=3)) is m.ReplicaDeleted

@@ -101,6 +101,7 @@ def test_wait_ends_on_time_and_not_at_a_renewal(condition: CheckVersion | CheckR
     assert len(stored_keys(trio)) > 100, "the scan has not reached the row"
 
 
+@pytest.mark.usefixtures("protocol_4")
 def test_old_records_stay_until_all_members_are_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ENDS_PER_SHARD_MAX", 2)
     trio, leader, old = mixed()
@@ -118,6 +119,7 @@ def test_old_records_stay_until_all_members_are_upgraded(monkeypatch: pytest.Mon
     trio.run(lambda: not stored_keys(trio), ms_max=3_000)
 
 
+@pytest.mark.usefixtures("protocol_4")
 def test_snapshot_with_expiry_times_waits_for_the_upgrade() -> None:
     trio = Trio()
     leader = trio.leader()
@@ -162,6 +164,7 @@ def has_copied(trio: Trio, name: str) -> bool:
     return machine_of(trio, name, RIGHT).merging.state.frozen is not None and replica.last.index > replica.applied
 
 
+@pytest.mark.usefixtures("protocol_4")
 def test_merge_of_expiry_times_waits_for_the_upgrade_of_the_target() -> None:
     trio = Trio()
     trio.split(b"m")

@@ -438,6 +438,7 @@ def test_no_lease_without_lease_reads() -> None:
     assert (holder.renew().lease, holder.get(b"k")) == (0, [])
 
 
+@pytest.mark.usefixtures("protocol_4")
 def test_no_lease_with_a_member_of_protocol_3() -> None:
     trio = Trio()
     trio.machines[trio.others(trio.leader())[0]].protocol = 3

@@ -1,11 +1,14 @@
 """A mutant: a small change to a copy of the tree, and the seeds or tests that must fail with it."""
 
+import importlib.util
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-COPIED = ("zkv", "tests", "pyproject.toml")
+COPIED = ("zkv", "tests", "tools", "docs", "pyproject.toml")
 
 
 class OutdatedMutant(Exception):
@@ -54,15 +57,35 @@ class Mutant:
             f"{self.name}: name seeds, or tests and the reason why no seed fails"
         )
 
-    def create(self, directory: Path) -> None:
-        """Copy the tree to `folder` and apply the fault there. Raises OutdatedMutant."""
-        copy_tree(directory)
-        for edit in self.edits:
-            edit.apply(directory)
+    @property
+    def kinds(self) -> tuple[str, ...]:
+        """The arguments of `tests.mutants.seeds` that select the plan of the simulator."""
+        return (*(["elastic"] if self.elastic else []), *self.include)
+
+    @contextmanager
+    def applied(self, copy: Path) -> Iterator[None]:
+        """Put the fault into a copy of the tree until the end of the block. Raises OutdatedMutant."""
+        paths = {copy / edit.file for edit in self.edits}
+        originals = {path: path.read_text() for path in paths if path.exists()}
+        try:
+            for edit in self.edits:
+                edit.apply(copy)
+            _delete_bytecode(paths)
+            yield
+        finally:
+            for path, text in originals.items():
+                path.write_text(text)
+            _delete_bytecode(paths)
+
+
+def _delete_bytecode(paths: set[Path]) -> None:
+    """Python would miss an edit that keeps the size of a file and falls into the second of the previous one."""
+    for path in paths:
+        Path(importlib.util.cache_from_source(str(path))).unlink(missing_ok=True)
 
 
 def copy_tree(directory: Path) -> None:
-    """Copy the files that the simulator and the tests need to `folder`."""
+    """Copy the files that the simulator and the tests need to `directory`."""
     for name in COPIED:
         source, target = ROOT / name, directory / name
         if source.is_dir():

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.mutants.catalogue import MUTANTS
-from tests.mutants.hunt import Hunter
+from tests.mutants.hunter import Hunter
 from tests.mutants.mutant import ROOT, Edit, Mutant, OutdatedMutant
 
 QUICK = (
@@ -46,7 +46,33 @@ def test_edit_of_missing_or_repeated_text_is_rejected(tmp_path: Path) -> None:
         Edit("other.py", "a", "b").apply(tmp_path)
 
 
+def test_copy_is_restored_after_a_mutant_also_if_it_does_not_fit(tmp_path: Path) -> None:
+    file = tmp_path / "file.py"
+    file.write_text("a = 1\n")
+    fitting, outdated = Edit("file.py", "1", "2"), Edit("file.py", "nowhere", "")
+    with Mutant("fits", "", "", (fitting,)).applied(tmp_path):
+        assert file.read_text() == "a = 2\n"
+    assert file.read_text() == "a = 1\n"
+    with pytest.raises(OutdatedMutant), Mutant("fits in part", "", "", (fitting, outdated)).applied(tmp_path):
+        pytest.fail("the mutant was applied")
+    assert file.read_text() == "a = 1\n"
+
+
+@pytest.fixture(scope="module")
+def hunter(tmp_path_factory: pytest.TempPathFactory) -> Hunter:
+    return Hunter(tmp_path_factory.mktemp("copy"))
+
+
 @pytest.mark.release
 @pytest.mark.parametrize("name", QUICK)
-def test_quick_mutant_is_caught(name: str) -> None:
-    assert Hunter(0).hunt(mutant_named(name)).by
+def test_quick_mutant_is_caught(hunter: Hunter, name: str) -> None:
+    catch = hunter.hunt(mutant_named(name), recorded="tests/test_tidy.py::test_that_was_renamed")
+    assert catch.by, catch.said
+
+
+@pytest.mark.release
+def test_test_that_always_fails_catches_no_mutant(tmp_path: Path) -> None:
+    hunter = Hunter(tmp_path)
+    (tmp_path / "tests/test_broken.py").write_text("def test_broken():\n    assert False\n")
+    catch = hunter.hunt(mutant_named(QUICK[0]), recorded="tests/test_broken.py::test_broken")
+    assert (catch.by, catch.said) == ("", "tests/test_broken.py::test_broken also fails without the fault")

@@ -1,0 +1,111 @@
+"""Finds the test or the seed of the simulator that catches a mutant: it fails with the fault and passes without it."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.mutants.mutant import Mutant, OutdatedMutant, copy_tree
+
+_LIMIT_S = 1_800.0  # for one process of pytest or of the simulator
+_SEED = "simulator, seed "
+_FAILED_TEST = re.compile(r"^(?:FAILED|ERROR) (\S+?::[^\s\[]+(?:\[.*?\])?)(?: - |$)", re.MULTILINE)
+
+
+class NoVerdict(Exception):
+    """A run shows neither that the mutant is caught nor that it survives."""
+
+
+@dataclass(frozen=True, slots=True)
+class Catch:
+    """The result for one mutant. `by` is the seed or test that catches it, or empty."""
+
+    mutant: str
+    rule: str
+    by: str
+    seconds: float
+    said: str
+
+
+class Hunter:
+    """Runs mutants one after the other in one copy of the tree, so that Python compiles each module only once.
+
+    A `seeds` above 0 replaces the number of seeds of every mutant, and no tests run.
+    """
+
+    def __init__(self, copy: Path, seeds: int = 0) -> None:
+        copy_tree(copy)
+        self._copy = copy
+        self._seeds = seeds
+        self._passing: set[tuple[str, tuple[str, ...]]] = set()  # what has passed without a fault, and its kinds
+
+    def hunt(self, mutant: Mutant, recorded: str = "") -> Catch:
+        """Try the `recorded` seed or test, then the tests that the mutant names, then its seeds."""
+        began_s = time.monotonic()
+        try:
+            with mutant.applied(self._copy):
+                by, said = self._search(mutant, recorded)
+            if by:
+                self._check_without_fault(by, mutant.kinds)
+        except OutdatedMutant as error:
+            by, said = "", f"does not fit the tree: {error}"
+        except (NoVerdict, subprocess.TimeoutExpired) as error:
+            by, said = "", str(error)
+        return Catch(mutant.name, mutant.rule, by, time.monotonic() - began_s, said)
+
+    def _search(self, mutant: Mutant, recorded: str) -> tuple[str, str]:
+        """Return what fails first, and a detail for the report."""
+        if not self._seeds:
+            if recorded and self._still_fails(recorded, mutant.kinds):
+                return recorded, "as recorded"
+            if mutant.tests and (failed_test := self._failed_test(*mutant.tests)):
+                return failed_test, mutant.why
+        count = self._seeds or mutant.seeds
+        return self._failed_seed(1, count, mutant.kinds) or ("", f"not in {count} seeds; {mutant.why}")
+
+    def _still_fails(self, recorded: str, kinds: tuple[str, ...]) -> bool:
+        try:
+            return self._fails(recorded, kinds)
+        except NoVerdict:  # for example, the test has another name now
+            return False
+
+    def _check_without_fault(self, by: str, kinds: tuple[str, ...]) -> None:
+        if (by, kinds) not in self._passing and self._fails(by, kinds):
+            raise NoVerdict(f"{by} also fails without the fault")
+        self._passing.add((by, kinds))
+
+    def _fails(self, by: str, kinds: tuple[str, ...]) -> bool:
+        if by.startswith(_SEED):
+            return self._failed_seed(int(by.removeprefix(_SEED)), 1, kinds) is not None
+        return bool(self._failed_test(by))
+
+    def _failed_seed(self, first: int, count: int, kinds: tuple[str, ...]) -> tuple[str, str] | None:
+        """Return the first seed that fails, and its failure."""
+        if count == 0:
+            return None
+        ended = self._run("tests.mutants.seeds", str(first), str(count), *kinds)
+        if ended.returncode != 0:
+            raise NoVerdict(f"the simulator has crashed: {ended.stderr[-300:]}")
+        found = json.loads(ended.stdout)
+        return None if found is None else (f"{_SEED}{found['seed']}", found["failure"])
+
+    def _failed_test(self, *tests: str) -> str:
+        """Return the first test that fails, or an empty string."""
+        ended = self._run("pytest", "-m", "", "-x", "--tb=no", "-p", "no:cacheprovider", *tests)
+        if ended.returncode == 0:
+            return ""
+        found = _FAILED_TEST.search(ended.stdout)
+        if found is None:
+            raise NoVerdict(f"pytest has run no failing test: {(ended.stdout + ended.stderr)[-300:]}")
+        return found[1]
+
+    def _run(self, module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+        environment = os.environ | {"PYTHONPATH": str(self._copy), "PYTHONDONTWRITEBYTECODE": ""}
+        command = [sys.executable, "-m", module, *arguments]
+        return subprocess.run(
+            command, cwd=self._copy, env=environment, capture_output=True, text=True, timeout=_LIMIT_S, check=False
+        )

@@ -129,13 +129,19 @@ class FaultContext:
 
     def wait_until(self, condition: Callable[[zkv.Client], bool], what: str, within_s: float) -> None:
         """Block until the condition holds. Errors of the cluster count as "not yet". Raises ChaosFailed."""
-        end = time.monotonic() + within_s
         with zkv.connect(*self._addresses, timeout_s=5.0) as client:
-            while reason := _failure_reason(condition, client):
-                self.check_processes()
-                if time.monotonic() > end:
-                    raise ChaosFailed(f"timeout after {within_s:g} s: {what} ({reason})")
-                time.sleep(_POLL_S)
+            self.wait_with(client, condition, what, within_s)
+
+    def wait_with(
+        self, client: zkv.Client, condition: Callable[[zkv.Client], bool], what: str, within_s: float
+    ) -> None:
+        """`wait_until` with the caller's client, so that no time passes between the condition and the return."""
+        end = time.monotonic() + within_s
+        while reason := _failure_reason(condition, client):
+            self.check_processes()
+            if time.monotonic() > end:
+                raise ChaosFailed(f"timeout after {within_s:g} s: {what} ({reason})")
+            time.sleep(_POLL_S)
 
     @contextmanager
     def exit_allowed(self, name: str, status: int) -> Iterator[None]:

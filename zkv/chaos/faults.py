@@ -8,7 +8,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from zkv import limits
-from zkv.chaos import log_damage, membership_faults, split_merge_faults
+from zkv.chaos import drop_faults, log_damage, membership_faults, split_merge_faults
 from zkv.chaos.event_log import ChaosFailed
 from zkv.chaos.fault_context import FaultContext
 from zkv.chaos.garbage import Garbage
@@ -252,6 +252,11 @@ FAULTS: dict[str, Fault] = {
     ),
     "kill-amid-split": Fault(split_merge_faults.kill_amid_split, Needs.PROCESSES, "kill -9 while a shard splits"),
     "kill-amid-merge": Fault(split_merge_faults.kill_amid_merge, Needs.PROCESSES, "kill -9 while two shards merge"),
+    "drop-table": Fault(drop_faults.drop_table, Needs.PROCESSES, "a table is dropped while transactions move its rows"),
+    "drop-after-kill": Fault(drop_faults.drop_after_kill, Needs.PROCESSES, "a drop right after kill -9 of its leader"),
+    "drop-while-down": Fault(
+        drop_faults.drop_while_down, Needs.PROCESSES, "a drop while the target of its transactions is down"
+    ),
     "cut-node": Fault(cut_node, Needs.NETWORK, "a node is isolated"),
     "cut-leader": Fault(cut_leader, Needs.NETWORK, "a shard leader is isolated from the cluster, not from clients"),
     "cut-coordinator": Fault(cut_coordinator, Needs.NETWORK, "a coordinator is isolated"),

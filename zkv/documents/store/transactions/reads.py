@@ -4,7 +4,8 @@ A row gets each version only once. So rows that still have their versions all ha
 not hold for gaps, which are absent rows and scanned ranges: a row can come and go. They need an atomic check, which is
 a log entry, unless their buckets have not changed. Three rows, the markers, show that: each write of documents changes
 the count or the description of its bucket, and each change of the collection its index row. They are in the head of a
-bucket that has one.
+bucket that has one. The entries of a unique index lie in the first bucket, but the documents of all buckets change
+them. So only the markers of all buckets stand for these.
 
 The versions in a bucket only rise. So a row that is no newer than the markers of the last check was there at the moment
 of that check, and needs no further one.
@@ -18,9 +19,20 @@ from zkv.core.client.steps import Pause
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.key_layout import Row
+from zkv.documents.errors import DocumentTooLarge
 from zkv.documents.meter import each
 from zkv.documents.store import limits, requests
-from zkv.documents.store.keys import COLLECTION_ID_BYTES, INDEXES, MARKERS, SLASH, group_of, head_of, kind_of
+from zkv.documents.store.keys import (
+    COLLECTION_ID_BYTES,
+    INDEXES,
+    MARKERS,
+    SLASH,
+    UNIQUE_ENTRY,
+    bucket_prefixes,
+    group_of,
+    head_of,
+    kind_of,
+)
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES, require_size
 from zkv.documents.store.transactions.searches import Search, scan_again
@@ -47,9 +59,9 @@ class Reads:
         self._is_checked = True
 
     def before_scan(self, start: bytes) -> Steps[None]:
-        """Read the markers of a bucket before its first scan."""
+        """Read the markers of a range before its first scan. Known ones keep their versions: they cover other reads."""
         if not self._is_marked(start):
-            self._markers |= yield from _with_heads((yield from _versions(_markers_of([start]))))
+            self._markers = (yield from _with_heads((yield from _versions(_markers_of([start]))))) | self._markers
 
     def add_range(self, check: CheckRange, search: Search | None) -> None:
         """A page of a scan. `search`: only what it has found counts."""
@@ -81,7 +93,7 @@ class Reads:
         found = yield from _versions([*self._markers, *wanted, *loose])
         if not (are_covered and self._markers.items() <= found.items() and loose.items() <= found.items()):
             markers = yield from _with_heads({key: found[key] for key in (*self._markers, *wanted)})
-            yield from self._check_all()
+            yield from self._check_all(markers)
             self._markers = markers
             self._loose = {key: size for key, size in self._loose.items() if not self._is_marked(key)}
         for key, version in self._markers.items():
@@ -129,22 +141,30 @@ class Reads:
     def _is_older(self, key: bytes, row: Row | None) -> bool:
         return row is not None and row.version <= self._checked_up_to.get(group_of(key), 0)
 
-    def _check_all(self) -> Steps[None]:
-        """Check the gaps at one moment, and then that the rows have not changed since before it."""
+    def _check_all(self, markers: Versions) -> Steps[None]:
+        """Check the gaps at one moment, and then that the rows have not changed since before it.
+
+        Several batches show one moment only if the `markers` outlast them. Otherwise one large transaction follows.
+        """
         # An absent name counts as a row: a lock in the catalogue would delay the creation of collections.
         rows = {key: version for key, version in self._rows.items() if version or not _is_in_bucket(key)}
         absent = [CheckVersion(key, 0) for key in self._rows if key not in rows]
 
-        def batches() -> list[list[AtomicOperation]]:
+        def batches(size: int) -> list[list[AtomicOperation]]:
             gaps: list[AtomicOperation] = [*self.ranges, *absent]
-            return [gaps[start : start + BATCH_OPERATIONS_MAX] for start in range(0, len(gaps), BATCH_OPERATIONS_MAX)]
+            return [gaps[start : start + size] for start in range(0, len(gaps), size)]
 
-        yield from self.commit(batches)
+        yield from self.commit(lambda: batches(BATCH_OPERATIONS_MAX))
+        if len(self.ranges) + len(absent) > BATCH_OPERATIONS_MAX and (yield from _versions(list(markers))) != markers:
+            try:
+                yield from self.commit(lambda: batches(len(self.ranges) + len(absent)))
+            except DocumentTooLarge as error:
+                raise Conflict("the transaction has read too much to check it beside other writes") from error
         if (yield from _versions(list(rows))) != rows:
             raise Conflict("a row that the transaction has read was changed")
 
     def _is_marked(self, key: bytes) -> bool:
-        return group_of(key) + SLASH + INDEXES in self._markers
+        return all(prefix + INDEXES in self._markers for prefix in _writers_of(key))
 
 
 def _first_failure(batches: Iterable[Sequence[AtomicOperation]]) -> Steps[AtomicOperation | int | None]:
@@ -166,9 +186,17 @@ def _is_in_bucket(key: bytes) -> bool:
     return len(group_of(key)) >= COLLECTION_ID_BYTES
 
 
+def _writers_of(key: bytes) -> Sequence[bytes]:
+    """The prefixes of the buckets whose writes can change the row or the range at this key."""
+    group = group_of(key)
+    if kind_of(key) == UNIQUE_ENTRY and len(group) > COLLECTION_ID_BYTES:
+        return bucket_prefixes(group[:COLLECTION_ID_BYTES], is_sharded=True)
+    return (group + SLASH,)
+
+
 def _markers_of(keys: Iterable[bytes]) -> list[bytes]:
-    groups = dict.fromkeys(group_of(key) for key in keys if _is_in_bucket(key))
-    return [group + SLASH + kind for group in groups for kind in MARKERS]
+    prefixes = dict.fromkeys(prefix for key in keys if _is_in_bucket(key) for prefix in _writers_of(key))
+    return [prefix + kind for prefix in prefixes for kind in MARKERS]
 
 
 def _with_heads(markers: Versions) -> Steps[Versions]:

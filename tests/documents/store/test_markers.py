@@ -1,0 +1,122 @@
+"""A transaction trusts the markers of a bucket only for rows that change with them."""
+
+from collections.abc import Callable
+from itertools import count
+from typing import Any
+
+import pytest
+
+from tests.documents.store.paused import Paused
+from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.stepping import all_of
+from zkv.core.client.request import CommitRequest
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store import limits
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.requests import Steps
+from zkv.documents.store.transactions import reads
+from zkv.documents.store.transactions.transaction import DocumentTransaction
+
+BARBARA = {"_id": "barbara"}  # in the last of the 16 buckets
+BY_EMAIL = [{"key": {"email": 1}, "unique": True}]
+Read = Callable[[DocumentStore], Steps[Any]]
+
+
+def with_unique_index() -> Shop:
+    shop = Shop()
+    shop.run(shop.client.create_collection(USERS, is_sharded=True))
+    shop.run(shop.client.create_indexes(USERS, BY_EMAIL))
+    set_email(shop, "barbara", "b")
+    return shop
+
+
+def with_default_collation() -> Shop:
+    """An empty collection. It has a unique index of `_id`, and no counts yet."""
+    shop = Shop()
+    shop.run(shop.client.create_collection(USERS, {"collation": {"locale": "en", "strength": 2}}, is_sharded=True))
+    shop.run(shop.client.count(USERS))
+    return shop
+
+
+def set_email(shop: Shop, user: object, email: str) -> None:
+    shop.run(shop.client.update(USERS, [{"q": {"_id": user}, "u": {"$set": {"email": email}}, "upsert": True}]))
+
+
+def number_of(spec: dict[str, Any]) -> Read:
+    def read(store: DocumentStore) -> Steps[int]:
+        return len((yield from all_of(store.find(USERS, filter=spec))))
+
+    return read
+
+
+def results_of(transaction: DocumentTransaction, operations: list[Read]) -> Steps[tuple[Any, ...]]:
+    results = []
+    for operation in operations:
+        results.append((yield from transaction.within(operation(transaction.store))))
+    yield from transaction.commit()
+    return tuple(results)
+
+
+def outcomes(make: Callable[[], Shop], operations: list[Read], write: Callable[[Shop], object]) -> set[object]:
+    """What transactions without writes get, if another client writes before any one of their requests."""
+    found: set[object] = set()
+    for requests in count():
+        shop = make()
+        reader = Paused(shop, results_of(shop.client.begin_transaction(), operations)).advance(requests)
+        is_last = reader.request is None
+        write(shop)
+        result = reader.finish()
+        found.add(result.code if isinstance(result, DocumentError) else result)
+        if is_last:
+            break
+    return found - {Code.WriteConflict}
+
+
+def test_search_in_a_unique_index_agrees_with_the_document() -> None:
+    operations = [number_of({"email": "a"}), number_of({**BARBARA, "email": {"$ne": "b"}})]
+    assert outcomes(with_unique_index, operations, lambda shop: set_email(shop, "barbara", "a")) == {(0, 0), (1, 1)}
+
+
+def test_search_for_an_id_in_the_default_collation_agrees_with_the_count() -> None:
+    operations: list[Read] = [number_of({"_id": "BARBARA"}), lambda store: store.count(USERS)]
+    assert outcomes(with_default_collation, operations, lambda shop: shop.insert(BARBARA)) == {(0, 0), (1, 1)}
+
+
+def test_first_scan_of_a_bucket_keeps_the_markers_that_cover_its_count() -> None:
+    operations: list[Read] = [lambda store: store.count(USERS), number_of({})]
+    assert outcomes(with_default_collation, operations, lambda shop: shop.insert(BARBARA)) == {(0, 0), (1, 1)}
+
+
+def test_duplicate_in_a_unique_index_agrees_with_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "RECHECKED_BYTES", 0)  # markers stand for all rows
+    shop = with_unique_index()
+    transaction = shop.client.begin_transaction()
+    reply = shop.run(transaction.within(transaction.store.insert(USERS, [{"_id": 1, "email": "b"}])))
+    assert reply["writeErrors"][0]["code"] == Code.DuplicateKey
+    set_email(shop, "barbara", "a")
+    monkeypatch.undo()
+    assert Paused(shop, results_of(transaction, [number_of(BARBARA)])).finish().code == Code.WriteConflict
+
+
+def test_more_gaps_than_one_batch_has_are_checked_at_one_moment(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One of two documents exists at each moment. It is always the one that the next request does not ask for."""
+    monkeypatch.setattr(reads, "BATCH_OPERATIONS_MAX", 1)
+    shop = Shop()
+    shop.insert({"_id": 1})
+
+    def keep_only(user: int) -> None:
+        mover = shop.client.begin_transaction()
+        shop.run(mover.within(mover.store.delete(USERS, [{"q": {}, "limit": 0}])))
+        shop.run(mover.within(mover.store.insert(USERS, [{"_id": user}])))
+        shop.run(mover.commit())
+
+    keep_only(2)
+    transaction = shop.client.begin_transaction()
+    assert shop.run(transaction.within(number_of({"_id": 1})(transaction.store))) == 0
+    keep_only(1)
+    reader, checks = Paused(shop, results_of(transaction, [number_of({"_id": 2})])), count()
+    while reader.request is not None:
+        if isinstance(reader.request, CommitRequest):
+            keep_only(1 if next(checks) else 2)
+        reader.advance()
+    assert reader.result.code == Code.WriteConflict

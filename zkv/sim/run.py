@@ -8,19 +8,15 @@ from random import Random
 
 from zkv import limits
 from zkv.checkers.check_all import check_all
-from zkv.checkers.history import Recorder
 from zkv.checkers.verdict import Status
 from zkv.core.client.admin import create_table, drop_table, set_load_split
 from zkv.core.client.request import AdminRequest
 from zkv.core.coordinator.placement_driver import DEFAULT_TABLE
 from zkv.core.coordinator.schedulers.replicas import STABLE_MS
-from zkv.core.raft.replica import Role
-from zkv.core.shard.descriptor import ShardState
 from zkv.errors import NoSuchTable, ZkvError
 from zkv.sim.backups import BackupLoad, check_backups
-from zkv.sim.checkers.convergence import leaked_bytes, map_differences, replica_errors, unconverged
+from zkv.sim.checkers.convergence import unconverged
 from zkv.sim.checkers.gathered_leaders import GatheringChecker
-from zkv.sim.checkers.raft_invariants import RaftInvariants
 from zkv.sim.environment.world import MS, SECOND, InvariantViolation, World, describe_error
 from zkv.sim.faults.availability import STABLE_US, AvailabilityScenario, AvailabilityTest, draw_tests
 from zkv.sim.faults.bootstrap import kill_joining_node, kills_joining_node
@@ -35,8 +31,8 @@ from zkv.sim.faults.cluster_changes import (
     with_cluster_changes,
 )
 from zkv.sim.faults.conflicting_admin import with_conflicting_admin
-from zkv.sim.faults.coordinator_group import coordinator_group_errors, with_coordinator_group
-from zkv.sim.faults.holders import HolderFaults, draw_capacity, with_caches
+from zkv.sim.faults.coordinator_group import with_coordinator_group
+from zkv.sim.faults.holders import HolderFaults, with_caches
 from zkv.sim.faults.injector import FaultInjector
 from zkv.sim.faults.swarm import BACKUPS, draw, small_limits
 from zkv.sim.gateways.part import Gateways, traced_log
@@ -44,12 +40,9 @@ from zkv.sim.gateways.swarm import with_gateways
 from zkv.sim.load_checks import check_loads
 from zkv.sim.machines import draw_machines
 from zkv.sim.plan import Plan
-from zkv.sim.processes.client import SimClient
-from zkv.sim.processes.cluster import Cluster
-from zkv.sim.processes.coordinator import SimCoordinator
 from zkv.sim.processes.node import SimNode
-from zkv.sim.processes.process import Process
 from zkv.sim.report import Report
+from zkv.sim.testbed import Testbed
 from zkv.sim.workload import TABLES, TABLES_MAX, ClientWorkload, elements_of, final_reads, set_of
 
 SETTLE_US = 30 * SECOND  # recovery time after the last fault (stated in docs/internals/testing.md)
@@ -57,7 +50,6 @@ CHANGES_COMPLETE_US = 180 * SECOND  # the same, where nodes are added and remove
 _START_US = 20 * SECOND
 _NODES = 3
 _STEPS_MAX = 3_000_000  # half an hour of faults leaves many writes of unknown effect; this bound uses at most 900 MB
-_ORDER_MS = 5_000
 _CACHE_PAUSES_MS = (100, 200, 400)  # between the writes of a client; keys must last long enough for hits
 _READ_INTERVAL_US = 200 * MS
 
@@ -101,73 +93,36 @@ class Run:
         self.limits = swarm.limits | (
             draw_snapshot_limits(self.world.rng("chunks"), swarm.kinds) if plan.elastic else {}
         )
-        self.cluster = Cluster(
-            self.world,
-            nodes=_NODES,
-            disk=swarm.disk,
-            drift=swarm.drift,
-            timing=swarm.timing,
-            coordinators=plan.coordinators,
-        )
-        self._processes: dict[str, Process] = {}
-        self.clients: list[SimClient] = []
-        self._connected: list[SimClient] = []  # the clients, and the processes of `gateways`
+        self._testbed = testbed = Testbed(self.world, swarm, nodes=_NODES, coordinators=plan.coordinators)
+        self.cluster, self.clients = testbed.cluster, testbed.clients
+        self.checkers, self.recorder = testbed.checkers, testbed.recorder
         self.gateways: Gateways | None = None
-        self.checkers = RaftInvariants(self.world, lambda: self.cluster.coordinator.core.state)
-        self.cluster.on_map_lost = self.checkers.map_lost
         self._alone_ms = draw_single_node_ms(self.world.rng("lonely start"), plan.without) if plan.elastic else 0
         self._hot_shards = draw_hot_shard_settings(self.world.rng("hot shards"), plan.without) if plan.elastic else None
         self._machines = draw_machines(self.world, plan)
         if self._machines is not None:
             self.limits |= self._machines.limits
             self.checkers.gathering = GatheringChecker(self._machines.machine_of)
-        for coordinator in self.cluster.coordinators:
-            if plan.elastic:
-                coordinator.initial_settings = draw_cluster_settings(self.world.rng("tuning"), swarm.kinds)
-                coordinator.has_fast_balancing = draw_fast_balancing(self.world.rng("evening"), plan.without)
-            self._register_coordinator(coordinator)
-        self.cluster.on_coordinator_added = self._register_coordinator
-        for node in self.cluster.nodes:
-            self._register(node)
-        self.recorder = Recorder()
+            for node in self.cluster.nodes:
+                self._machines.add(node)
+        for coordinator in self.cluster.coordinators if plan.elastic else ():
+            coordinator.initial_settings = draw_cluster_settings(self.world.rng("tuning"), swarm.kinds)
+            coordinator.has_fast_balancing = draw_fast_balancing(self.world.rng("evening"), plan.without)
         self.loads: list[ClientWorkload] = []
         self.backups: BackupLoad | None = None
         self._tables = list(TABLES)
-        self.injector = FaultInjector(self.cluster, self.swarm, plan.skip, self._join, self._order, self._create_table)
+        self.injector = FaultInjector(
+            self.cluster, self.swarm, plan.skip, self._join, testbed.order, self._create_table
+        )
         self._holder_faults = HolderFaults(self.cluster, self.injector, self.clients)
-
-    def _register_coordinator(self, coordinator: SimCoordinator) -> None:
-        self._processes[coordinator.name] = coordinator
-        self.checkers.add_coordinator(coordinator)
-        for client in self._connected:
-            coordinator.on_lifecycle_change(client.wake)
-
-    def _register(self, node: SimNode) -> None:
-        self._processes[node.name] = node
-        self.checkers.add(node)
-        if self._machines is not None:
-            self._machines.add(node)
 
     def _join(self) -> SimNode:
         """Start a new node, which registers itself."""
-        node = self.cluster.add_node()
-        self._register(node)
-        for client in self._connected:
-            node.on_lifecycle_change(client.wake)
+        node = self._testbed.add_node()
+        if self._machines is not None:
+            self._machines.add(node)
         node.start()
         return node
-
-    def _order(self, request: object) -> None:
-        """Send an admin request that is not in the history. Its result is ignored."""
-        self._admin_client().send_admin(request, _ORDER_MS, lambda result: None)
-
-    def _admin_client(self) -> SimClient:
-        return self._usable_clients()[0]
-
-    def _usable_clients(self) -> list[SimClient]:
-        """The clients that know an address of a remaining node. Some know only one node, which may be removed."""
-        gone = {node.address for node in self.cluster.removed_nodes}
-        return [client for client in self.clients if set(client.router.endpoints.seed_addresses) - gone] or self.clients
 
     def _create_table(self, rng: Random) -> str:
         """Create a table during faults. Clients use it at once, whether or not it exists yet."""
@@ -176,7 +131,7 @@ class Run:
         name = f"young{len(self._tables)}"
         kind = rng.choice(["hash", "range"])
         shards = 1 if kind == "hash" else None
-        self._order(create_table(name, rng.getrandbits(60), partitioner=kind, shards=shards, replicas=3))
+        self._testbed.order(create_table(name, rng.getrandbits(60), partitioner=kind, shards=shards, replicas=3))
         self._tables.append(name)
         return name
 
@@ -194,7 +149,9 @@ class Run:
             self.loads[0].schedules += self.backups.schedules
             self.backups.begin()
         if self._plan.gateways:
-            self.gateways = Gateways(self.world, self.swarm, self._plan.gateways, self._new_program, self.report)
+            self.gateways = Gateways(
+                self.world, self.swarm, self._plan.gateways, self._testbed.new_program, self.report
+            )
             self.gateways.add_faults(self.injector)
             self.gateways.prepare()
 
@@ -254,25 +211,11 @@ class Run:
 
     def finish(self) -> Report:
         """The report, also after a failure."""
-        report, world = self.report, self.world
-        world.trace(report.result.encode())
-        report.trace = world.trace_hash
+        report = self.report
         report.kinds = [] if self._plan.quiet else list(self.swarm.kinds)
         report.faults = self.injector.counts()
         report.strikes = self.injector.injected
-        report.weather = self.swarm.describe()
-        report.simulated_ms = world.now_us // MS
-        report.events = world.events
-        report.frames = self.cluster.network.sent
-        for node in (*self.cluster.nodes, *self.cluster.removed_nodes):
-            report.turns += node.turns
-            report.short_turns += node.short_turns
-        report.leaders = self.checkers.leaders_elected
-        report.cache_hits = sum([client.cache_hits for client in self._connected])
-        report.operations = len(self.recorder.calls)
-        for client in self.clients:
-            for kind, count in client.outcomes.items():
-                report.outcomes[kind] = report.outcomes.get(kind, 0) + count
+        self._testbed.add_statistics(report)
         return report
 
     def _create_clients(self) -> None:
@@ -285,7 +228,7 @@ class Run:
             group = tuple(self.cluster.coordinator_addresses())
             known = rng.choice([group, tuple(nodes), (rng.choice(nodes),), (*group, *nodes)])
             direct = known == group or rng.random() < 0.7 or self._plan.cache
-            client = self._new_client(name, known, direct=direct, has_cache=direct and not self._plan.gateways)
+            client = self._testbed.new_client(name, known, direct=direct, has_cache=direct and not self._plan.gateways)
             client.watch = partial(self.checkers.after_client_turn, client)
             self.clients.append(client)
             if self._plan.gateways:  # this client only sends admin commands and final reads
@@ -302,31 +245,6 @@ class Run:
             )
             self.loads.append(load)
 
-    def _new_client(self, name: str, addresses: tuple[str, ...], *, direct: bool, has_cache: bool) -> SimClient:
-        self.cluster.clients.append(name)
-        client = SimClient(
-            self.world,
-            self.cluster.network,
-            name,
-            self.cluster.clock(name),
-            addresses=addresses,
-            direct=direct,
-            process_at=self._process,
-            recorder=self.recorder,
-            cache=draw_capacity(self.world.rng(f"cache {name}"), self.swarm) if has_cache else 0,
-        )
-        for process in self._processes.values():
-            process.on_lifecycle_change(client.wake)
-        self._connected.append(client)
-        return client
-
-    def _new_program(self, name: str) -> SimClient:
-        addresses = (*self.cluster.coordinator_addresses(), *[node.address for node in self.cluster.nodes])
-        return self._new_client(name, addresses, direct=True, has_cache=True)
-
-    def _process(self, name: str) -> Process:
-        return self._processes[name]
-
     def _create_tables(self) -> None:
         rng = self.world.rng("tables")
         results: list[object] = []
@@ -342,24 +260,13 @@ class Run:
             orders.append(set_load_split(self._hot_shards.requests, self._hot_shards.ms / 1_000))
         for order in orders:
             first.send_admin(order, 15_000, results.append)
-        ready = self.world.run(self.world.now_us + _START_US, lambda: len(results) == len(orders) and self._all_led())
+        ready = self.world.run(
+            self.world.now_us + _START_US, lambda: len(results) == len(orders) and self._testbed.all_led()
+        )
         refused = [result for result in results if isinstance(result, ZkvError) and not isinstance(result, NoSuchTable)]
         if not ready or refused:
             raise InvariantViolation(f"the tables were not ready within {_START_US // SECOND} s: {refused}")
         self.world.log("the tables are ready")
-
-    def _all_led(self) -> bool:
-        """Whether every shard has a leader that holds its lease or is hibernating."""
-        led = {
-            hosted.shard
-            for node in self.cluster.nodes
-            if node.alive
-            for hosted in node.node.host.hosted.values()
-            if hosted.replica.role is Role.LEADER and (hosted.replica.holds_lease() or hosted.replica.is_hibernating)
-        }
-        shard_map = self.cluster.coordinator.core.state.map
-        serving = {info.shard for info in shard_map.shards.values() if info.state is not ShardState.DROPPING}
-        return bool(serving) and led >= serving - self.cluster.uncreatable_shards()
 
     def _check_recovery(self) -> None:
         """Check recovery: every request ends, every shard has a leader, and all replicas are equal."""
@@ -375,17 +282,21 @@ class Run:
             self._test_availability(
                 scenario, self.world.rng(f"trial {number}" if self._plan.trials else "what a trial does")
             )
-        readers = self._usable_clients()
+        readers = self._testbed.usable_clients()
         for number, call in enumerate(final_reads(self._tables)):
             readers[number % len(readers)].submit(call, 10_000)
         for table in self._tables:
-            self._admin_client().read_set(set_of(table), elements_of(table), 10_000)
+            self._testbed.admin_client().read_set(set_of(table), elements_of(table), 10_000)
         if not self.world.run(self.world.now_us + SETTLE_US, self._has_recovered):
             self._report_unrecovered()
         calls, nodes = self.recorder.calls, self.cluster.alive()
-        for failure in check_loads(self.world, self.loads, self._usable_clients(), calls, SETTLE_US, nodes=nodes):
+        for failure in check_loads(
+            self.world, self.loads, self._testbed.usable_clients(), calls, SETTLE_US, nodes=nodes
+        ):
             self.report.fail(failure)
-        if self.backups is not None and (failure := check_backups(self.world, self._admin_client(), self.backups)):
+        if self.backups is not None and (
+            failure := check_backups(self.world, self._testbed.admin_client(), self.backups)
+        ):
             self.report.fail(failure)
 
     def _recovers_when_awake(self) -> bool:
@@ -399,7 +310,7 @@ class Run:
         until_us = self.world.now_us + SETTLE_US
         while self.world.now_us < until_us:
             for call in final_reads(self._tables):
-                self._admin_client().submit(call, 10_000)
+                self._testbed.admin_client().submit(call, 10_000)
             if self.world.run(self.world.now_us + _READ_INTERVAL_US, self._has_recovered):
                 return True
         return False
@@ -411,43 +322,21 @@ class Run:
     def _test_availability(self, scenario: AvailabilityScenario, rng: Random) -> None:
         """Stall disks or stop nodes once more. Without other faults, it is known which requests must succeed."""
         self.world.run(self.world.now_us + STABLE_US)
-        test = AvailabilityTest(self.cluster, self._admin_client(), rng, self._all_led)
+        test = AvailabilityTest(self.cluster, self._testbed.admin_client(), rng, self._testbed.all_led)
         for failure in scenario(test, self._tables):
             self.report.fail(failure)
         self.world.run(self.world.now_us + CHANGES_COMPLETE_US, self._has_recovered)
 
     def _has_recovered(self) -> bool:
-        if any(client.pending_calls for client in self.clients) or not self._all_led():
-            return False
-        if coordinator_group_errors(self.cluster) or (self._plan.elastic and self._unfinished_changes()):
-            return False
-        if self._map_differences() or replica_errors(self.cluster.nodes):
-            return False
-        return next(leaked_bytes(self.cluster.alive()), None) is None
-
-    def _map_differences(self) -> list[str]:
-        held = {node.name: node.node.follower.map for node in self.cluster.alive()}
-        usable = self._usable_clients()  # another one finds no cluster after its restart
-        reachable = [client for client in self.clients if client in usable or client.router.map_cache.map is not None]
-        held |= {client.name: client.router.map_cache.map for client in reachable}
-        return map_differences(self.cluster.coordinator.core.state.map, held)
+        return self._testbed.has_recovered() and not self._unfinished_changes()
 
     def _unfinished_changes(self) -> list[str]:
         """Cluster changes that are not complete."""
-        return unconverged(self.cluster)
+        return unconverged(self.cluster) if self._plan.elastic else []
 
     def _report_unrecovered(self) -> None:
-        waiting = {client.name: client.pending_calls for client in self.clients if client.pending_calls}
-        within = f"{SETTLE_US // SECOND} s after the last fault"
-        if waiting:
-            self.report.fail(f"{within}, requests have not ended: {waiting}")
-        if not self._all_led():
-            self.report.fail(f"{within}, not every shard has a leader")
-        changes = self._unfinished_changes() if self._plan.elastic else []
-        changes += [*coordinator_group_errors(self.cluster), *leaked_bytes(self.cluster.alive())]
-        changes += [*self._map_differences(), *replica_errors(self.cluster.nodes)]
-        for what in changes:
-            self.report.fail(f"{within}, {what}")
+        for what in (*self._testbed.recovery_errors(), *self._unfinished_changes()):
+            self.report.fail(f"{SETTLE_US // SECOND} s after the last fault, {what}")
 
     def _check_history(self) -> None:
         jump_ms = JUMP_MS_MAX if "clock jump" in self.swarm.kinds else 0

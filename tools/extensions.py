@@ -44,6 +44,7 @@ _INTERPRETED: Final = re.compile(
     r"|^@dataclass.*\nclass \w+\(Generic\[|^class \w+\([^)]*\b(tag|frozen)=",
     re.MULTILINE,
 )
+_WITH_ASYNCIO: Final = ("zkv/sim/gateways", "zkv/sim/crossed")  # they have or use heirs of asyncio's classes
 # Not compiled: instances of these classes are weakly referenced, or the modules take values from callers and report a
 # wrong type as InvalidRequest, or the simulator replaces their functions.
 _CALLED: Final = (
@@ -106,7 +107,7 @@ def compilable(tree: Path, *, everything: bool = False) -> list[str]:
     }
     packages = (*_HOT, "zkv/core", "zkv/sim") if everything else _HOT
     files = {name for name in able if name.startswith(packages) and (everything or not _COLD.search(name))}
-    files = {name for name in files if not name.startswith("zkv/sim/gateways")}  # heirs of asyncio's classes
+    files = {name for name in files if not name.startswith(_WITH_ASYNCIO)}
     while heirs := {name for name in able - files if bases[name] & files}:
         files |= heirs
     while inherited := files & {base for name in texts.keys() - files for base in bases[name]}:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from zkv.cli import options as o
 from zkv.cli.render import is_terminal, note, print_json
+from zkv.sim.crossed.matrix import Matrix
 from zkv.sim.plan import Plan, decode_plan, encode_plan, for_caches
 from zkv.sim.report import Report
 
@@ -32,6 +33,12 @@ def sim(
     quiet: Annotated[bool, typer.Option("--quiet", help="Run without faults.")] = False,
     elastic: Annotated[bool, typer.Option("--elastic", help="Also add, drain, replace and remove nodes.")] = False,
     cache: Annotated[bool, typer.Option("--cache", help="Short runs in which all clients have read caches.")] = False,
+    crossed: Annotated[
+        bool, typer.Option("--crossed", help="Short runs in which uses share tables, and events are aimed at them.")
+    ] = False,
+    coverage: Annotated[
+        bool, typer.Option("--coverage", help="Print how often each event hit each use. It implies --crossed.")
+    ] = False,
     coordinators: Annotated[
         int | None,
         typer.Option(metavar="N", min=1, max=5, help="Number of coordinators."),
@@ -58,6 +65,7 @@ def sim(
     Example: zkv sim --seed 1 --runs 100 --cache
     Example: zkv sim --seed 1 --runs 100 --coordinators 3
     Example: zkv sim --seed 1 --runs 100 --gateways 2
+    Example: zkv sim --seed 1 --runs 300 --jobs 2 --coverage
     """
     settings = decode_plan(plan)
     changes: dict[str, object] = {"bursts": bursts, "gateways": gateways}
@@ -67,15 +75,23 @@ def sim(
     settings = replace(settings, elastic=True) if elastic else settings
     settings = for_caches(settings) if cache else settings
     settings = replace(settings, coordinators=coordinators) if coordinators is not None else settings
-    failed = _run(seed, runs, jobs, settings, keep_going=keep_going, trace=trace, as_json=as_json)
+    settings = replace(settings, crossed=True) if crossed or coverage else settings
+    matrix = Matrix()
+    failed = _run(seed, runs, jobs, settings, matrix, keep_going=keep_going, trace=trace, as_json=as_json)
+    if coverage and as_json:
+        print_json({"coverage": matrix.as_dict()})
+    elif coverage:
+        print("\n".join(matrix.lines()))
     if failed is not None and shrink:
         _shrink(failed, settings, as_json=as_json)
     if failed is not None:
         raise typer.Exit(o.FAILED)
 
 
-def _run(seed: int, runs: int, jobs: int, plan: Plan, *, keep_going: bool, trace: bool, as_json: bool) -> Report | None:
-    """Run the seeds and print the reports. Returns the first report that did not pass."""
+def _run(
+    seed: int, runs: int, jobs: int, plan: Plan, matrix: Matrix, *, keep_going: bool, trace: bool, as_json: bool
+) -> Report | None:
+    """Run the seeds, print the reports and add their hits to `matrix`. Returns the first one that did not pass."""
     from zkv.sim.run import simulate  # imported here because it loads the whole system
     from zkv.sim.search import search
 
@@ -92,6 +108,7 @@ def _run(seed: int, runs: int, jobs: int, plan: Plan, *, keep_going: bool, trace
         done += 1
         simulated_ms += report.simulated_ms
         hits += report.cache_hits
+        matrix.add(report.coverage)
         not_passed += not report.passed
         first = first or (None if report.passed else report)
         if as_json:

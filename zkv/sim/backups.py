@@ -151,7 +151,7 @@ class BackupLoad:
             state = self.files.restored(point)
             self._check_writes(point, state, markers, versions)
             if self._rng.random() < 0.3:
-                snapshot, later = yield from _read_cluster()
+                snapshot, later = yield from read_cluster()
                 _check_unchanged(point, state, snapshot, later)
 
     def _resumed(self) -> Point | None:
@@ -191,9 +191,9 @@ class BackupLoad:
         detail = "the rows keep changing"
         for _ in range(_FINAL_TRIES):
             try:
-                _, before = yield from _read_cluster()
+                _, before = yield from read_cluster()
                 point = yield from record_point(self._recorder, self._resumed())
-                _, after = yield from _read_cluster()
+                _, after = yield from read_cluster()
             except ZkvError as error:
                 detail = str(error)
                 continue
@@ -217,7 +217,8 @@ def _result_or_error(request: Request[Any]) -> Generator[Request[Any], Any, obje
         return error
 
 
-def _read_cluster() -> Steps[tuple[OpenSnapshot, State]]:
+def read_cluster() -> Steps[tuple[OpenSnapshot, State]]:
+    """The rows of all tables at one moment."""
     snapshot = yield from result_of(SnapshotRequest())
     state: State = {}
     try:

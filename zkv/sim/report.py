@@ -29,6 +29,8 @@ class Report:
     operations: int = 0
     cache_hits: int = 0
     outcomes: dict[str, int] = field(default_factory=dict)
+    # of a crossed run: how often each event hit a use in progress, by use and event
+    coverage: dict[str, dict[str, int]] = field(default_factory=dict)
 
     def fail(self, why: str) -> None:
         """Add a failure."""

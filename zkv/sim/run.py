@@ -17,6 +17,7 @@ from zkv.errors import NoSuchTable, ZkvError
 from zkv.sim.backups import BackupLoad, check_backups
 from zkv.sim.checkers.convergence import unconverged
 from zkv.sim.checkers.gathered_leaders import GatheringChecker
+from zkv.sim.crossed.run import CrossedRun
 from zkv.sim.environment.world import MS, SECOND, InvariantViolation, World, describe_error
 from zkv.sim.faults.availability import STABLE_US, AvailabilityScenario, AvailabilityTest, draw_tests
 from zkv.sim.faults.bootstrap import kill_joining_node, kills_joining_node
@@ -56,7 +57,8 @@ _READ_INTERVAL_US = 200 * MS
 
 def simulate(seed: int, plan: Plan | None = None, *, story: Callable[[str], None] | None = None) -> Report:
     """Run the seed. A failure of the simulated system is in the report, never raised."""
-    run = Run(seed, plan or Plan(), story)
+    plan = plan or Plan()
+    run = CrossedRun(seed, plan, story) if plan.crossed else Run(seed, plan, story)
     try:
         with small_limits(run.limits), _rare_garbage_collection(), traced_log(run.world, run.report), run.ending():
             run.go()

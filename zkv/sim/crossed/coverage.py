@@ -1,0 +1,95 @@
+"""Counts which events hit which uses. An event hits a use that is in progress on its shards while the event lasts."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.partitioner import partition_key
+
+
+class Place(NamedTuple):
+    """What a use works on: a row, or without `key` a whole table."""
+
+    table: str
+    key: bytes | None = None
+
+
+class Shard(NamedTuple):
+    """A shard as the coordinator had it at some time, and the name of its table."""
+
+    table: str
+    info: ShardDescriptor
+
+    def has(self, place: Place) -> bool:
+        """Whether the place is in the shard's range."""
+        if place.table != self.table:
+            return False
+        return place.key is None or self.info.owns(partition_key(Partitioner(self.info.partitioner), place.key))
+
+
+@dataclass(slots=True, eq=False)
+class Activity:
+    """A use in progress."""
+
+    use: str
+    places: Sequence[Place]
+
+
+@dataclass(slots=True, eq=False)
+class Occurrence:
+    """An event in progress. It counts only if the event sets `took_effect`."""
+
+    shards: Sequence[Shard]
+    took_effect: bool = False
+    uses: dict[str, None] = field(default_factory=dict)
+
+    def meet(self, activity: Activity) -> None:
+        """Note the use if it works on one of the shards."""
+        if activity.use not in self.uses and any(
+            shard.has(place) for shard in self.shards for place in activity.places
+        ):
+            self.uses[activity.use] = None
+
+
+class Coverage:
+    """The hits of one run, by use and event. One occurrence of an event counts at most once for each use."""
+
+    def __init__(self) -> None:
+        self.hits: dict[str, dict[str, int]] = {}
+        self.activities: list[Activity] = []
+        self._occurrences: list[Occurrence] = []
+
+    @contextmanager
+    def using(self, use: str, places: Sequence[Place]) -> Iterator[None]:
+        """Within the block, the use is in progress on these places."""
+        activity = Activity(use, places)
+        self.activities.append(activity)
+        for occurrence in self._occurrences:
+            occurrence.meet(activity)
+        try:
+            yield
+        finally:
+            self.activities.remove(activity)
+
+    @contextmanager
+    def occurring(self, event: str, shards: Sequence[Shard]) -> Iterator[Occurrence]:
+        """Within the block, the event is in progress on these shards."""
+        occurrence = Occurrence(shards)
+        self._occurrences.append(occurrence)
+        for activity in self.activities:
+            occurrence.meet(activity)
+        try:
+            yield occurrence
+        finally:
+            self._occurrences.remove(occurrence)
+            for use in occurrence.uses if occurrence.took_effect else ():
+                row = self.hits.setdefault(use, {})
+                row[event] = row.get(event, 0) + 1
+
+    def strike(self, event: str, shards: Sequence[Shard]) -> None:
+        """An event takes effect on these shards at this instant."""
+        with self.occurring(event, shards) as occurrence:
+            occurrence.took_effect = True

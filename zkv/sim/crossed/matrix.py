@@ -1,0 +1,101 @@
+"""The matrix of uses and events: their names, the cells that cannot be reached, and the matrix as text."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+PLAIN_WRITES: Final = "plain writes"
+TRANSACTIONS: Final = "transactions"
+LARGE_TRANSACTIONS: Final = "large transactions"
+LARGE_VALUES: Final = "large values"
+TTLS: Final = "TTLs"
+LOCKS: Final = "locks"
+QUEUES: Final = "queues"
+CACHED_READS: Final = "cached reads"
+CHANGEFEEDS: Final = "changefeeds"
+NATIVE_USES: Final = (
+    PLAIN_WRITES,
+    TRANSACTIONS,
+    LARGE_TRANSACTIONS,
+    LARGE_VALUES,
+    TTLS,
+    LOCKS,
+    QUEUES,
+    CACHED_READS,
+    CHANGEFEEDS,
+)
+USES: Final = NATIVE_USES
+
+SPLIT: Final = "split"
+MERGE: Final = "merge"
+MOVE: Final = "move"
+LEADER_CHANGE: Final = "leader change"
+DROP: Final = "drop"
+QUOTA: Final = "quota"
+EVICTION: Final = "eviction"
+FULL_DISK: Final = "full disk"
+BACKUP_POINT: Final = "backup point"
+MAJORITY_OUTAGE: Final = "majority outage"
+TOTAL_OUTAGE: Final = "total outage"
+EVENTS: Final = (
+    SPLIT,
+    MERGE,
+    MOVE,
+    LEADER_CHANGE,
+    DROP,
+    QUOTA,
+    EVICTION,
+    FULL_DISK,
+    BACKUP_POINT,
+    MAJORITY_OUTAGE,
+    TOTAL_OUTAGE,
+)
+
+Cell = tuple[str, str]  # use, event
+
+# Why no run can fill a cell.
+REASONS: Final[dict[Cell, str]] = {}
+
+
+class Matrix:
+    """How often each event has hit each use in progress, summed over runs."""
+
+    def __init__(self) -> None:
+        self.hits: Counter[Cell] = Counter()
+
+    def add(self, hits: Mapping[str, Mapping[str, int]]) -> None:
+        """Add `Report.coverage`."""
+        self.hits.update({(use, event): count for use, row in hits.items() for event, count in row.items()})
+
+    def empty_cells(self) -> list[Cell]:
+        """The cells that have neither a hit nor a reason."""
+        return [
+            (use, event)
+            for use in USES
+            for event in EVENTS
+            if not self.hits[use, event] and (use, event) not in REASONS
+        ]
+
+    def as_dict(self) -> dict[str, dict[str, int | str]]:
+        """By use and event: the number of hits, or the reason why there is none."""
+        return {use: {event: self.hits[use, event] or REASONS.get((use, event), 0) for event in EVENTS} for use in USES}
+
+    def lines(self) -> list[str]:
+        """A table with a row for each use. A letter stands for a reason below the table."""
+        letters = {reason: chr(ord("a") + place) for place, reason in enumerate(dict.fromkeys(REASONS.values()))}
+        words = [event.rpartition(" ") for event in EVENTS]
+        rows = [["", *[first for first, _, _ in words]], ["", *[last for _, _, last in words]]]
+        for use, cells in self.as_dict().items():
+            rows.append(
+                [use, *[f"({letters[cell]})" if isinstance(cell, str) else str(cell) for cell in cells.values()]]
+            )
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        return [
+            *[_aligned(row, widths) for row in rows],
+            *[f"({letter}) {reason}" for reason, letter in letters.items()],
+        ]
+
+
+def _aligned(row: list[str], widths: Iterable[int]) -> str:
+    first, *others = widths
+    return "  ".join([row[0].ljust(first), *map(str.rjust, row[1:], others)]).rstrip()

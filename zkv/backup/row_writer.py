@@ -1,4 +1,8 @@
-"""Writes the rows of a backup with many requests in flight."""
+"""Writes the rows of a backup with many requests in flight.
+
+These can take effect in any order. So the pages of a Redis key are sent only when all earlier head rows are
+acknowledged: the sweeper of a gateway deletes pages that no stored row names (rule 66).
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -8,6 +12,7 @@ from zkv.client.callback_client import CallbackClient
 from zkv.core.client import operations as ops
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.request import Request
+from zkv.core.shardmap.known_tables import is_redis_database, redis_pages_of
 from zkv.errors import ZkvError
 
 _OUTSTANDING: Final = 16  # pieces of up to 1,000 rows; their size bounds the memory
@@ -22,6 +27,7 @@ class RowWriter:
         self._driver = driver
         self._is_interrupted = is_interrupted
         self._upload: Upload | None = None
+        self._has_new_heads = False  # head rows can be in flight
 
     @property
     def stops(self) -> bool:
@@ -30,6 +36,25 @@ class RowWriter:
 
     def write(self, table: str, rows: Iterable[ArchivedRow]) -> None:
         """Write the rows of one piece. Returns before they are acknowledged."""
+        if not is_redis_database(table):
+            self._write(table, rows)
+            return
+        heads, pages = list[ArchivedRow](), list[ArchivedRow]()
+        for row in rows:
+            (pages if redis_pages_of(row.key) else heads).append(row)
+        self._write(table, heads)
+        self._has_new_heads |= bool(heads)
+        if pages and self._await_heads():
+            self._write(table, pages)
+
+    def _await_heads(self) -> bool:
+        """Returns whether all head rows so far are stored."""
+        if self._has_new_heads:
+            self._driver.drain()
+            self._has_new_heads = False
+        return not self.stops
+
+    def _write(self, table: str, rows: Iterable[ArchivedRow]) -> None:
         plain: dict[bytes, bytes] = {}
         for row in rows:
             if row.ttl_ms:
@@ -47,6 +72,10 @@ class RowWriter:
         self._driver.run(self._upload.write(row.value))
         if part.is_last:
             value = self._driver.run(self._upload.finish())
+            if is_redis_database(table) and not redis_pages_of(row.key):
+                self._has_new_heads = True
+            elif is_redis_database(table) and not self._await_heads():
+                return
             self._submit(ops.put(row.key, value, table=table, ttl_s=row.ttl_ms / 1_000 or None), _OUTSTANDING)
 
     def keep_up(self) -> None:

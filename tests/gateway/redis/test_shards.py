@@ -294,10 +294,18 @@ def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
         assert await Sweeper(client).sweep() > 40  # as after a crash of the gateway
         assert (len(await one("LRANGE", "a", 0, -1)), len(await row_keys(client, table)) < 12) == (100, True)
 
-        await client.delete(r.head_key(b"a"), table=table)  # as if a restore had not reached it
+        await client.delete(r.head_key(b"a"), table=table)  # as if a copy had not reached it
         sweeper = Sweeper(client)
         assert await sweeper.sweep() == 0
-        monkeypatch.setattr(limits, "RENAMED_PAGES_S", 0)
+        with monkeypatch.context() as later:
+            later.setattr(limits, "RENAMED_PAGES_S", 0)
+            assert await sweeper.sweep() > 0
+        assert await row_keys(client, table) == []
+
+        await one("RPUSH", "b", *range(2_000))
+        await one("RENAME", "b", "a")
+        assert await sweeper.sweep() == 0
+        await client.delete(r.head_key(b"a"), table=table)  # as an eviction does
         assert await sweeper.sweep() > 0
         assert await row_keys(client, table) == []
 

@@ -3,12 +3,14 @@
 A key that expires, or that a plain SET replaces, leaves the pages of its old value. New pages are written together with
 their head row, and no later value has their prefix. A rename writes their owner row in the same commit. So if no head
 row names the pages and their owner row has not changed since, none ever will. A trim leaves garbage rows.
+A restore sends pages and owner rows only after their head row is acknowledged, so its speed does not matter.
 Each deletion has conditions, so any number of gateways can sweep at the same time.
 """
 
 import asyncio
 import logging
 from contextlib import suppress
+from math import inf
 from typing import Final
 
 from zkv.client.aio import AsyncClient
@@ -28,7 +30,7 @@ from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
-_RESTORE_S: Final = 10.0  # a restore can write a page shortly before its head row
+_RESTORE_S: Final = 10.0  # the restore of release 0.3.0 sends a page together with its head row
 _PARTS: Final = 3  # the most paged lists of a value
 
 
@@ -143,7 +145,7 @@ class Sweeper:
     async def _has_key(self, prefix: RowAddress, *, waits: bool) -> bool:
         """Whether a head row names the pages, or may have done so during this call.
 
-        `waits`: also if a restore may still write one. That of release 0.2.0 writes the rows as they come.
+        `waits`: also if a program that copies the rows in the order of their keys may still write one.
         """
         database, owner = prefix.database, (await self._rows.load([prefix])).rows[prefix]
         if owner is None:
@@ -153,6 +155,8 @@ class Sweeper:
             address, now_s = RowAddress(database, owner.value), machine.monotonic_s()
             head = (await self._rows.load([address])).rows[address]
             named = set() if head is None else {r.prefix_of_head(address.key, head.value)}
+            if prefix.key in named:  # no copy is still to write this head row
+                self._waiting_s[prefix, owner.version] = -inf
             is_ahead = waits and address > prefix and (head is None or r.is_marker(head.value))
             if is_ahead and now_s < self._waiting_s.setdefault((prefix, owner.version), now_s) + limits.RENAMED_PAGES_S:
                 return True

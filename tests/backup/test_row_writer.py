@@ -1,0 +1,55 @@
+"""A restore sends the pages of a Redis key only when their head row is stored, however long that takes."""
+
+import pytest
+
+from zkv.backup.format import ArchivedRow
+from zkv.backup.row_writer import RowWriter
+from zkv.errors import Timeout
+from zkv.gateway.redis.data import rows as r
+
+HEAD = ArchivedRow(r.head_key(b"a"), b"head", 1, 0)
+PAGE = ArchivedRow(r.page_key(r.pages_prefix(HEAD.key, b"12345678"), 0, 0, 1), b"page", 1, 0)
+
+
+class SlowCluster:
+    """Replies only while the writer waits for all replies. `events`: the keys of each request, and the replies."""
+
+    def __init__(self, reply: object = None) -> None:
+        self.events, self._waiting, self._reply = [], [], reply
+
+    @property
+    def outstanding(self) -> int:
+        return len(self._waiting)
+
+    def submit(self, request, done) -> None:
+        self.events.append([operation.key for operation in request.items])
+        self._waiting.append(done)
+
+    def turn(self, most_ms: int) -> None:
+        assert most_ms == 0
+
+    def drain(self) -> None:
+        while self._waiting:
+            self.events.append("reply")
+            self._waiting.pop()(self._reply)
+
+
+@pytest.mark.parametrize("pieces", [[[HEAD, PAGE], [PAGE]], [[HEAD], [PAGE], [PAGE]]])
+def test_pages_wait_for_their_head_row_but_not_for_each_other(pieces) -> None:
+    cluster = SlowCluster()
+    writer = RowWriter(cluster, lambda: False)
+    for rows in pieces:
+        writer.write("redis-0", rows)
+    assert cluster.events == [[HEAD.key], "reply", [PAGE.key], [PAGE.key]]
+
+
+def test_no_page_follows_a_head_row_that_has_failed() -> None:
+    cluster = SlowCluster(Timeout("no reply", effect="unknown"))
+    RowWriter(cluster, lambda: False).write("redis-0", [HEAD, PAGE])
+    assert cluster.events == [[HEAD.key], "reply"]
+
+
+def test_the_rows_of_other_tables_do_not_wait() -> None:
+    cluster = SlowCluster()
+    RowWriter(cluster, lambda: False).write("orders", [HEAD, PAGE])
+    assert cluster.events == [[HEAD.key, PAGE.key]]

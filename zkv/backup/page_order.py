@@ -7,7 +7,7 @@ from collections import OrderedDict
 from typing import Final
 
 from zkv.backup.format import ArchivedRow, Content, LargePart, Rows
-from zkv.core.shardmap.known_tables import is_redis_database, layout_of, redis_pages_of
+from zkv.core.shardmap.known_tables import is_redis_database, is_same_redis_slot, layout_of, redis_pages_of
 
 _NAMED_MAX: Final = 100_000  # the pages of earlier head rows count as late
 
@@ -35,7 +35,8 @@ class PageOrder:
         for row in piece.rows:
             if not self._is_late(table, row.key):
                 early.append(row)
-                self._note(table, b"" if layout.is_dependent(row.key) else layout.dependents(row.key, row.value))
+                prefix = layout.dependents(row.key, row.value)
+                self._note(table, prefix if is_same_redis_slot(prefix, row.key) else b"")
             elif row.key == redis_pages_of(row.key):
                 self.owners.setdefault(table, []).append(row)
             else:

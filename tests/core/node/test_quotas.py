@@ -139,7 +139,8 @@ def test_an_entry_keeps_rows_that_have_changed_or_are_locked() -> None:
 
 
 def redis_list(key: bytes, generation: bytes, pages: int) -> list[Put]:
-    head = b"l" + bytes(8) + redis_rows._pack((generation, [], None))
+    directory = [(number, 1, 500, None) for number in range(pages)]
+    head = b"l" + bytes(8) + redis_rows._pack((generation, [(pages, None, directory)], None))
     assert redis_rows.generation_of(head) == generation
     prefix = redis_rows.pages_prefix(redis_rows.head_key(key), generation)
     page_rows = [Put(redis_rows.page_key(prefix, 0, 0, number), bytes(500)) for number in range(pages)]

@@ -29,6 +29,7 @@ LARGE_VALUES_SINCE: Final = 4  # first version with values in pieces
 SHORT_REGISTRATION_SINCE: Final = 4  # first version whose nodes accept a registration without the map
 GATHERING_SINCE: Final = 4  # first version with reports of CPU use, and gathered leaders
 FAST_WRITES_SINCE: Final = 4  # first version whose coordinators split a large shard for its rate of writes
+PAGES_IN_HEADS_SINCE: Final = 5  # first version whose quotas count the pages of a Redis key in its head row
 GRANTS_SINCE: Final = 4  # first version whose leaders grant keys to read caches
 SPREADING_SINCE: Final = 4  # first version that cuts key groups
 BACKUP_TIMES_SINCE: Final = 4  # first version whose coordinators keep the times of the last backups

@@ -96,7 +96,8 @@ class Candidates:
         self._row_count += len(rows)
         is_dependent, add = self._layout.is_dependent, self._sample.append
         for engine_key, stored in rows:
-            key, flags, size = engine_key[SPACE_BYTES:], stored[FLAGS_AT], row_bytes(engine_key, stored)
+            key, flags = engine_key[SPACE_BYTES:], stored[FLAGS_AT]
+            size = row_bytes(self._layout, key, stored)
             self._bytes += size
             self._read_bytes += len(stored)
             if flags & (LARGE_PIECE | NEVER_EVICTED) or is_dependent(key):

@@ -1,7 +1,8 @@
 """Evicts rows of one led shard until its share of the table's excess is deleted (rule 53).
 
 The dependents of a row, such as the pages of a Redis collection, follow in later entries, and only if that row is gone.
-So no value is half evicted. If the leader fails in between, they are ordinary garbage.
+So no value is half evicted. They count in that row, so deleting them only frees the disk. Those in other shards, and
+those that a failed leader leaves, are ordinary garbage for the gateways.
 """
 
 from collections.abc import Callable
@@ -9,7 +10,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.node.quotas.candidates import Candidates
-from zkv.core.node.quotas.shard_size import ShardSize, row_bytes, value_of
+from zkv.core.node.quotas.shard_size import ShardSize, value_of
 from zkv.core.shard.eviction import EvictRows
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES
 from zkv.core.shard.large_values.messages import decode_header
@@ -45,13 +46,12 @@ class Evictor:
         self._entries: list[tuple[int, int]] = []  # the index and the bytes of each one that is not applied
         self._waiting: tuple[EvictRows, int] | None = None  # an entry with its bytes; it counts as proposed
         self._owners: list[tuple[bytes, bytes]] = []  # evicted keys, with the prefixes of their dependents
-        self._owned_bytes = 0  # of these dependents, until their entries are proposed
         self._found_ms = self._began_ms = self._search_at_ms = self._searched_index = 0
 
     @property
     def pending_bytes(self) -> int:
-        """The bytes that proposed entries, and those for their dependents, are going to delete."""
-        unproposed = self._owned_bytes + (self._waiting[1] if self._waiting is not None else 0)
+        """The bytes that proposed entries are going to delete."""
+        unproposed = self._waiting[1] if self._waiting is not None else 0
         return unproposed + sum([size for index, size in self._entries if index > self._machine.applied.index])
 
     def owe(self, debt: int, *, rounds_up: bool = False) -> None:
@@ -85,7 +85,7 @@ class Evictor:
             return True
         if candidates.found:
             self.can_evict, self._found_ms, self._began_ms = True, now_ms, 0
-        elif not candidates.barren_bytes:  # the shard is empty
+        elif not self._size.size:
             self.can_evict, self.debt, self._began_ms = True, 0, 0
         elif candidates.barren_bytes >= self._size.size:
             self._searched_index = self._machine.applied.index
@@ -96,37 +96,32 @@ class Evictor:
     def _evict(self) -> bool:
         found, is_locked = self._candidates.found, self._machine.transactions.is_locked
         rows: list[tuple[bytes, int]] = []
-        size = owned = key_bytes = 0
+        size = key_bytes = 0
         while found and size < self.debt and len(rows) < limits.BATCH_OPERATIONS_MAX and key_bytes < _ENTRY_KEY_BYTES:
             one = found.pop()
             stored = self._machine.rows.stored({}, one.key)
             if stored is None or int.from_bytes(stored[:VERSION_BYTES], "big") != one.version or is_locked(one.key):
                 continue
-            prefix = self._prefix(one.key, stored)
-            value_bytes = one.size + self._dependent_bytes(prefix)
-            if size + value_bytes > self.debt and not self._rounds_up:
+            if size + one.size > self.debt and not self._rounds_up:
                 found.append(one)
                 self.debt = size
                 break
             rows.append((one.key, one.version))
-            self._owners += [(one.key, prefix)] if value_bytes > one.size else []
-            size += value_bytes
-            owned += value_bytes - one.size
+            prefix = self._prefix(one.key, stored)
+            self._owners += [(one.key, prefix)] if self._has_dependents(prefix) else []
+            size += one.size
             key_bytes += len(one.key)
-        is_proposed = self._add_entry(rows, size - owned, needs_ttl=self._candidates.needs_ttl)
+        is_proposed = self._add_entry(rows, size, needs_ttl=self._candidates.needs_ttl)
         if is_proposed:
             self.debt -= size
             self.evicted += size
-            self._owned_bytes = owned
         return is_proposed
 
-    def _dependent_bytes(self, prefix: bytes) -> int:
-        """At least the whole debt if the dependents are too many to count."""
-        if not prefix:
-            return 0
-        rows, has_more = self._dependents(prefix)
-        size = sum([row_bytes(*row) for row in rows])
-        return max(size, self.debt) if has_more else size
+    def _has_dependents(self, prefix: bytes) -> bool:
+        """Whether this shard has some, and would have the row that says who has got them by a rename."""
+        own = self._machine.descriptor
+        is_own = bool(prefix) and own.start <= prefix and not b"" < own.end <= prefix
+        return is_own and bool(self._dependents(prefix, 1)[0])
 
     def _evict_dependents(self) -> bool:
         rows: list[tuple[bytes, bytes]] = []
@@ -134,30 +129,27 @@ class Evictor:
         while self._owners and not has_more and len(rows) < limits.BATCH_OPERATIONS_MAX:
             key, prefix = self._owners[-1]
             stored = self._machine.rows.stored({}, key)
-            if (stored is None or self._prefix(key, stored) != prefix) and not self._has_other_owner(prefix):
+            if (stored is None or self._prefix(key, stored) != prefix) and not self._has_other_owner(key, prefix):
                 some, has_more = self._dependents(prefix, limits.BATCH_OPERATIONS_MAX - len(rows))
                 rows += some
             if not has_more:
                 self._owners.pop()
         versions = [(key[SPACE_BYTES:], int.from_bytes(stored[:VERSION_BYTES], "big")) for key, stored in rows]
-        size = sum([row_bytes(*row) for row in rows])
-        self._owned_bytes = max(self._owned_bytes - size, 0) if self._owners else 0
-        return self._add_entry(versions, size, needs_ttl=False)
+        return self._add_entry(versions, 0, needs_ttl=False)
 
-    def _has_other_owner(self, prefix: bytes) -> bool:
+    def _has_other_owner(self, key: bytes, prefix: bytes) -> bool:
         """See Layout.dependents."""
-        return self._machine.rows.stored({}, prefix) is not None or self._machine.transactions.is_locked(prefix)
+        owner = self._machine.rows.stored({}, prefix)
+        return (owner is not None and value_of(owner) != key) or self._machine.transactions.is_locked(prefix)
 
     def _prefix(self, key: bytes, stored: bytes) -> bytes:
         value = value_of(stored)
         return self._layout.dependents(key, decode_header(value).first if has_header(stored) else value)
 
-    def _dependents(
-        self, prefix: bytes, most: int = limits.BATCH_OPERATIONS_MAX
-    ) -> tuple[list[tuple[bytes, bytes]], bool]:
+    def _dependents(self, prefix: bytes, most: int) -> tuple[list[tuple[bytes, bytes]], bool]:
         machine, own = self._machine, self._machine.descriptor
         end = min(filter(None, (after_prefix(prefix), own.end)), default=b"")
-        return read_slice(scan(machine.rows.engine, machine.spaces.ranges(max(prefix, own.start), end)), most)
+        return read_slice(scan(machine.rows.engine, machine.spaces.ranges(prefix, end)), most)
 
     def _add_entry(self, rows: list[tuple[bytes, int]], size: int, *, needs_ttl: bool) -> bool:
         entry = EvictRows(self._machine.descriptor.range_version, needs_ttl, tuple(rows))

@@ -72,16 +72,21 @@ class FullTable:
             key = one.key
             if key not in sizes:
                 stored = machine.rows.get({}, machine.partition(key))
-                sizes[key] = 0 if stored is None else len(key) + (piece_bytes(stored) or len(value_of(stored)))
+                sizes[key] = 0 if stored is None else self._size(key, value_of(stored), piece_bytes(stored))
             before = sizes[key]
             if isinstance(one, Delete):
                 sizes[key], deletes = 0, deletes or before > 0
             elif isinstance(one, Increment | IncrementWithTtl):
                 sizes[key] = before or (0 if self._layout.is_bookkeeping(key, b"") else len(key) + 1)
             elif not self._layout.is_bookkeeping(key, one.value):
-                sizes[key] = len(key) + len(one.value)
+                sizes[key] = self._size(key, one.value)
             growth += sizes[key] - before
         return growth, deletes
+
+    def _size(self, key: bytes, value: bytes, pieces: int = 0) -> int:
+        if self._layout.is_dependent(key):
+            return 0
+        return len(key) + (pieces or len(value) + self._layout.dependent_bytes(key, value))
 
     def _upload_growth(self, step: PutPiece | PutLarge | EndUpload) -> int:
         """A value counts with its pieces. Under a temporary key, it counts only if a row names it."""

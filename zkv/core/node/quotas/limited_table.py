@@ -28,11 +28,15 @@ class LedShard(NamedTuple):
 
 
 class LimitedTable:
-    """`shards`: the led ones. `is_guarded`: writes need `refusal`."""
+    """`shards`: the led ones. `is_guarded`: writes need `refusal`.
+
+    `has_old_nodes`: other nodes count dependents in the shards that have them, so no row may count those again.
+    """
 
     def __init__(self, quota: Quota) -> None:
         self.quota = quota
         self.layout = layout_of(quota.name)
+        self.has_old_nodes = False
         self.shards: dict[ShardId, LedShard] = {}
         self._use: TableUse | None = None
         self._full = FullTable(self.layout)
@@ -58,11 +62,11 @@ class LimitedTable:
     def unreported_bytes(self) -> int:
         """By how much the shards have changed since the last report."""
         before = {shard: size for shard, (_, size, _) in self._reported.items()}
-        return sum([abs(_size(led) - before.get(shard, 0)) for shard, led in self._counted().items()])
+        return sum([abs(self._size(led) - before.get(shard, 0)) for shard, led in self._counted().items()])
 
     def report(self) -> list[ShardUse]:
         """The counted shards. Rows whose eviction is proposed do not count, or they would be owed twice."""
-        self._reported = {shard: (led, _size(led), _evicted(led)) for shard, led in self._counted().items()}
+        self._reported = {shard: (led, self._size(led), _evicted(led)) for shard, led in self._counted().items()}
         return [
             ShardUse(shard, led.range_version, size, led.evictor is None or led.evictor.can_evict)
             for shard, (led, size, _) in self._reported.items()
@@ -113,9 +117,9 @@ class LimitedTable:
     def _evicted_bytes(self) -> int:
         return sum(map(_evicted, self.shards.values()))
 
-
-def _size(led: LedShard) -> int:
-    return max(led.size.size - (led.evictor.pending_bytes if led.evictor is not None else 0), 0)
+    def _size(self, led: LedShard) -> int:
+        size = led.size.size - (led.size.elsewhere if self.has_old_nodes else led.size.unsettled)
+        return max(size - (led.evictor.pending_bytes if led.evictor is not None else 0), 0)
 
 
 def _evicted(led: LedShard) -> int:

@@ -17,7 +17,7 @@ from zkv.core.node.quotas.limited_table import LedShard, LimitedTable
 from zkv.core.node.quotas.shard_size import ChangeMeter, ShardSize
 from zkv.core.node.request_service import RequestService
 from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, UseReply, UseReport, WhenFull
-from zkv.core.protocol.versions import QUOTAS_SINCE
+from zkv.core.protocol.versions import PAGES_IN_HEADS_SINCE, QUOTAS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.eviction import EvictRows, encode
@@ -61,7 +61,7 @@ class NodeQuotas:
         self._limits: dict[str, Quota] = {}
         self._led: deque[tuple[Hosted, LedShard]] = deque()  # the one that works next is first
         self._has_work = self._awaits_reply = False
-        self._number = 0
+        self._number = self._settle_at_ms = 0
         self._look_at_ms = self._report_at_ms = self._reported_ms = self._valid_until_ms = self._fast_until_ms = 0
 
     def load(self) -> None:
@@ -137,6 +137,10 @@ class NodeQuotas:
 
     def _report(self, now_ms: int) -> UseReport:
         self._number += 1
+        if now_ms >= self._settle_at_ms:
+            self._settle_at_ms = now_ms + REPORT_MS
+            for _, led in self._led:
+                led.size.settle()
         self._awaits_reply, self._reported_ms, self._report_at_ms = True, now_ms, now_ms + REPORT_MS
         shards = tuple([use for table in self.tables.values() for use in table.report()])
         return UseReport(self._number, self._quotas.version, shards)
@@ -162,18 +166,23 @@ class NodeQuotas:
     def _table(self, table_id: TableId, quota: Quota, led: list[Hosted]) -> LimitedTable:
         table = self.tables.get(table_id) or LimitedTable(quota)
         same_order, table.quota = table.quota.when_full is quota.when_full, quota
+        table.has_old_nodes = table.layout.has_dependents and self._has_old_nodes()
         before = table.shards if same_order else {}
         table.shards = {one.shard: self._led_shard(table, one, before.get(one.shard)) for one in led}
         if table.shards != before:
             table.shards_changed()
         return table
 
+    def _has_old_nodes(self) -> bool:
+        nodes = self._follower.map.nodes if self._follower.map is not None else {}
+        return any(0 < self._protocol_of(node) < PAGES_IN_HEADS_SINCE for node in nodes)
+
     def _led_shard(self, table: LimitedTable, hosted: Hosted, known: LedShard | None) -> LedShard:
         if known is not None and _is_current(hosted, known):
             return known
         machine = hosted.machine
         assert machine is not None
-        size, needs_ttl = ShardSize(machine), table.quota.when_full is WhenFull.EVICT_TTL
+        size, needs_ttl = ShardSize(machine, table.layout), table.quota.when_full is WhenFull.EVICT_TTL
         propose = partial(self._propose, hosted)
         evictor = Evictor(machine, size, table.layout, propose, needs_ttl=needs_ttl) if table.quota.evicts else None
         return LedShard(machine, machine.descriptor.range_version, hosted.replica.term, size, evictor)

@@ -22,6 +22,8 @@ from zkv.core.shard.key_layout import (
 from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.space_map import read_slice
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.known_tables import Layout
+from zkv.core.shardmap.partitioner import after_prefix
 
 SLICE_ROWS: Final = 1_000
 
@@ -36,30 +38,62 @@ def piece_bytes(stored: bytes) -> int:
     return decode_header(value_of(stored)).size if stored[FLAGS_AT] & LARGE_HEADER else 0
 
 
-def row_bytes(engine_key: bytes, stored: bytes | None) -> int:
+def row_bytes(layout: Layout, key: bytes, stored: bytes | None) -> int:
     """The bytes of a row in a quota: its partition key, header and value.
 
-    Pieces count in the row that names them. They outlast it for a while, and other rows would be evicted for them.
+    Pieces and dependents count in the row that names them. They outlast it for a while, and other rows would be evicted
+    or refused for them.
     """
     if stored is None or stored[FLAGS_AT] & LARGE_PIECE:
         return 0
-    return len(engine_key) - SPACE_BYTES + len(stored) + (piece_bytes(stored) if stored[FLAGS_AT] else 0)
+    size = len(key) + len(stored) + (piece_bytes(stored) if stored[FLAGS_AT] else 0)
+    if layout.has_dependents:
+        return 0 if layout.is_dependent(key) else size + layout.dependent_bytes(key, value_of(stored))
+    return size
 
 
 class ShardSize:
-    """The size of one range of a replica. `size` is complete if `is_counted`."""
+    """The size of one range of a replica. `size` is complete if `is_counted`.
 
-    def __init__(self, machine: ShardStateMachine) -> None:
+    `elsewhere`: the part of it for dependents that other shards can have.
+    """
+
+    def __init__(self, machine: ShardStateMachine, layout: Layout) -> None:
         self.ranges = machine.row_ranges()
-        self.size = 0
+        self.size = self.elsewhere = 0
+        self._settled = self._settling = 0  # `elsewhere` at the last two calls of `settle`
+        self._layout = layout
+        self._start, self._end = machine.descriptor.start, machine.descriptor.end
         self.is_counted = False
         self._rows = chain.from_iterable([machine.rows.engine.scan(*one) for one in self.ranges])  # all as of now
 
     def count(self) -> None:
         """Count the next rows."""
         rows, has_more = read_slice(self._rows, SLICE_ROWS)
-        self.size += sum([row_bytes(key, stored) for key, stored in rows])
+        for engine_key, stored in rows:
+            self.add(engine_key[SPACE_BYTES:], stored, 1)
         self.is_counted = not has_more
+        self._settled = self._settling = self.elsewhere
+
+    @property
+    def unsettled(self) -> int:
+        """The part of `elsewhere` that is new. After a rename, the shard of the old name may still report it."""
+        return max(self.elsewhere - min(self._settled, self._settling), 0)
+
+    def settle(self) -> None:
+        """All leaders have had the time for a report since the last call."""
+        self._settled, self._settling = self._settling, self.elsewhere
+
+    def add(self, key: bytes, stored: bytes | None, sign: int) -> None:
+        """Count a row; with the `sign` -1, count it no more."""
+        if stored is None:
+            return
+        layout = self._layout
+        size = sign * row_bytes(layout, key, stored)
+        self.size += size
+        prefix = layout.dependents(key, value_of(stored)) if size and layout.has_dependents else b""
+        if prefix and (prefix < self._start or b"" < self._end < after_prefix(prefix)):
+            self.elsewhere += size - sign * (len(key) + len(stored))
 
 
 class ChangeMeter:
@@ -77,4 +111,6 @@ class ChangeMeter:
         for key, stored in changes.items() if starts else ():
             place = bisect(starts, key) - 1
             if place >= 0 and key < ranges[place][1]:
-                ranges[place][2].size += row_bytes(key, stored) - row_bytes(key, get(key))
+                size, row_key = ranges[place][2], key[SPACE_BYTES:]
+                size.add(row_key, stored, 1)
+                size.add(row_key, get(key), -1)

@@ -295,6 +295,8 @@ def _message(name: str, message: Message) -> str:
     match message:
         case m.CreateReplica():
             text = f"create replica {message.replica} of shard {message.info.shard}, incarnation {message.incarnation}"
+        case m.CloseShard():
+            text = f"close shard {message.shard}"
         case m.DropShard():
             text = f"drop replica {message.replica} of shard {message.shard}, incarnation {message.incarnation}"
         case m.ChangeMember():

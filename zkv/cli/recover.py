@@ -1,4 +1,4 @@
-"""Commands that repair by hand what the cluster cannot repair alone: recover shard, recover map."""
+"""Commands that repair by hand what the cluster cannot repair alone: recover shard, recover map, recover drop."""
 
 import time
 from contextlib import suppress
@@ -8,6 +8,7 @@ import typer
 
 import zkv
 from zkv.cli import options as o
+from zkv.cli.recover_drop import recover_drop
 from zkv.cli.recover_map import recover_map
 from zkv.cli.status import load_cluster_view
 from zkv.core.client import admin
@@ -18,6 +19,7 @@ from zkv.ids import NodeId, ShardId
 
 app = typer.Typer(help="Recover data after the loss of a majority of disks.", no_args_is_help=True)
 app.command("map")(recover_map)
+app.command("drop")(recover_drop)
 _POLL_S: Final = 0.2
 _WAIT_S: Final = 30.0
 

@@ -39,7 +39,8 @@ def recover_map(
     """Rebuild the shard map after the loss of all coordinators' data directories.
 
     Start the coordinators with empty directories first. The command shows what the nodes have reported and what is
-    missing, and prompts for confirmation. No data is deleted. A missing node stays in the map as down.
+    missing, and prompts for confirmation. No data is deleted. A missing node stays in the map as down. If only missing
+    nodes know a table, it counts as dropped: its transactions lose the writes that other tables have not applied yet.
 
     Example: zkv recover map --address 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400
     """

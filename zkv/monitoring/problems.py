@@ -53,6 +53,8 @@ def problems(view: ClusterView) -> Iterator[str]:
         for _, shard in sorted(view.map.shards.items())
         if needs_recovery(view.map, shard)
     )
+    for table, reason in sorted(view.coordinator.waiting_drops.items()):
+        yield f"the drop of table {table} waits: {reason}; after a loss for good, see `zkv recover drop {table}`"
     yield from _missing_coordinators(view)
     for name in sorted(view.map.nodes):
         yield from _node_problems(view, name)

@@ -94,6 +94,7 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     hot_keys: tuple[int, ...] = ()
     one_group: tuple[int, ...] = ()
     gathered: tuple[GatheredLeaders, ...] = ()
+    waiting_drops: dict[str, str] = {}  # what each waits for, by the name of its table
     quotas: dict[str, dict[str, int | str]] = {}
     coordinators: tuple[GroupMember, ...] = ()
     term: int = 0

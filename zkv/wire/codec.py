@@ -19,6 +19,7 @@ from zkv.core.protocol.coordinator_group import (
     NotLeader,
     RemovedFromGroup,
 )
+from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
@@ -30,7 +31,7 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 
 ClientFrame = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 ToNode: TypeAlias = ClientFrame | PeerFrame
-ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion
+ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport
 NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | UseReport | KnownQuotas
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup

@@ -16,11 +16,13 @@ from zkv.core.coordinator.placement_driver import PlacementDriver
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, decode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.drops import ClosedShard, ClosedShards
 from zkv.core.protocol.versions import PROTOCOL_VERSION, VERSION_FLOOR_SINCE
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge.entries import MergeState, merged_descriptor, source_reject_reason
 from zkv.core.shard.split import left_of, right_of, split_reject_reason
+from zkv.core.shard.transactions.records import Participant
 from zkv.core.shardmap.follower import MapFollower
 from zkv.core.shardmap.messages import MapSnapshot, NodeState, Partitioner
 from zkv.ids import NodeId, ReplicaId, ShardId
@@ -35,6 +37,8 @@ class Group:
     """The real state of one shard, as its log has it."""
 
     info: ShardDescriptor
+    is_closed: bool = False
+    awaited: tuple[Participant, ...] = ()  # each has a commit record
 
     def elect(self, alive: Callable[[Member], bool]) -> None:
         """Keep a live leader. Otherwise the first live voter leads the next term, if a majority is alive."""
@@ -246,7 +250,15 @@ class FakeCluster:
             else:
                 messages.append(m.VersionedDeletion(name, shard, replica, node.highest_version))
         node.deleted.clear()
-        return messages
+        closed = tuple([self._closed_shard(report.info.shard) for report in reports if self._leads_closed(report)])
+        return [*messages, ClosedShards(closed)] if closed else messages
+
+    def _leads_closed(self, report: m.ShardReport) -> bool:
+        return report.is_leader and self.groups[report.info.shard].is_closed
+
+    def _closed_shard(self, shard: ShardId) -> ClosedShard:
+        info, awaited = self.groups[shard].info, self.groups[shard].awaited
+        return ClosedShard(shard, info.table, info.start, info.end, info.membership.version, len(awaited), awaited)
 
     def _report(self, node: FakeNode, replica: ReplicaId) -> m.ShardReport:
         info = self.groups[node.replicas[replica]].info
@@ -308,6 +320,10 @@ class FakeCluster:
                 node.replicas.pop(message.replica, None)
                 node.deleted.append((message.shard, message.replica))
                 node.tombstones.add(message.replica)
+            case m.CloseShard():
+                group = self.groups[message.shard]
+                voters = group.info.membership.voters
+                group.is_closed |= sum(map(self.is_alive, voters)) > len(voters) // 2
             case m.ChangeMember():
                 self.groups[message.shard].change(message, self.is_alive)
                 self._send_snapshots(message.shard)
@@ -330,7 +346,7 @@ class FakeCluster:
         if split_reject_reason(group.info, order.split):
             return
         right = right_of(group.info, order.split)
-        self.groups[right.shard] = Group(right)
+        self.groups[right.shard] = Group(right, group.is_closed)
         group.info = left_of(group.info, order.split)
         for member in right.membership.voters:
             is_applied = self.is_alive(member) and member.node not in self.without_split
@@ -348,6 +364,8 @@ class FakeCluster:
             target.info = msgspec.structs.replace(target.info, range_version=version)
             return
         target.info = merged_descriptor(target.info, merge)
+        target.is_closed |= source.is_closed
+        target.awaited += source.awaited
         for member in source.info.membership.voters:
             if self.is_alive(member) and member.node not in self.without_split:
                 self._delete(self.nodes[member.node], member.replica)

@@ -7,11 +7,12 @@ import pytest
 from tests.core.coordinator.fake_cluster import CLIENT, RANGE, FakeCluster, create, serving_cluster
 from tests.core.coordinator.lost_map import lose_map
 from zkv import limits
-from zkv.core.coordinator.admin import first_versions, tables
+from zkv.core.coordinator.admin import drops, first_versions
 from zkv.core.coordinator.admin.first_versions import UNKNOWN_VERSIONS
 from zkv.core.coordinator.state.state import encode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
+from zkv.core.protocol.drops import ForceDrop
 from zkv.core.shard.commands import EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.recovery import COUNTER_STEP
@@ -20,7 +21,7 @@ from zkv.ids import NodeId, TableId
 NUMBERS = itertools.count(100)
 
 
-def reply(cluster: FakeCluster, request: m.CreateTable | m.DropTable | m.ChangeNode) -> Message | None:
+def reply(cluster: FakeCluster, request: m.CreateTable | m.DropTable | ForceDrop | m.ChangeNode) -> Message | None:
     cluster.ask(request)
     cluster.run_until(lambda: cluster.answer_to(request.id) is not None)
     return cluster.answer_to(request.id)
@@ -49,7 +50,7 @@ def test_versions_continue_above_the_dropped_table_after_a_restart() -> None:
 
 
 def test_forgotten_name_continues_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (tables, first_versions):
+    for module in (drops, first_versions):
         monkeypatch.setattr(module, "DROPPED_SETTINGS_MAX", 2)
     cluster = serving_cluster()
     cluster.nodes["n1"].highest_version = 700
@@ -72,12 +73,19 @@ def test_drop_waits_for_the_lease_of_an_unreachable_replica() -> None:
     assert first_version(cluster, replicas=2) == 701
 
 
+def force_drop(cluster: FakeCluster, name: str) -> None:
+    """Begin a drop, and end its wait for the shards without a leader."""
+    assert "has not reported" in reply(cluster, m.DropTable(next(NUMBERS), name)).what
+    assert isinstance(reply(cluster, ForceDrop(next(NUMBERS), name, cluster.shards_of(name)[0].table)), m.AdminOk)
+
+
 def with_unreachable_majority() -> FakeCluster:
     cluster = serving_cluster()
     first_version(cluster)
     for name in ("n1", "n2"):
         cluster.kill(name)
     cluster.run(2_000)
+    force_drop(cluster, "t")
     refused = reply(cluster, m.DropTable(next(NUMBERS), "t"))
     assert isinstance(refused, m.AdminError)
     assert (refused.effect, refused.what.endswith("start or remove n1, n2")) == (EFFECT_UNKNOWN, True)
@@ -98,7 +106,7 @@ def test_drop_waits_for_an_unreachable_majority() -> None:
 @pytest.mark.parametrize("is_removed", [True, False])
 def test_versions_of_a_lost_majority_are_skipped(*, is_removed: bool) -> None:
     cluster = with_unreachable_majority()
-    cluster.ask(m.DropTable(next(NUMBERS), "default"))  # it would lose its majority too
+    force_drop(cluster, "default")  # it would lose its majority too
     for name in ("n1", "n2"):
         if is_removed:
             cluster.ask(m.ChangeNode(next(NUMBERS), NodeId(name), "remove"))

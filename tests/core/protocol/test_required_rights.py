@@ -16,6 +16,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
+from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
@@ -32,7 +33,7 @@ from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, askin
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, RenewSnapshot, ResumeWrites, SnapshotPage
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.messages import Partitioner
-from zkv.ids import NodeId, ShardId
+from zkv.ids import NodeId, ShardId, TableId
 from zkv.wire import codec
 
 ROLES = {
@@ -90,6 +91,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (ChangeCoordinators(1, "add", COORDINATOR), ADMINS),
     (m.RecoverMap(1, 1), ADMINS),
     (m.RecoverShard(1, SHARD, NODE), ADMINS),
+    (ForceDrop(1, "orders", TableId(1)), ADMINS),
     (m.PlanRequest(1, m.ChangeNode(1, NODE, "drain")), ADMINS),
     (MoveReplica(1, SHARD, NODE, NodeId("n2")), ADMINS),
     (MoveLeadership(1, SHARD, NODE), ADMINS),

@@ -12,6 +12,7 @@ from zkv.core.client.request import AdminRequest
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyRequest
 from zkv.core.protocol.coordinator_group import ChangeCoordinators, CoordinatorInfo
+from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
@@ -20,7 +21,7 @@ from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.database_drops import DatabaseLook
 from zkv.core.shardmap.messages import MapSnapshot, Name, Partitioner
 from zkv.errors import InvalidRequest
-from zkv.ids import NodeId, ShardId
+from zkv.ids import NodeId, ShardId, TableId
 
 Statistics = dict[str, object]
 
@@ -192,6 +193,11 @@ def recover_shard(shard: int, node: str) -> AdminRequest[None]:
     It ends when the command was sent to the node. Repeat it until the map shows the node as leader.
     """
     return AdminRequest(m.RecoverShard(0, _shard_id(shard), NodeId(node)))
+
+
+def force_drop(name: str, table: TableId) -> AdminRequest[None]:
+    """End the wait of a drop for the table's committed transactions. It ends when the deletion of replicas begins."""
+    return AdminRequest(ForceDrop(0, _table_name(name), table))
 
 
 def move_replica(shard: int, source: str, target: str) -> AdminRequest[None]:

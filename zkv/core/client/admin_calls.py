@@ -23,6 +23,7 @@ from zkv.core.protocol.access_messages import (
 )
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
@@ -36,6 +37,7 @@ _NEEDS: Final[dict[type, tuple[str, int]]] = {  # the protocol that the coordina
     AddPassword: ("two passwords", versions.TWO_PASSWORDS_SINCE),
     RetirePassword: ("two passwords", versions.TWO_PASSWORDS_SINCE),
     SetGathering: ("gathered leaders", versions.GATHERING_SINCE),
+    ForceDrop: ("forced drops", versions.CLOSED_SHARDS_SINCE),
     AllowSpreading: ("cut key groups", versions.SPREADING_SINCE),
     CutGroup: ("cut key groups", versions.SPREADING_SINCE),
 }
@@ -175,7 +177,7 @@ class AdminCalls:
         if call.finds_table:
             effect = "none"
         if kind is NoSuchTable and call.maybe_applied and isinstance(call.request.command, m.DropTable):
-            call.version = 0  # an earlier attempt without a reply has dropped the table
+            self._await_removal(call, now_ms)  # an earlier attempt has dropped the table
         elif kind is NoSuchTable and call.table:
             self._continue_drop(call, TableId(0), now_ms)  # another client was faster, and may have created a table
         elif kind is Unavailable and effect != "done":
@@ -243,6 +245,8 @@ class AdminCalls:
                 found = shard_map.table(request.command.name)
                 self._continue_drop(call, found.table if found is not None else TableId(0), now_ms)
                 return False
+            if call.table in shard_map.tables:
+                return False
             self._results.complete(request.token, None)
         elif request.all_nodes:
             if call.tries == 0 or (call.unanswered and now_ms < call.next_ms):
@@ -254,6 +258,12 @@ class AdminCalls:
         else:
             self._results.complete(request.token, shard_map.snapshot())
         return True
+
+    def _await_removal(self, call: _Call, now_ms: int) -> None:
+        """The table is gone. The drop ends when the map of this client shows that."""
+        call.version, call.next_ms = 0, NEVER
+        if self._map_cache.map is not None and call.table in self._map_cache.map.tables:
+            self._map_cache.request_refresh(now_ms, call.coordinator)
 
     def _continue_drop(self, call: _Call, table: TableId, now_ms: int) -> None:
         """Drop the table with this id next. 0: ask for the id again."""

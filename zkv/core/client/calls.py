@@ -138,7 +138,11 @@ def receipt(request: KeyRequest[T], *, timeout_s: Duration | None = None) -> Cal
 
 
 def drop_table(name: str, *, timeout_s: Duration | None = None) -> Call[None]:
-    """Drop a table and all its rows. Raises NoSuchTable if there is none."""
+    """Drop a table and all its rows. Raises NoSuchTable if there is none.
+
+    The drop waits until other tables have applied the transactions that this one has committed. If that takes longer
+    than the call may, it raises Timeout with the reason. The drop then goes on, and the table refuses writes.
+    """
     return admin.drop_table(name), timeout_s
 
 

@@ -9,6 +9,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
+from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
@@ -41,6 +42,7 @@ AdminCommand = (
     | m.PlanRequest
     | ChangeCoordinators
     | m.RecoverShard
+    | ForceDrop
     | MoveReplica
     | MoveLeadership
     | SetGathering

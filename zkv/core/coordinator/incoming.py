@@ -4,6 +4,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyChange, PolicyRequest, UserRequest
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
+from zkv.core.protocol.drops import ClosedShards, ForceDrop
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
@@ -19,10 +20,10 @@ ChangeMessage = (
     | RecordBackup
     | AllowSpreading
 )
-PendingMessage = TableMessage | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
+PendingMessage = TableMessage | ForceDrop | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
 AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard
 NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport
-NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | NodeStatistics
+NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | ClosedShards | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
 ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | QuotaRequest | SpreadRequest | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest

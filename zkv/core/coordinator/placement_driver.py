@@ -13,7 +13,7 @@ import msgspec
 from zkv.core.coordinator.admin.access import CoordinatorAccess
 from zkv.core.coordinator.admin.requests import AdminRequests
 from zkv.core.coordinator.admin.slow_replies import SlowReplies
-from zkv.core.coordinator.admin.tables import DefaultTable, remove_dropped_tables, update_tables
+from zkv.core.coordinator.admin.tables import DefaultTable, update_tables
 from zkv.core.coordinator.event_log import EventLog
 from zkv.core.coordinator.incoming import AccessMessage, AdminMessage, AdmittedMessage, IncomingMessage, NodeMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
@@ -46,6 +46,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo, NotLeader
+from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, QuotaRequest, UseReport
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
@@ -103,7 +104,7 @@ class PlacementDriver:
         self.merge_timeouts = MergeTimeouts()
         schedulers = (self.replica_scheduler, self.leader_scheduler)
         self.requests = AdminRequests(
-            state, *schedulers, self.liveness, self._node_view, drops=self.dispatcher.drops, rng=rng
+            state, *schedulers, self.liveness, self._node_view, dispatcher=self.dispatcher, rng=rng
         )
         self.first_versions = self.requests.tables.first_versions
         self.dispatcher.requested_transfers = self.requests.moves.orders
@@ -322,6 +323,8 @@ class PlacementDriver:
                 self._outbox += [(source, self.table_sizes.record(source, message))] if self._leading else []
             case CpuReport():
                 self.gathering.record(message, self.liveness.now_ms)
+            case ClosedShards():
+                self._has_changes |= self._leading and self.dispatcher.closings.record(message)
             case m.UnreachablePeers():
                 self.reachability.record(message)
             case m.Register() | m.NodeHeartbeat() | m.ReplicaDeleted():
@@ -397,6 +400,7 @@ class PlacementDriver:
                 received=self.received,
             ),
             "shards": shards,
+            "waiting_drops": self.requests.drops.waiting(),
             **loads,
             **self.split_scheduler.statistics(self.state),
             **(self.search.findings(self.liveness.now_ms) if not self.state.map.version else {}),
@@ -431,7 +435,8 @@ class PlacementDriver:
         self.merge_scheduler.schedule(changeset, self.state.map.version, self.replica_scheduler.is_excluded)
         self.split_scheduler.schedule(changeset, self.replica_scheduler.is_excluded)
         self.first_versions.begin(changeset)
-        remove_dropped_tables(changeset, self.state, self.dispatcher.drops, self.first_versions)
+        self.requests.cluster_protocol.apply_to(changeset)
+        self.requests.drops.apply_to(changeset)
         is_stable, now_ms = self.replica_scheduler.is_stable, self.liveness.now_ms
         update_tables(changeset, self.requests.tables, self.default_table, now_ms, is_stable=is_stable)
         self.requests.quotas.apply_to(changeset)
@@ -460,7 +465,7 @@ class PlacementDriver:
             return True
         if self.requests or self.first_versions.can_begin or self._current_addresses() != self.state.coordinators:
             return True
-        return has_unfinished_changes(state, self.reports)
+        return self.requests.cluster_protocol.can_begin or has_unfinished_changes(state, self.reports)
 
     def _send_due(self) -> None:
         """Queue the replies and the commands to nodes that follow from the committed state."""

@@ -4,6 +4,7 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.registration import CoordinatorSession
+from zkv.core.node.shard_closer import ShardCloser
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.transactions.transaction_resolver import TransactionResolver
 from zkv.core.protocol import messages as m
@@ -20,20 +21,21 @@ class CoordinatorOrders:
     def __init__(
         self,
         host: MultiRaft[ShardStateMachine],
-        incarnation: int,
         registration: CoordinatorSession,
         transactions: TransactionResolver,
         *,
         merges: MergeDriver,
         splits: SplitProposer,
         grants: GrantService,
+        closer: ShardCloser,
     ) -> None:
         self._host = host
-        self._incarnation = incarnation
+        self._incarnation = registration.identity.incarnation
         self._registration = registration
         self._merges = merges
         self._splits = splits
         self._grants = grants
+        self._closer = closer
         self._transactions = transactions
         self._last_line: dict[ShardId, str] = {}  # the last log line about the members of each shard
 
@@ -45,10 +47,11 @@ class CoordinatorOrders:
             case m.CreateReplica():
                 created = self._host.lifecycle.create(command.replica, command.info)  # valid once (rule 1)
                 return f"shard {command.info.shard}: replica {command.replica} created" if created else ""
+            case m.CloseShard():
+                self._closer.ordered(command.shard)
+                return ""
             case m.DropShard():
-                replica = command.replica
-                must_stay = self._merges.awaits_outcome(replica) or self._transactions.delays_drop(replica)
-                return "" if self._grants.delays_drop(replica) or must_stay else self._drop(command)
+                return "" if self._must_stay(command) else self._drop(command)
             case m.ChangeMember():
                 return self._change_member(command)
             case m.PromoteReplica():
@@ -87,6 +90,12 @@ class CoordinatorOrders:
             return ""
         self._destroy(hosted)
         return f"shard {message.shard}: replica {message.target} was removed from its group and deleted"
+
+    def _must_stay(self, command: m.DropShard) -> bool:
+        """Whether the replica cannot be deleted yet. Each check also begins what ends its wait, so all of them run."""
+        replica = command.replica
+        has_commits = not isinstance(command, m.DropClosedShard) and self._transactions.delays_legacy_drop(replica)
+        return any([self._merges.awaits_outcome(replica), has_commits, self._grants.delays_drop(replica)])
 
     def _drop(self, command: m.DropShard) -> str:
         """Delete a replica of a dropped table, or report that it is deleted."""

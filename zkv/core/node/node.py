@@ -33,6 +33,7 @@ from zkv.core.node.quotas.node_quotas import NodeQuotas
 from zkv.core.node.registration import CoordinatorSession, NodeIdentity
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.rolled_back import check_rolled_back, notify_rolled_back
+from zkv.core.node.shard_closer import ShardCloser
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.stats.cpu_reporter import CpuReporter
 from zkv.core.node.stats.hot_keys import hot_keys
@@ -154,15 +155,15 @@ class Node:
             self.service.clocks,
         )
         self.periodic_work = PeriodicWork(self.host, self.registration, self.follower, self.links, self.addresses)
-        merges, splits = self.merge_driver, self._split_proposer
+        self._shard_closer = ShardCloser(self.host)
         self._coordinator_orders = CoordinatorOrders(
             self.host,
-            identity.incarnation,
             self.registration,
             self.transactions,
-            merges=merges,
-            splits=splits,
+            merges=self.merge_driver,
+            splits=self._split_proposer,
             grants=self.service.grants,
+            closer=self._shard_closer,
         )
 
     def load(self, recovered: Mapping[ReplicaId, RecoveredReplica], now_ms: int) -> None:
@@ -373,6 +374,7 @@ class Node:
         if self.quotas.is_active:
             self._out.coordinator += self.quotas.run()
         self.service.propose()
+        self._out.coordinator += self._shard_closer.run()
         if self._split_proposer.new or self._split_proposer.waiting:
             self._out.events += self._split_proposer.propose()
         if host.now_ms >= self._hibernation_monitor.due_ms:
@@ -406,6 +408,7 @@ class Node:
             self.merge_driver.next_ms(),
             self.transactions.next_ms(),
             self.quotas.next_ms(),
+            self._shard_closer.next_ms(),
         )
         if self.snapshot_streams.busy:
             due_ms = min(due_ms, self.host.now_ms + _SNAPSHOT_TURN_MS)

@@ -58,7 +58,7 @@ from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinnedGroup, PinnedRequest
 from zkv.core.shard.sessions import BIRTH_BYTES
-from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shard.state_machine import ShardStateMachine, rejected_as_closed
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.ids import ClientId, NodeId, ShardId, TableId
 
@@ -186,6 +186,9 @@ class RequestService:
         group: WritingGroup,
         route: ReplyRoute,
     ) -> None:
+        if machine.is_closed:
+            self._reply(route, rejected_as_closed(group))
+            return
         size = group_bytes(machine, group)
         voters = self._voters_of(machine.descriptor) if group.copies > 0 else 0
         reason = "a key is outside the shard's range" if size < 0 else level_reject_reason(group, voters)

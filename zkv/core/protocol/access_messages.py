@@ -14,6 +14,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
+from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
@@ -113,7 +114,7 @@ class ChangeGrant(Message, tag=103, frozen=True, gc=False):
 
 PolicyChange = PutUser | AddPassword | RetirePassword | RemoveUser | ChangeGrant
 PolicyFrame = PolicyRequest | WholePolicyRequest | PolicyChange
-DropFrame = m.DropTable | m.DropTableById
+DropFrame = m.DropTable | m.DropTableById | ForceDrop
 TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.SetSplitThresholds | m.MergeTable | m.SetMergeThresholds
 ChangeFrame = m.ChangeNode | m.CancelOperator | m.ChangeSettings | ChangeCoordinators | m.RecoverMap | m.RecoverShard
 SettingFrame = (

@@ -418,6 +418,16 @@ class DropShard(Message, tag=66, frozen=True, gc=False):
     replica: ReplicaId
 
 
+class CloseShard(Message, tag=220, frozen=True, gc=False):
+    """Coordinator to leader: the table is being dropped, so refuse all later writes (rule 38). Protocol version 5."""
+
+    shard: ShardId
+
+
+class DropClosedShard(DropShard, tag=221, frozen=True, gc=False):
+    """Delete the replica at once: the shard needs no commit record that it may still have. Protocol version 5."""
+
+
 class ChangeMember(Message, tag=67, frozen=True, gc=False):
     """Coordinator to leader: change one member, if the membership version is still `expected` (rule 24).
 
@@ -473,7 +483,7 @@ class PromoteReplica(Message, tag=93, frozen=True, gc=False):
 
 
 ReplicaCommand = CreateReplica | DropShard | ChangeMember | TransferLeader | NotifyRemovedReplica | PromoteReplica
-NodeCommand = ReplicaCommand | SplitShard | MergeShard
+NodeCommand = ReplicaCommand | SplitShard | MergeShard | CloseShard | DropClosedShard
 
 
 class ReplicaDeleted(Message, tag=68, frozen=True, gc=False):

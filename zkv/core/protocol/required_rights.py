@@ -15,6 +15,7 @@ from zkv.core.protocol.coordinator_group import (
     CoordinatorHello,
     RemovedFromGroup,
 )
+from zkv.core.protocol.drops import ClosedShards, ForceDrop
 from zkv.core.protocol.frames import PeerFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.protocol.key_migration import SetKeyStep
@@ -67,6 +68,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     ChangeCoordinators: Right.ADMIN,
     m.RecoverMap: Right.ADMIN,
     m.RecoverShard: Right.ADMIN,
+    ForceDrop: Right.ADMIN,  # on all tables, because it can undo writes in any of them
     m.PlanRequest: Right.ADMIN,
     MoveReplica: Right.ADMIN,
     MoveLeadership: Right.ADMIN,
@@ -89,6 +91,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.UnreachablePeers: Sender.SERVER,
     UseReport: Sender.SERVER,
     CpuReport: Sender.SERVER,
+    ClosedShards: Sender.SERVER,
     KnownQuotas: Sender.SERVER,
     PeerFrame: Sender.SERVER,
     SetKeyStep: Sender.SERVER,

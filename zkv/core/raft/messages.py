@@ -11,7 +11,7 @@ from zkv.ids import NodeId, ReplicaId, ShardId
 
 
 class EntryKind(IntEnum):
-    """The type of an entry's payload. The number is the wire format; 12 to 15 are reserved."""
+    """The type of an entry's payload. The number is the wire format; 14 is reserved."""
 
     NOOP = 0  # empty: the first entry of a leader, or of a leader transfer
     BATCH = 1  # list[WriteGroup], see `core.shard.commands`
@@ -25,6 +25,7 @@ class EntryKind(IntEnum):
     RESOLVE = 9  # ResolveTransactions: end prepared writes, see `core.shard.transactions.records`
     CHANGE_RETENTION = 10  # SetChangeRetention: keep or drop past changes, see `core.shard.changefeed`
     EXPIRE = 11  # Expire: move the shard clock and delete expired rows, see `core.shard.expiry`
+    CLOSE = 12  # empty: the table is being dropped, so the shard refuses all later writes (rule 38)
     DROP_UPLOADS = 13  # DropUploads: delete pieces that no row names, see `core.shard.large_values`
     EVICT_ROWS = 15  # EvictRows: delete rows of a table above its quota, see `core.shard.eviction`
     COMMAND = 16  # MapCommand, in the coordinators' group, see `core.coordinator.state.state`

@@ -68,10 +68,16 @@ Partition = Callable[[bytes], bytes]  # from user key to partition key of the sh
 
 FROZEN = "the shard is being merged with its neighbour"  # reject reason of a frozen shard
 FROZEN_RETRY_MS = 20  # after which a client retries
+_CLOSED_RECORD = b"c"  # key in the shard metadata, which splits and merges pass on
 
 _BATCH = int(EntryKind.BATCH)
 _membership = msgspec.msgpack.Decoder(Membership)
 _evict = msgspec.msgpack.Decoder(Evict)
+
+
+def rejected_as_closed(group: WritingGroup) -> Rejected:
+    """Reject a write to a closed shard. The client retries it until the table has left its map."""
+    return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, "the table is being dropped", retry_ms=FROZEN_RETRY_MS)
 
 
 class ShardStateMachine:
@@ -119,6 +125,7 @@ class ShardStateMachine:
         self._record_changed = False
         self._older = descriptor.older  # as in the record
         self._split_result: split.SplitResult | None = None
+        self.is_closed = self.metadata.get(_CLOSED_RECORD) is not None  # its table is being dropped (rule 38)
         self._update_guard()
 
     @property
@@ -170,6 +177,8 @@ class ShardStateMachine:
                 self._evict_rows(entry.payload, changes)
             case EntryKind.DROP_UPLOADS:
                 self._drop_uploads(entry.payload, changes)
+            case EntryKind.CLOSE:
+                self._close()
             case EntryKind.NOOP:
                 pass
             case _:
@@ -314,6 +323,13 @@ class ShardStateMachine:
         self.expirations.load()
         self.history.load()
         self.uploads.load()
+        self.is_closed = self.metadata.get(_CLOSED_RECORD) is not None
+
+    def _close(self) -> None:
+        """Refuse all later writes. Transactions still end. A frozen shard ignores the entry, as in `_resolve`."""
+        if self.merging.state.frozen is None:
+            self.metadata.put(_CLOSED_RECORD, b"\1")
+            self.is_closed = True
 
     def _apply_upload(self, step: PutPiece | EndUpload, changes: WriteBatch) -> Result:
         """From now on, no node of protocol 3 gets these rows, as with expiry times in them (rule 16)."""
@@ -376,12 +392,15 @@ class ShardStateMachine:
             self.rows.change(changes, key, self.counter, value, ttls.get(key, KEEP_TTL), flags, last, REQUESTED)
 
     def _update_guard(self) -> None:
-        """`is_guarded`: the shard is frozen, keeps changes, or has locks. Otherwise requests need no check."""
-        self.is_guarded = bool(self.merging.state.frozen or self.transactions.prepared or self.history.keep_ms)
+        """`is_guarded`: the shard is frozen or closed, keeps changes, or has locks. Otherwise writes need no check."""
+        refuses_writes = self.is_closed or self.merging.state.frozen is not None
+        self.is_guarded = refuses_writes or bool(self.transactions.prepared or self.history.keep_ms)
 
     def _guard(self, group: WritingGroup) -> Rejected | None:
         if self.merging.state.frozen is not None:
             return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, FROZEN, retry_ms=FROZEN_RETRY_MS)
+        if self.is_closed:
+            return rejected_as_closed(group)
         return LOCKED if self.transactions.prepared and must_wait(self.transactions, self.sessions, group) else None
 
     def _delete_sessions(self, clients: Iterable[ClientId], changes: WriteBatch) -> None:

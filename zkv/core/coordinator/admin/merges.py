@@ -4,13 +4,14 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
+from zkv.core.coordinator.admin.tables import is_being_dropped
 from zkv.core.coordinator.operators.merge import plan_merge
 from zkv.core.coordinator.schedulers.hash_borders import HashBorders, serving_nodes
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState, SplitMergeThresholds
 from zkv.core.protocol.messages import AdminError, AdminOk, MergeTable, SetMergeThresholds
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
-from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.slots import border_at
 from zkv.ids import TableId
@@ -91,7 +92,7 @@ def neighbours(shards: list[ShardDescriptor], table: TableId, at: bytes) -> _Pai
 
 def _reject_reason(state: CoordinatorState, table: TableInfo, pair: _Pair | None) -> str:
     """Return why no merge of the table is possible, or no merge of these two shards. Empty: it is."""
-    if any(info.state == ShardState.DROPPING for info in state.map.shards_of(table.table)):
+    if is_being_dropped(state, table.table):
         return f"table {table.name} is being dropped"
     if table.partitioner != Partitioner.HASH or pair is None:
         return ""

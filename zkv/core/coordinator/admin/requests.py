@@ -4,7 +4,9 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from zkv.core.coordinator.admin.backups import BackupRequests
+from zkv.core.coordinator.admin.cluster_protocol import ClusterProtocol
 from zkv.core.coordinator.admin.coordinators import CoordinatorRequests
+from zkv.core.coordinator.admin.drops import DropRequests
 from zkv.core.coordinator.admin.first_versions import FirstVersions
 from zkv.core.coordinator.admin.gathering import GatheringRequests
 from zkv.core.coordinator.admin.merges import MergeRequests
@@ -19,7 +21,7 @@ from zkv.core.coordinator.admin.users import UserRequests
 from zkv.core.coordinator.incoming import PendingMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.node_view import NodeView
-from zkv.core.coordinator.operators.drop import TableDrops
+from zkv.core.coordinator.operators.dispatcher import OrderDispatcher
 from zkv.core.coordinator.schedulers.leaders import LeaderScheduler
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
 from zkv.core.coordinator.state.changeset import Changeset
@@ -28,6 +30,7 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import AddPassword, ChangeGrant, PutUser, RemoveUser, RetirePassword
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
+from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
@@ -46,10 +49,13 @@ class AdminRequests:
         liveness: Liveness,
         view: Callable[[Changeset], NodeView],
         *,
-        drops: TableDrops,
+        dispatcher: OrderDispatcher,
         rng: Rng,
     ) -> None:
-        self.tables = TableRequests(state, FirstVersions(state, liveness), drops)
+        first_versions = FirstVersions(state, liveness)
+        self.cluster_protocol = ClusterProtocol(state, liveness)
+        self.tables = TableRequests(state, first_versions)
+        self.drops = DropRequests(state, dispatcher.closings, dispatcher.drops, first_versions, self.cluster_protocol)
         self.splits = SplitRequests(state)
         self.merges = MergeRequests(state)
         self.nodes = NodeRequests(state, replica_scheduler, liveness)
@@ -62,6 +68,7 @@ class AdminRequests:
         self.backups = BackupRequests(state)
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
+            self.drops,
             self.splits,
             self.merges,
             self.nodes,
@@ -81,13 +88,15 @@ class AdminRequests:
         """`protocols` returns the protocol version of each process, see `stated_protocols`."""
         self.tables.protocols = self.tables.first_versions.protocols = self.moves.protocols = protocols
         self.quotas.protocols = self.gathering.protocols = self.spreading.protocols = self.backups.protocols = protocols
-        self.users.protocols = protocols
+        self.users.protocols = self.cluster_protocol.stated = protocols
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
         """Keep a request until its reply is due. Return an error if there are too many."""
         match message:
-            case m.CreateTable() | m.DropTable():
+            case m.CreateTable():
                 return self.tables.submit(source, message, now_ms)
+            case m.DropTable() | ForceDrop():
+                return self.drops.submit(source, message, now_ms)
             case m.SplitTable() | m.SetSplitThresholds():
                 return self.splits.submit(source, message, now_ms)
             case m.MergeTable() | m.SetMergeThresholds():

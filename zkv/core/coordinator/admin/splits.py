@@ -4,7 +4,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.tables import dropping_tables
+from zkv.core.coordinator.admin.tables import is_being_dropped
 from zkv.core.coordinator.operators.split import plan_split
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
@@ -100,7 +100,7 @@ def _reject_reason(state: CoordinatorState, request: SplitTable, table: TableInf
     shard_map = state.map
     if shard_map.bytes >= limits.MAP_BYTES_MAX:
         return "the shard map is full: drop a table or merge shards"
-    if table.table in dropping_tables(shard_map):
+    if is_being_dropped(state, table.table):
         return f"table {table.name} is being dropped"
     if isinstance(request, CutGroup):
         return "" if state.spreads else "a key group is cut only after `zkv tune --spread on`"

@@ -1,4 +1,4 @@
-"""Requests to create and drop tables, and the default table."""
+"""Requests to create tables, and the default table."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
@@ -8,13 +8,12 @@ from msgspec import structs
 from zkv.core.coordinator.admin.first_versions import FirstVersions
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.admin.table_options import is_supported, unsupported_reason
-from zkv.core.coordinator.operators.drop import TableDrops
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.indexed_map import IndexedMap
-from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, CoordinatorState, TableSettings
+from zkv.core.coordinator.state.state import CoordinatorState, TableSettings
 from zkv.core.placement.shard_counts import default_shards
 from zkv.core.placement.table_placement import Placement, ReplicaCounts, place_table
-from zkv.core.protocol.messages import AdminError, AdminOk, CreateTable, DropTable, DropTableById
+from zkv.core.protocol.messages import AdminError, AdminOk, CreateTable
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
@@ -72,8 +71,13 @@ def _is_up(shard_map: ShardMap, member: Member) -> bool:
 
 
 def dropping_tables(shard_map: IndexedMap) -> set[TableId]:
-    """Return the tables that are being dropped."""
+    """Return the tables whose replicas are being deleted."""
     return {info.table for info in shard_map.in_state(ShardState.DROPPING)}
+
+
+def is_being_dropped(state: CoordinatorState, table: TableId) -> bool:
+    """Whether the table is in either step of a drop."""
+    return table in state.closed_tables or table in dropping_tables(state.map)
 
 
 def count_replicas(changeset: Changeset) -> dict[NodeId, ReplicaCounts]:
@@ -137,25 +141,22 @@ class DefaultTable:
             add_table(changeset, request, up)
 
 
-class TableRequests(PendingRequests[CreateTable | DropTable]):
-    """Pending requests to create and drop tables. The `plan` of a drop is the id of its table."""
+class TableRequests(PendingRequests[CreateTable]):
+    """Pending requests to create tables."""
 
     limit = 1_000
     kind = "table requests"
 
-    def __init__(self, state: CoordinatorState, first_versions: FirstVersions, drops: TableDrops) -> None:
+    def __init__(self, state: CoordinatorState, first_versions: FirstVersions) -> None:
         super().__init__(state)
         self.first_versions = first_versions
-        self._drops = drops
         self.protocols: Callable[[], Mapping[str, int]] = dict  # by process, see `stated_protocols`
 
     def apply_to(self, changeset: Changeset, up: Sequence[NodeInfo]) -> None:
-        """Add the requested tables that do not exist, and mark those to be dropped."""
+        """Add the requested tables that do not exist."""
         for pending in self._pending.values():
             request = pending.request
-            if isinstance(request, DropTable):
-                self._apply_drop(changeset, request, pending.plan)
-            elif self._can_create(changeset, request) and len(up) >= replicas_needed(request):
+            if self._can_create(changeset, request) and len(up) >= replicas_needed(request):
                 first_version = self.first_versions.of_new_table(changeset, request.name, up)
                 if first_version is not None:
                     add_table(changeset, request, up, first_version)
@@ -167,28 +168,13 @@ class TableRequests(PendingRequests[CreateTable | DropTable]):
     def _has_room(self, changeset: Changeset, request: CreateTable) -> bool:
         return changeset.has_room(map_bytes(request, max(self._state.map.accepting_nodes, 1)))
 
-    def _apply_drop(self, changeset: Changeset, request: DropTable, checked: int) -> None:
-        table = self._state.map.table(request.name)
-        if table is None or table.table != checked:  # `_result` has not checked it yet, or it is a new table
-            return
-        shards = self._state.map.shards_of(table.table)
-        for info in changeset.shards_among(info.shard for info in shards if info.state != ShardState.DROPPING):
-            if info.table == table.table:
-                changeset.put_shard(structs.replace(info, state=ShardState.DROPPING))
-
-    def _result(self, pending: PendingRequest[CreateTable | DropTable], now_ms: int) -> AdminReply | None:
-        waited_ms = now_ms - pending.since_ms
-        is_late = waited_ms >= ADMIN_WAIT_MS
-        if isinstance(pending.request, CreateTable):
-            return self._creation_result(pending.request, waited_ms)
-        return self._drop_result(pending, pending.request, is_late)
-
-    def _creation_result(self, request: CreateTable, waited_ms: int) -> AdminReply | None:
+    def _result(self, pending: PendingRequest[CreateTable], now_ms: int) -> AdminReply | None:
+        request, waited_ms = pending.request, now_ms - pending.since_ms
         table = self._state.map.table(request.name)
         if table is None:
             return self._missing_table_result(request, waited_ms)
         settings = self._state.settings.get(table.table)
-        if table.table in dropping_tables(self._state.map):
+        if is_being_dropped(self._state, table.table):
             return AdminError(request.id, "Unavailable", f"table {request.name} is being dropped", EFFECT_NONE)
         if settings is None or not _is_same_request(settings, request):
             return AdminError(request.id, "TableExists", f"table {request.name} already exists", EFFECT_NONE)
@@ -221,28 +207,6 @@ class TableRequests(PendingRequests[CreateTable | DropTable]):
             return AdminError(request.id, "Timeout", f"table {request.name} is not created yet", EFFECT_UNKNOWN)
         return None
 
-    def _drop_result(
-        self, pending: PendingRequest[CreateTable | DropTable], request: DropTable, is_late: bool
-    ) -> AdminReply | None:
-        table = self._state.map.table(request.name)
-        if pending.plan and (table is None or table.table != pending.plan):
-            return AdminOk(request.id, self._state.map.version)
-        if table is None or (isinstance(request, DropTableById) and request.table_id not in (0, table.table)):
-            return AdminError(request.id, "NoSuchTable", f"there is no table {request.name!r}", EFFECT_NONE)
-        if isinstance(request, DropTableById) and not request.table_id:
-            return AdminOk(request.id, self._state.map.version)
-        pending.plan = table.table
-        if awaited := self._drops.awaited_nodes(table.table):
-            what = (
-                f"table {request.name} is being dropped, but a majority of its replicas is on nodes that are down: "
-                f"start or remove {', '.join(awaited)}"
-            )
-            return AdminError(request.id, "Unavailable", what, EFFECT_UNKNOWN)
-        if is_late:
-            what = f"table {request.name} was dropped, but some replicas are not deleted yet"
-            return AdminError(request.id, "Timeout", what, EFFECT_DONE)
-        return None
-
 
 def _settings_of(table: TableId, request: CreateTable) -> TableSettings:
     return TableSettings(
@@ -253,27 +217,6 @@ def _settings_of(table: TableId, request: CreateTable) -> TableSettings:
 def _is_same_request(settings: TableSettings, request: CreateTable) -> bool:
     """Whether the request is a retry of the one that created the table."""
     return structs.replace(settings, dropped=False) == _settings_of(settings.table, request)
-
-
-def remove_dropped_tables(
-    changeset: Changeset, state: CoordinatorState, drops: TableDrops, first_versions: FirstVersions
-) -> None:
-    """Remove dropped tables without remaining shards. The last DROPPED_SETTINGS_MAX creation requests are kept."""
-    dropped = [settings.table for settings in state.settings.values() if settings.dropped]
-    for table in [state.map.tables[table] for table in sorted(dropping_tables(state.map))]:
-        if not drops.is_gone(table.table):
-            continue
-        shards = state.map.shards_of(table.table)
-        first_versions.table_dropped(changeset, shards, is_known=drops.are_versions_known(table.table))
-        changeset.drop_table(table.table)
-        for info in shards:
-            changeset.drop_shard(info.shard)
-        settings = state.settings.get(table.table)
-        if settings is not None:
-            changeset.put_settings(structs.replace(settings, dropped=True))
-            dropped.append(table.table)
-    for old in sorted(dropped)[: max(0, len(dropped) - DROPPED_SETTINGS_MAX)]:
-        changeset.drop_settings(old)
 
 
 def update_tables(

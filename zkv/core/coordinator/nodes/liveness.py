@@ -73,6 +73,11 @@ class Liveness:
         connection = self.connections.get(node)
         return connection is not None and self.now_ms - connection.last_heard_ms <= limits.NODE_DOWN_MS
 
+    def protocol_of(self, node: NodeId, recorded: int) -> int:
+        """The protocol that the node has stated to this leader, or else the `recorded` one of the cluster."""
+        connection = self.connections.get(node)
+        return connection.protocol if connection is not None else recorded
+
     def outdated(self) -> set[NodeId]:
         """The nodes with a lower protocol than another node. They get no replicas that exist already (rule 28)."""
         newest = max((connection.protocol for connection in self.connections.values()), default=0)

@@ -226,7 +226,9 @@ def _is_superseded(info: ShardDescriptor, shard_map: ShardMap, dropped: Collecti
 
 
 def has_unfinished_changes(state: CoordinatorState, reports: ReplicaReports) -> bool:
-    """Whether the committed state has plans, shards that are not active, or replicas that must still be deleted."""
+    """Whether the committed state has plans, drops, shards that are not active, or replicas to delete."""
+    if state.closed_tables:
+        return True
     if state.operators or state.splits or state.merges or state.map.inactive or state.counters.table == 1:
         return True
     created, dropped = shards_being_created(state.splits.values()), state.dropped_tables()

@@ -6,6 +6,7 @@ from typing import Final
 
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
+from zkv.core.coordinator.operators.closing import TableClosings
 from zkv.core.coordinator.operators.drop import DELETIONS_MAX, TableDrops
 from zkv.core.coordinator.operators.limits import runnable_plans
 from zkv.core.coordinator.state.merge_plan import order_for_merge
@@ -14,7 +15,9 @@ from zkv.core.coordinator.state.split_plan import order_for_split, shards_being_
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import (
     ChangeMember,
+    CloseShard,
     CreateReplica,
+    DropClosedShard,
     DropShard,
     MergeShard,
     NotifyRemovedReplica,
@@ -28,7 +31,8 @@ from zkv.ids import NodeId, ReplicaId, ShardId
 
 RETRY_MS: Final = 500  # a command is sent again until its effect is reported
 
-NodeCommand = CreateReplica | DropShard | ChangeMember | TransferLeader | NotifyRemovedReplica | SplitShard | MergeShard
+_LeaderCommand = ChangeMember | TransferLeader | NotifyRemovedReplica | SplitShard | MergeShard | CloseShard
+NodeCommand = CreateReplica | DropShard | _LeaderCommand
 _Key = tuple[NodeId, type[NodeCommand], ShardId, ReplicaId, int]
 
 
@@ -42,6 +46,7 @@ class OrderDispatcher:
     def __init__(
         self, state: CoordinatorState, reports: ReplicaReports, liveness: Liveness, lost_replicas: Collection[ReplicaId]
     ) -> None:
+        self.closings = TableClosings(state, liveness)
         self.drops = TableDrops(state, liveness)
         self._state = state
         self._reports = reports
@@ -52,7 +57,8 @@ class OrderDispatcher:
         self.requested_transfers: Callable[[], Iterable[tuple[NodeId, TransferLeader]]] = tuple
 
     def clear(self) -> None:
-        """Forget all attempts and reported deletions."""
+        """Forget all attempts and the reports of drops."""
+        self.closings.clear()
         self.drops.clear()
         self._sent_ms.clear()
 
@@ -80,6 +86,7 @@ class OrderDispatcher:
     def _commands(self) -> Iterator[tuple[NodeId, NodeCommand]]:
         for info in self._state.map.in_state(ShardState.CREATING):
             yield from self._creations(info)
+        yield from islice(self._closings(), DELETIONS_MAX)
         yield from islice(chain.from_iterable(map(self._deletions, self.drops.unfinished().values())), DELETIONS_MAX)
         yield from self._replica_changes()
         yield from self._splits()
@@ -103,10 +110,18 @@ class OrderDispatcher:
             if info.range_version == 1 or self._liveness.connections[member.node].protocol >= VERSION_FLOOR_SINCE:
                 yield member.node, CreateReplica(member.incarnation, member.replica, info)
 
+    def _closings(self) -> Iterator[tuple[NodeId, NodeCommand]]:
+        for info in self.closings.open_shards():
+            leader = info.leader_member()
+            if leader is not None and self.is_live(leader):
+                yield leader.node, CloseShard(info.shard)
+
     def _deletions(self, info: ShardDescriptor) -> Iterator[tuple[NodeId, NodeCommand]]:
+        was_closed = info.table in self._state.closed_tables and self.closings.can_close(info)
+        order = DropClosedShard if was_closed else DropShard
         for member in members_of(info):
             if self.is_live(member) and member.replica not in self.drops.deleted:
-                yield member.node, DropShard(member.incarnation, info.shard, member.replica)
+                yield member.node, order(member.incarnation, info.shard, member.replica)
 
     def _replica_changes(self) -> Iterator[tuple[NodeId, NodeCommand]]:
         """Yield the next step of each runnable plan: one membership change of a shard at a time."""
@@ -151,6 +166,8 @@ def _key(node: NodeId, order: NodeCommand) -> _Key:
             return node, CreateReplica, order.info.shard, order.replica, order.incarnation
         case DropShard():
             return node, DropShard, order.shard, order.replica, order.incarnation
+        case CloseShard():
+            return node, CloseShard, order.shard, ReplicaId(0), 0
         case ChangeMember():
             return node, ChangeMember, order.shard, order.member.replica, order.expected
         case TransferLeader():

@@ -1,4 +1,4 @@
-"""Decides when the shards of a dropped table can no longer serve, so that its name is free again (rule 38).
+"""The second step of a drop, after `closing`: the replicas are deleted, and the name becomes free (rule 38).
 
 A node that the coordinator cannot reach may still serve clients with an old map. So a shard is gone only when its
 remaining replicas are too few for a majority, and a lease of one of them has ended.
@@ -10,6 +10,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.nodes.liveness import Liveness
+from zkv.core.coordinator.operators.recovery import is_lost
 from zkv.core.coordinator.state.split_plan import shards_being_created
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import ReplicaDeleted, VersionedDeletion
@@ -17,7 +18,7 @@ from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.split import right_of
-from zkv.core.shardmap.messages import NodeAdminState, NodeState
+from zkv.core.shardmap.messages import NodeState
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 DELETIONS_MAX: Final = 1_000  # replicas that are ordered to delete themselves at a time
@@ -131,10 +132,7 @@ class TableDrops:
 
     def _may_exist(self, member: Member) -> bool:
         """Whether the node is in the cluster with the same data directory, and has not deleted the replica."""
-        node = self._state.map.nodes.get(member.node)
-        if node is None or node.incarnation != member.incarnation or member.replica in self.deleted:
-            return False
-        return node.admin_state != NodeAdminState.REMOVED
+        return member.replica not in self.deleted and not is_lost(self._state.map, member)
 
     def _is_unreachable(self, member: Member) -> bool:
         if not self._may_exist(member):

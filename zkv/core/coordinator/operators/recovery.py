@@ -16,14 +16,15 @@ from zkv.core.shardmap.shard_map import ShardMap, is_live
 from zkv.ids import NodeId
 
 
+def is_lost(shard_map: ShardMap, member: Member) -> bool:
+    """Whether the replica can never return: its node was removed or has a new data directory (rule 1)."""
+    node = shard_map.nodes.get(member.node)
+    return node is None or node.incarnation != member.incarnation or node.admin_state == NodeAdminState.REMOVED
+
+
 def lost_voters(shard_map: ShardMap, info: ShardDescriptor) -> list[Member]:
-    """Return the voters that can never return: their node was removed or has a new data directory (rule 1)."""
-    lost = []
-    for voter in info.membership.voters:
-        node = shard_map.nodes.get(voter.node)
-        if node is None or node.incarnation != voter.incarnation or node.admin_state == NodeAdminState.REMOVED:
-            lost.append(voter)
-    return lost
+    """Return the voters that can never return."""
+    return [voter for voter in info.membership.voters if is_lost(shard_map, voter)]
 
 
 def needs_recovery(shard_map: ShardMap, info: ShardDescriptor) -> bool:

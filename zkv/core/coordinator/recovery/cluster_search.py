@@ -22,6 +22,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
+from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.quotas import KnownQuotas, Quotas, UseReport
 from zkv.core.protocol.versions import MAP_RECOVERY_SINCE, QUOTAS_SINCE
@@ -110,7 +111,7 @@ class ClusterSearch:
                     return [(source, m.AdminError(message.id, "NotPossible", reason, EFFECT_NONE))]
                 self._chosen, self._look_at_ms = message.cluster, 0
                 self._keep(source, message)
-            case m.ShardStatsReport() | m.UnreachablePeers() | UseReport() | CpuReport():
+            case m.ShardStatsReport() | m.UnreachablePeers() | UseReport() | CpuReport() | ClosedShards():
                 pass
             case m.ReplicaDeleted() | m.MapRequest():
                 pass  # nodes and clients repeat a request for the map

@@ -60,6 +60,8 @@ class Changeset:
         self._backups: BackupTimes | None = None
         self._access: AccessPolicy | None = None
         self._version_floor: int | None = None
+        self._protocol = state.protocol
+        self._closed_tables = state.closed_tables
 
     def node(self, node: NodeId) -> NodeInfo | None:
         """Return the node with pending changes. None: it is unknown or dropped."""
@@ -261,6 +263,15 @@ class Changeset:
         if version != self.version_floor:
             self._version_floor = version
 
+    def put_protocol(self, protocol: int) -> None:
+        """Replace the recorded protocol of the cluster."""
+        self._protocol = protocol
+
+    def close_table(self, table: TableId) -> None:
+        """Begin the drop of a table with the closing of its shards."""
+        if table not in self._closed_tables:
+            self._closed_tables += (table,)
+
     def put_gathers(self, *, is_on: bool) -> None:
         """Set whether leaders gather."""
         self._gathers = is_on if is_on != self._state.gathers else None
@@ -300,6 +311,7 @@ class Changeset:
     def drop_table(self, table: TableId) -> None:
         """Remove a table from the map. The caller removes its shards."""
         self._dropped_tables[table] = None
+        self._closed_tables = tuple([other for other in self._closed_tables if other != table])
 
     def drop_shard(self, shard: ShardId) -> None:
         """Remove a shard from the map."""
@@ -366,6 +378,8 @@ class Changeset:
             spreads=self._spreads,
             backups=self._backups,
             version_floor=self._version_floor,
+            protocol=self._protocol if self._protocol != self._state.protocol else None,
+            closed_tables=self._closed_tables if self._closed_tables != self._state.closed_tables else None,
             **self._bounds,
         )
         empty = MapCommand(MapDelta(delta.incarnation, delta.version), counters)

@@ -37,7 +37,9 @@ _QUOTAS: Final = b"ck"
 _GATHERS: Final = b"cl"
 _SPREADS: Final = b"cr"
 _BACKUPS: Final = b"cz"
-_FIELDS_OF_PROTOCOL_4: Final = 5  # the last ones of MapCommand
+_PROTOCOL: Final = b"cf"
+_CLOSED_TABLES: Final = b"cd"
+_ADDED_FIELDS: Final = (2, 5)  # how many of the last fields of MapCommand came with protocol 5, and with protocol 4
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 IDS_PER_RECOVERY: Final = 2**32  # more than a cluster assigns between two recoveries of its map
@@ -131,6 +133,8 @@ class MapCommand(Message, frozen=True, gc=False):
     gathers: bool | None = None
     spreads: bool | None = None
     backups: BackupTimes | None = None
+    protocol: int | None = None
+    closed_tables: tuple[TableId, ...] | None = None
 
     def bounds(self) -> dict[str, int]:
         """Return the changed thresholds by name."""
@@ -159,14 +163,18 @@ _tuning = msgspec.msgpack.Decoder(ClusterSettings)
 _group = msgspec.msgpack.Decoder(tuple[CoordinatorInfo, ...])
 _quotas = msgspec.msgpack.Decoder(Quotas)
 _backups = msgspec.msgpack.Decoder(BackupTimes)
+_closed_tables = msgspec.msgpack.Decoder(tuple[TableId, ...])
 _access = msgspec.msgpack.Decoder(AccessPolicy)
 
 
 def encode_command(command: MapCommand) -> bytes:
-    """Encode a log entry. Without the fields from `version_floor` on, coordinators of protocol 3 can decode it."""
+    """Encode a log entry. The unused fields of newer protocols are left out, so older coordinators can decode it."""
     fields = msgspec.structs.astuple(command)
-    is_old = all(field is None for field in fields[-_FIELDS_OF_PROTOCOL_4:])
-    return encode(fields[:-_FIELDS_OF_PROTOCOL_4] if is_old else fields)
+    for added in _ADDED_FIELDS:
+        if any(field is not None for field in fields[-added:]):
+            break
+        fields = fields[:-added]
+    return encode(fields)
 
 
 def decode_command(payload: bytes) -> MapCommand:
@@ -199,6 +207,8 @@ class CoordinatorState:
         self.spreads = False  # see `admin.spreading`
         self.backups: BackupTimes = {}
         self.version_floor: int | None = None  # see `first_versions`
+        self.protocol = 0  # see `admin.cluster_protocol`
+        self.closed_tables: tuple[TableId, ...] = ()  # in the map, and dropped through `operators.closing`
 
     @classmethod
     def load(cls, rows: KvReader) -> "CoordinatorState":
@@ -232,6 +242,10 @@ class CoordinatorState:
                     state.spreads = True
                 case b"cz":
                     state.backups = _backups.decode(value)
+                case b"cf":
+                    state.protocol = value[0]
+                case b"cd":
+                    state.closed_tables = _closed_tables.decode(value)
                 case b"cv":
                     state.version_floor = int.from_bytes(value, "big")
                 case b"ct":
@@ -315,6 +329,10 @@ class CoordinatorState:
             self.gathers = command.gathers
         if command.version_floor is not None:
             self.version_floor = command.version_floor
+        if command.protocol is not None:
+            self.protocol = command.protocol
+        if command.closed_tables is not None:
+            self.closed_tables = command.closed_tables
         return True
 
     def dropped_tables(self) -> set[TableId]:
@@ -366,6 +384,10 @@ class CoordinatorState:
             changes[_ACCESS] = encode(command.access)
         if command.version_floor is not None:
             changes[_VERSION_FLOOR] = command.version_floor.to_bytes(8, "big")
+        if command.protocol is not None:
+            changes[_PROTOCOL] = bytes([command.protocol])
+        if command.closed_tables is not None:
+            changes[_CLOSED_TABLES] = encode(command.closed_tables)
         changed = command.bounds()
         changes.update((key, changed[name].to_bytes(8, "big")) for key, name in _BOUNDS.items() if name in changed)
         return changes

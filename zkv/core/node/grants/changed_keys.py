@@ -25,6 +25,7 @@ KEEPING_GRANTS: Final = frozenset(
     {
         EntryKind.NOOP,
         EntryKind.EVICT,
+        EntryKind.CLOSE,
         EntryKind.CHANGE_RETENTION,
         EntryKind.DROP_UPLOADS,
         EntryKind.ABSORB,  # adds only keys of another range

@@ -25,7 +25,7 @@ REPEAT_MS: Final = 100  # until a message without an effect is sent again
 _SCAN_MS: Final = 100  # how often all replicas are checked for transactions
 _TURN_MS: Final = 5
 _NOTICES_MAX: Final = 128  # of one transaction at a time; the other participants follow when these are released
-_DROP_MS: Final = 5_000
+_LEGACY_DROP_MS: Final = 5_000
 
 
 class _RecordKey(NamedTuple):
@@ -101,16 +101,17 @@ class TransactionResolver:
         self._resolutions.propose()
         self._sender.send()
 
-    def delays_drop(self, replica: ReplicaId) -> bool:
-        """Whether a replica of a dropped table must stay for now, because it has commit records.
+    def delays_legacy_drop(self, replica: ReplicaId) -> bool:
+        """Whether a replica must stay for now, because it has commit records and its shard was not closed.
 
-        The participants would otherwise drop writes that are committed. Without a majority, the records cannot end.
+        A shard cannot be closed while a member or a coordinator speaks protocol 4 (rule 38). Its other replicas then
+        delete themselves, and the records cannot end without a majority. So this wait must be limited.
         """
         hosted = self._host.lifecycle.replica(replica)
         if hosted is None or hosted.machine is None or not hosted.machine.transactions.commits:
             self._drops.pop(replica, None)
             return False
-        return self._host.now_ms < self._drops.setdefault(replica, self._host.now_ms + _DROP_MS)
+        return self._host.now_ms < self._drops.setdefault(replica, self._host.now_ms + _LEGACY_DROP_MS)
 
     def receive(self, message: TransactionStatus, sender: NodeId) -> None:
         """Handle a message of another node, or of this one."""
@@ -190,7 +191,7 @@ class TransactionResolver:
                 self._parts[key] = parts
                 if self._due[key] > now_ms:
                     continue
-                if self._sender.is_dropped(held.table, held.map_version):
+                if self._sender.is_dropped(held.table, held.map_version):  # it had no commit record left (rule 38)
                     self._resolutions.decided(shard, transaction, is_committed=False)
                 self._ask(machine, transaction, is_final=True, again=key in self._sent)
                 self._due[key] = now_ms + REPEAT_MS

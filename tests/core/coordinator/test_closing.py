@@ -1,0 +1,198 @@
+"""The first step of a drop: no replica is deleted while its table may have a commit record (rule 38)."""
+
+import itertools
+
+import msgspec
+import pytest
+
+from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, Group, create, serving_cluster, status_of
+from tests.core.coordinator.lost_map import lose_map
+from zkv.core.coordinator.admin.table_options import stated_protocols
+from zkv.core.coordinator.state.state import encode_command
+from zkv.core.message import Message
+from zkv.core.protocol import messages as m
+from zkv.core.protocol.drops import ForceDrop
+from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
+from zkv.core.shard.transactions.records import Participant
+from zkv.ids import NodeId
+
+NUMBERS = itertools.count(100)
+NODES = ("n1", "n2", "n3")
+LONG_MS = 30_000  # longer than each time-out of a drop
+
+
+def reply(cluster: FakeCluster, request: Message) -> Message:
+    request = msgspec.structs.replace(request, id=next(NUMBERS))
+    cluster.ask(request)
+    cluster.run_until(lambda: cluster.answer_to(request.id) is not None)
+    return cluster.answer_to(request.id)
+
+
+def with_tables(cluster: FakeCluster | None = None, *, replicas: int = 3) -> FakeCluster:
+    """`staging` has two shards, and `final` one."""
+    cluster = cluster or serving_cluster()
+    reply(cluster, create(0, "staging", partitioner=RANGE, splits=(b"m",), replicas=replicas))
+    reply(cluster, create(0, "final", partitioner=RANGE))
+    return cluster
+
+
+def commit(cluster: FakeCluster) -> Group:
+    """Give the second shard of `staging` a commit record that waits for `final`."""
+    group = cluster.groups[cluster.shards_of("staging")[1].shard]
+    group.awaited = (Participant(cluster.shards_of("final")[0].table, b"", b""),)
+    return group
+
+
+def drop(cluster: FakeCluster) -> Message:
+    return reply(cluster, m.DropTable(0, "staging"))
+
+
+def deletions(cluster: FakeCluster) -> set[type]:
+    return {type(order) for name in cluster.nodes for order in cluster.orders_to(name, m.DropShard)}
+
+
+def use_stated_protocols(cluster: FakeCluster, **coordinators: int) -> None:
+    """As the leading coordinator does it. `coordinators`: what the other ones have stated."""
+    others = {f"coordinator {name}": protocol for name, protocol in coordinators.items()}
+    connections = cluster.coordinator.liveness.connections
+    cluster.coordinator.requests.set_protocols(lambda: stated_protocols(cluster.state, connections, {}, "c1") | others)
+
+
+def test_the_drop_waits_for_a_commit_record_however_long_and_names_it() -> None:
+    cluster = with_tables()
+    group, final = commit(cluster), cluster.shards_of("final")[0]
+    cluster.kill("n3")
+    cluster.run(2_000)
+    refused = drop(cluster)
+    reason = (
+        f"shard {group.info.shard} has 1 committed transaction with writes that are not yet applied in "
+        f"shard {final.shard} of table final (not up: n3)"
+    )
+    assert (refused.error, refused.effect, refused.what.endswith(reason)) == ("Unavailable", EFFECT_UNKNOWN, True)
+    cluster.run(LONG_MS)
+    assert status_of(cluster)["waiting_drops"] == {"staging": reason}
+    assert deletions(cluster) == set()
+    assert reply(cluster, create(0, "staging", nonce=5)).what == "table staging is being dropped"
+    group.awaited = ()
+    cluster.run_until(lambda: not cluster.shards_of("staging"))
+    assert (deletions(cluster), cluster.state.closed_tables) == ({m.DropClosedShard}, ())
+
+
+def test_a_new_coordinator_continues_both_steps() -> None:
+    cluster = with_tables()
+    group = commit(cluster)
+    cluster.on_order = lambda node, order: not isinstance(order, m.CloseShard)
+    drop(cluster)
+    cluster.start_coordinator()
+    cluster.on_order = lambda node, order: not (isinstance(order, m.DropShard) and node.name == "n3")
+    cluster.run_until(lambda: group.is_closed)
+    group.awaited = ()
+    cluster.run_until(lambda: bool(deletions(cluster)))
+    cluster.start_coordinator()  # no shard of the table has a leader that could report again
+    cluster.on_order = lambda node, order: True
+    cluster.run_until(lambda: not cluster.shards_of("staging"))
+
+
+def test_a_recovered_map_continues_the_drop_of_a_table_with_a_closed_shard() -> None:
+    cluster = with_tables()
+    group = commit(cluster)
+    drop(cluster)
+    lose_map(cluster)
+    cluster.run_until(lambda: bool(cluster.state.closed_tables))
+    cluster.run(LONG_MS)
+    assert deletions(cluster) == set()
+    group.awaited = ()
+    cluster.run_until(lambda: not cluster.shards_of("staging"))
+
+
+def test_a_report_does_not_count_for_keys_that_a_merge_adds() -> None:
+    cluster = with_tables()
+    target, source = cluster.groups[cluster.shards_of("staging")[0].shard], commit(cluster)
+    cluster.on_order = lambda node, order: not isinstance(order, m.MergeShard)
+    cluster.ask(m.MergeTable(1, "staging", b"m"))
+    drop(cluster)
+    cluster.on_order = lambda node, order: True
+    cluster.run_until(lambda: source.info.shard not in cluster.state.map.shards)
+    cluster.run(2_000)
+    assert deletions(cluster) == set()
+    target.awaited = ()
+    cluster.run_until(lambda: not cluster.shards_of("staging"))
+
+
+def test_only_an_operator_ends_the_wait_for_a_shard_without_a_majority() -> None:
+    cluster = with_tables()
+    force = ForceDrop(0, "staging", cluster.shards_of("staging")[0].table)
+    assert reply(cluster, force).error == "NotPossible"
+    cluster.wipe("n1")
+    cluster.wipe("n2")
+    cluster.run(2_000)
+    assert "(a majority of its disks is lost) has not reported whether" in drop(cluster).what
+    cluster.run(LONG_MS)
+    assert deletions(cluster) == set()
+    assert isinstance(reply(cluster, force), m.AdminOk)
+    cluster.run_until(lambda: not cluster.shards_of("staging"))
+    assert isinstance(reply(cluster, force), m.AdminOk), "a repeated request"
+
+
+def test_shards_without_any_disk_have_nothing_to_wait_for() -> None:
+    cluster = with_tables(replicas=1)
+    for info in cluster.shards_of("staging"):
+        cluster.wipe(info.membership.voters[0].node)
+    cluster.run(2_000)
+    assert isinstance(drop(cluster), m.AdminOk)
+
+
+def test_the_protocol_of_a_node_that_is_down_is_known_after_a_restart_of_the_coordinator() -> None:
+    cluster = FakeCluster(*NODES)
+    use_stated_protocols(cluster)
+    cluster.run_until(lambda: cluster.serves("default"))
+    group = commit(with_tables(cluster))
+    cluster.kill("n3")
+    cluster.start_coordinator()
+    use_stated_protocols(cluster)
+    cluster.run(2_000)
+    assert "1 committed transaction" in drop(cluster).what
+    assert group.is_closed
+
+
+def test_a_shard_with_an_older_member_gets_no_entry_that_it_cannot_apply() -> None:
+    cluster = FakeCluster("n1", "n2")
+    use_stated_protocols(cluster)
+    cluster.run_until(lambda: cluster.state.protocol == 5)
+    cluster.join("n3", protocol=4)
+    cluster.run_until(lambda: cluster.serves("default"))
+    with_tables(cluster)
+    cluster.kill("n3")
+    cluster.start_coordinator()
+    use_stated_protocols(cluster)
+    cluster.run(2_000)
+    assert "(the version of n3 is unknown)" in drop(cluster).what
+    cluster.restart("n3")
+    cluster.run_until(lambda: not cluster.shards_of("staging"))
+    assert [name for name in NODES if cluster.orders_to(name, m.CloseShard)] == []
+    assert deletions(cluster) == {m.DropShard}
+
+
+@pytest.mark.parametrize("stated", [4, 0])
+def test_no_command_has_fields_that_another_coordinator_may_not_know(stated: int) -> None:
+    cluster = FakeCluster(*NODES)
+    use_stated_protocols(cluster, c2=stated)
+    cluster.run_until(lambda: cluster.serves("default"))
+    answer = drop(with_tables(cluster))
+    if stated:
+        assert (type(answer), deletions(cluster)) == (m.AdminOk, {m.DropShard})
+    else:
+        assert (answer.effect, "the version of coordinator c2 is unknown" in answer.what) == (EFFECT_NONE, True)
+    assert max(len(msgspec.msgpack.decode(encode_command(command))) for command in cluster.commands) <= 23
+
+
+def test_the_replicas_of_a_table_are_repaired_while_its_drop_waits() -> None:
+    cluster = with_tables(serving_cluster("n1", "n2", "n3", "n4"))
+    group = commit(cluster)
+    drop(cluster)
+    lost = group.info.membership.voters[0].node
+    cluster.kill(lost)
+    cluster.run(2_000)
+    cluster.ask(m.ChangeNode(next(NUMBERS), NodeId(lost), "remove"))
+    cluster.run_until(lambda: sum(map(cluster.is_alive, group.info.membership.voters)) == 3, 60_000)
+    assert cluster.state.closed_tables

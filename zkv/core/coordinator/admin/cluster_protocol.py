@@ -1,0 +1,43 @@
+"""Which protocol the processes of the cluster speak, also those that are down.
+
+A process states its protocol to the leading coordinator only. A new leader therefore does not know the protocol of a
+process that is down. So the replicated state records the protocol once all processes have stated it. An upgraded
+process never goes back, because the older release refuses its data directory.
+"""
+
+from collections.abc import Callable, Collection, Mapping
+
+from zkv.core.coordinator.admin.table_options import of_coordinators
+from zkv.core.coordinator.nodes.liveness import Liveness
+from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol.versions import CLUSTER_PROTOCOL_SINCE
+from zkv.ids import NodeId
+
+
+class ClusterProtocol:
+    """Keeps `CoordinatorState.protocol`. `stated`: the protocol of each process, see `stated_protocols`."""
+
+    def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
+        self.stated: Callable[[], Mapping[str, int]] = dict
+        self._state = state
+        self._liveness = liveness
+
+    @property
+    def can_begin(self) -> bool:
+        """Whether the state has no protocol, and all processes have stated one that can record it."""
+        return not self._state.protocol and bool(self._wanted(self._state.map.nodes))
+
+    def apply_to(self, changeset: Changeset) -> None:
+        """Record the protocol. If an older node joins, the record is withdrawn until that node is upgraded."""
+        changeset.put_protocol(self._wanted([info.node for info in changeset.nodes()]))
+
+    def of_coordinators(self) -> dict[str, int]:
+        """The protocol of each other coordinator. 0: it is unknown."""
+        return {name: stated or self._state.protocol for name, stated in of_coordinators(self.stated()).items()}
+
+    def _wanted(self, nodes: Collection[NodeId]) -> int:
+        if not nodes or any(protocol < CLUSTER_PROTOCOL_SINCE for protocol in self.of_coordinators().values()):
+            return self._state.protocol
+        oldest = min([self._liveness.protocol_of(node, self._state.protocol) for node in nodes])
+        return CLUSTER_PROTOCOL_SINCE if oldest >= CLUSTER_PROTOCOL_SINCE else 0

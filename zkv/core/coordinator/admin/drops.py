@@ -1,0 +1,158 @@
+"""Requests to drop tables, and the changes of the map that advance a drop (rule 38).
+
+A drop has two steps. First the table's shards are closed, and their commit records end (`operators.closing`). Then the
+shards are marked DROPPING, and their replicas are deleted (`operators.drop`). Both steps go on without the request.
+"""
+
+from typing import Final
+
+from msgspec import structs
+
+from zkv.core.coordinator.admin.cluster_protocol import ClusterProtocol
+from zkv.core.coordinator.admin.first_versions import FirstVersions
+from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
+from zkv.core.coordinator.admin.tables import ADMIN_WAIT_MS, dropping_tables, is_being_dropped
+from zkv.core.coordinator.operators.closing import TableClosings
+from zkv.core.coordinator.operators.drop import TableDrops
+from zkv.core.coordinator.state.changeset import Changeset
+from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, CoordinatorState
+from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.messages import AdminError, AdminOk, DropTable, DropTableById
+from zkv.core.protocol.versions import CLOSED_SHARDS_SINCE
+from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
+from zkv.core.shard.descriptor import ShardState
+from zkv.core.shardmap.messages import TableInfo
+from zkv.ids import TableId
+
+# After this time in the first step, replies and the status say what a drop waits for. The client then asks again.
+# It is below `admin_calls.ATTEMPT_MS`, after which a client suspects the coordinator.
+REPORTED_WAIT_MS: Final = 700
+
+_Pending = PendingRequest[DropTable | ForceDrop]
+
+
+class DropRequests(PendingRequests[DropTable | ForceDrop]):
+    """Pending requests to drop tables. The `plan` of a request is the id of its table, once it has been checked."""
+
+    limit = 1_000
+    kind = "drops"
+
+    def __init__(
+        self,
+        state: CoordinatorState,
+        closings: TableClosings,
+        deletions: TableDrops,
+        first_versions: FirstVersions,
+        protocol: ClusterProtocol,
+    ) -> None:
+        super().__init__(state)
+        self._closings = closings
+        self._deletions = deletions
+        self._first_versions = first_versions
+        self._protocol = protocol
+
+    def apply_to(self, changeset: Changeset) -> None:
+        """Begin the requested drops, and take each drop to its next step if it can go on."""
+        for pending in self._pending.values():
+            table = TableId(pending.plan)
+            if table not in self._state.map.tables:
+                continue
+            if isinstance(pending.request, ForceDrop):
+                self._begin_deletion(changeset, table)
+            elif not is_being_dropped(self._state, table):
+                self._begin(changeset, table)
+        for table in self._closings.forgotten_tables():
+            self._begin(changeset, table)
+        for table in self._closings.tables():
+            if self._closings.is_finished(table):
+                self._begin_deletion(changeset, table)
+        self._remove_deleted_tables(changeset)
+
+    def waiting(self) -> dict[str, str]:
+        """What each drop waits for that is held up in its first step, by the name of the table."""
+        closings = self._closings
+        tables = [table for table in closings.tables() if closings.waited_ms(table) >= REPORTED_WAIT_MS]
+        reasons = {self._state.map.tables[table].name: closings.wait_reason(table) for table in tables}
+        return {name: reason for name, reason in reasons.items() if reason}
+
+    def _begin(self, changeset: Changeset, table: TableId) -> None:
+        """A coordinator of protocol 4 could not read the first step, so then the drop begins with the second."""
+        protocols = self._protocol.of_coordinators().values()
+        if any(0 < protocol < CLOSED_SHARDS_SINCE for protocol in protocols):
+            self._begin_deletion(changeset, table)
+        elif all(protocols):
+            changeset.close_table(table)
+
+    def _begin_deletion(self, changeset: Changeset, table: TableId) -> None:
+        shards = self._state.map.shards_of(table)
+        for info in changeset.shards_among(info.shard for info in shards if info.state != ShardState.DROPPING):
+            if info.table == table:
+                changeset.put_shard(structs.replace(info, state=ShardState.DROPPING))
+
+    def _remove_deleted_tables(self, changeset: Changeset) -> None:
+        """Remove dropped tables without remaining shards. The last DROPPED_SETTINGS_MAX creation requests are kept."""
+        state, deletions = self._state, self._deletions
+        dropped = [settings.table for settings in state.settings.values() if settings.dropped]
+        for table in sorted(dropping_tables(state.map)):
+            if not deletions.is_gone(table):
+                continue
+            shards = state.map.shards_of(table)
+            self._first_versions.table_dropped(changeset, shards, is_known=deletions.are_versions_known(table))
+            changeset.drop_table(table)
+            for info in shards:
+                changeset.drop_shard(info.shard)
+            settings = state.settings.get(table)
+            if settings is not None:
+                changeset.put_settings(structs.replace(settings, dropped=True))
+                dropped.append(table)
+        for old in sorted(dropped)[: max(0, len(dropped) - DROPPED_SETTINGS_MAX)]:
+            changeset.drop_settings(old)
+
+    def _result(self, pending: _Pending, now_ms: int) -> AdminReply | None:
+        request = pending.request
+        if isinstance(request, ForceDrop):
+            return self._forced_result(pending, request)
+        table = self._state.map.table(request.name)
+        if pending.plan and (table is None or table.table != pending.plan):
+            return AdminOk(request.id, self._state.map.version)
+        if table is None or (isinstance(request, DropTableById) and request.table_id not in (0, table.table)):
+            return AdminError(request.id, "NoSuchTable", f"there is no table {request.name!r}", EFFECT_NONE)
+        if isinstance(request, DropTableById) and not request.table_id:
+            return AdminOk(request.id, self._state.map.version)
+        if not is_being_dropped(self._state, table.table):
+            return self._result_before_beginning(pending, table)
+        pending.plan = table.table
+        waited_ms = now_ms - pending.since_ms
+        if table.table in self._closings.tables():
+            reason = self._closings.wait_reason(table.table) if waited_ms >= REPORTED_WAIT_MS else ""
+            what = f"table {table.name} is being dropped in the background, and that waits: {reason}"
+            return AdminError(request.id, "Unavailable", what, EFFECT_UNKNOWN) if reason else None
+        if awaited := self._deletions.awaited_nodes(table.table):
+            what = (
+                f"table {request.name} is being dropped, but a majority of its replicas is on nodes that are down: "
+                f"start or remove {', '.join(awaited)}"
+            )
+            return AdminError(request.id, "Unavailable", what, EFFECT_UNKNOWN)
+        if waited_ms >= ADMIN_WAIT_MS:
+            what = f"table {request.name} was dropped, but some replicas are not deleted yet"
+            return AdminError(request.id, "Timeout", what, EFFECT_DONE)
+        return None
+
+    def _result_before_beginning(self, pending: _Pending, table: TableInfo) -> AdminReply | None:
+        """Accept the request, unless it is not known yet with which step the drop must begin."""
+        protocols = self._protocol.of_coordinators()
+        unknown = sorted(name for name, protocol in protocols.items() if not protocol)
+        if unknown and not any(0 < protocol < CLOSED_SHARDS_SINCE for protocol in protocols.values()):
+            what = f"table {table.name} cannot be dropped while the version of {', '.join(unknown)} is unknown"
+            effect = EFFECT_UNKNOWN if pending.plan else EFFECT_NONE
+            return AdminError(pending.request.id, "Unavailable", f"{what}: start or remove it first", effect)
+        pending.plan = table.table
+        return None
+
+    def _forced_result(self, pending: _Pending, request: ForceDrop) -> AdminReply | None:
+        if request.table_id in self._closings.tables():
+            pending.plan = request.table_id
+            return None
+        if request.table_id in self._state.map.tables and not is_being_dropped(self._state, request.table_id):
+            return AdminError(request.id, "NotPossible", f"table {request.name} is not being dropped", EFFECT_NONE)
+        return AdminOk(request.id, self._state.map.version)

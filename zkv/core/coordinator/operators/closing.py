@@ -1,0 +1,159 @@
+"""The first step of a drop: the table's shards are closed, and their commit records end (rule 38).
+
+A commit record is the only proof that a transaction is committed. If it were deleted with its table, the other tables
+of the transaction would discard their prepared writes. So each shard first applies an entry after which it refuses
+writes, and its leader reports the commit records that are left. No time-out ends the wait for them, only an operator.
+
+The shards stay ACTIVE meanwhile, so their replicas are repaired as usual. The second step is in `drop`.
+"""
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from zkv.core.coordinator.nodes.liveness import Liveness
+from zkv.core.coordinator.operators.recovery import is_lost, needs_recovery
+from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol.drops import ClosedShard, ClosedShards
+from zkv.core.protocol.versions import CLOSED_SHARDS_SINCE
+from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
+from zkv.core.shard.transactions.records import Participant
+from zkv.core.shardmap.shard_map import is_live
+from zkv.ids import NodeId, ShardId, TableId
+
+_NAMED_MAX: Final = 5  # shards whose wait is described
+
+
+class TableClosings:
+    """The reports of closed shards. They are only in memory: the leaders of the shards repeat them."""
+
+    def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
+        self._state = state
+        self._liveness = liveness
+        self._reports: dict[TableId, dict[ShardId, ClosedShard]] = {}
+        self._since_ms: dict[TableId, int] = {}  # when this coordinator first saw the table in this step
+        self._basis: object = None  # the map that `_awaited` was computed for
+        self._awaited: dict[TableId, dict[ShardId, ShardDescriptor]] = {}
+
+    def clear(self) -> None:
+        """Forget all reports."""
+        self._reports.clear()
+        self._since_ms.clear()
+        self._basis = None
+
+    def record(self, message: ClosedShards) -> bool:
+        """Store the reports of a node. Returns whether one of them is new."""
+        awaited, is_new = self._awaited_by_table(), False
+        for report in message.shards:
+            info = self._state.map.shards.get(report.shard)
+            if info is None or info.table != report.table or info.state == ShardState.DROPPING:
+                continue
+            reports = self._reports.setdefault(info.table, {})
+            is_new = is_new or reports.get(info.shard) != report
+            reports[info.shard] = report
+            if info.table in awaited and self._is_finished(info):
+                awaited[info.table].pop(info.shard, None)
+        return is_new
+
+    def tables(self) -> list[TableId]:
+        """The tables in this step."""
+        return list(self._awaited_by_table())
+
+    def forgotten_tables(self) -> list[TableId]:
+        """The tables with a closed shard whose drop is not in the state, because the map was recovered meanwhile."""
+        self._awaited_by_table()
+        return [table for table in self._reports if table not in self._state.closed_tables]
+
+    def waited_ms(self, table: TableId) -> int:
+        """How long this coordinator has seen one of the `tables` in this step."""
+        return self._liveness.now_ms - self._since_ms[table]
+
+    def is_finished(self, table: TableId) -> bool:
+        """Whether the replicas of one of the `tables` may be deleted."""
+        return next(self._awaited_of(table), None) is None
+
+    def open_shards(self) -> Iterator[ShardDescriptor]:
+        """The shards that must get the order to close."""
+        for table in self.tables():
+            for info in self._awaited_of(table):
+                if self._report_of(info) is None and self.can_close(info):
+                    yield info
+
+    def can_close(self, info: ShardDescriptor) -> bool:
+        """Whether each member of the shard is known to understand the CLOSE entry (rule 16)."""
+        return all(protocol >= CLOSED_SHARDS_SINCE for protocol in self._protocols(info).values())
+
+    def wait_reason(self, table: TableId) -> str:
+        """What one of the `tables` waits for, by shard."""
+        awaited = self._awaited_of(table)
+        reasons = [self._shard_reason(info) for info in islice(awaited, _NAMED_MAX)]
+        return "; ".join(reasons + (["further shards wait too"] if next(awaited, None) else []))
+
+    def _awaited_of(self, table: TableId) -> Iterator[ShardDescriptor]:
+        """A shard with a member of protocol 4 cannot be closed. Its replicas are deleted as that release does it."""
+        for info in self._awaited_by_table()[table].values():
+            if not any(0 < protocol < CLOSED_SHARDS_SINCE for protocol in self._protocols(info).values()):
+                yield info
+
+    def _awaited_by_table(self) -> dict[TableId, dict[ShardId, ShardDescriptor]]:
+        """The shards that may still have or get commit records, for each table in this step."""
+        shard_map = self._state.map
+        basis = (shard_map, shard_map.version)
+        if basis != self._basis:
+            self._basis = basis
+            self._reports = {table: reports for table, reports in self._reports.items() if self._has_shards(table)}
+            self._awaited = {
+                table: {info.shard: info for info in shard_map.shards_of(table) if not self._is_finished(info)}
+                for table in self._state.closed_tables
+                if self._has_shards(table)
+            }
+            self._since_ms = {table: self._since_ms.get(table, self._liveness.now_ms) for table in self._awaited}
+        return self._awaited
+
+    def _has_shards(self, table: TableId) -> bool:
+        """Whether the table exists, and the deletion of its replicas has not begun."""
+        shards = self._state.map.shards_of(table) if table in self._state.map.tables else ()
+        return any(info.state != ShardState.DROPPING for info in shards)
+
+    def _is_finished(self, info: ShardDescriptor) -> bool:
+        """Whether the shard is closed without commit records, or has lost all its disks and the records with them."""
+        report = self._report_of(info)
+        if report is not None and not report.commits:
+            return True
+        return all(is_lost(self._state.map, member) for member in members_of(info))
+
+    def _report_of(self, info: ShardDescriptor) -> ClosedShard | None:
+        """The report counts for the range in the map. A shard that was recovered from one copy may be open again."""
+        report = self._reports.get(info.table, {}).get(info.shard)
+        if report is None or (report.start, report.end) != (info.start, info.end):
+            return None
+        return report if report.member_version >= info.membership.version else None
+
+    def _protocols(self, info: ShardDescriptor) -> dict[NodeId, int]:
+        """The protocol of each node that may have a replica of the shard. 0: it is unknown."""
+        nodes = [member.node for member in members_of(info) if not is_lost(self._state.map, member)]
+        return {node: self._liveness.protocol_of(node, self._state.protocol) for node in nodes}
+
+    def _shard_reason(self, info: ShardDescriptor) -> str:
+        report = self._report_of(info)
+        if report is not None:
+            count = "1 committed transaction" if report.commits == 1 else f"{report.commits} committed transactions"
+            places = dict.fromkeys([self._place_of(participant) for participant in report.awaited])
+            return f"shard {info.shard} has {count} with writes that are not yet applied in {' and '.join(places)}"
+        unknown = sorted(node for node, protocol in self._protocols(info).items() if not protocol)
+        cause = f" (the version of {', '.join(unknown)} is unknown)" if unknown else self._outage(info)
+        return f"shard {info.shard}{cause} has not reported whether it has committed transactions"
+
+    def _place_of(self, participant: Participant) -> str:
+        shard_map = self._state.map
+        table = shard_map.tables.get(participant.table)
+        info = shard_map.locate(participant.table, participant.start) if table is not None else None
+        if table is None or info is None:
+            return "a dropped table"
+        return f"shard {info.shard} of table {table.name}{self._outage(info)}"
+
+    def _outage(self, info: ShardDescriptor) -> str:
+        if needs_recovery(self._state.map, info):
+            return " (a majority of its disks is lost)"
+        down = sorted(voter.node for voter in info.membership.voters if not is_live(self._state.map, voter))
+        return f" (not up: {', '.join(down)})" if down else ""

@@ -1,0 +1,87 @@
+"""Closes the shards of a table that is being dropped, and reports their commit records to the coordinator (rule 38)."""
+
+from collections.abc import Iterator
+from itertools import chain, islice
+from typing import Final
+
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.protocol.drops import AWAITED_MAX, ClosedShard, ClosedShards
+from zkv.core.raft.election import FOREVER_MS
+from zkv.core.raft.messages import EntryKind
+from zkv.core.raft.ready import EntryId
+from zkv.core.raft.replica import Role
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.ids import ShardId
+
+_REPORT_MS: Final = 1_000  # between two reports of all closed shards
+_TURN_MS: Final = 5
+_SHARDS_MAX: Final = 100  # in one message
+
+
+class ShardCloser:
+    """The closed shards that one node leads, and those that it was ordered to close.
+
+    A shard is reported when it is closed, when its last commit record has ended, and every second. The repetition needs
+    no order, so a new leader of the shard and a coordinator with a recovered map both continue the drop.
+    """
+
+    def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
+        self._host = host
+        self._closing: dict[ShardId, EntryId | None] = {}  # with the CLOSE entry that this node has proposed
+        self._with_commits: dict[ShardId, None] = {}  # closed shards whose last report had commit records
+        self._report_at_ms = 0
+
+    def ordered(self, shard: ShardId) -> None:
+        """The coordinator wants the shard closed. The order has no effect unless this node leads the shard."""
+        self._closing.setdefault(shard, None)
+
+    def next_ms(self) -> int:
+        """When `run` must be called at the latest. The heartbeats of the node cause enough turns for repetitions."""
+        return self._host.now_ms + _TURN_MS if self._closing or self._with_commits else FOREVER_MS
+
+    def run(self) -> list[ClosedShards]:
+        """Propose the CLOSE entries that are missing. Returns the messages for the coordinator."""
+        is_report_due = self._host.now_ms >= self._report_at_ms
+        if not (is_report_due or self._closing or self._with_commits):
+            return []
+        shards = [*self._newly_closed(), *self._newly_without_commits()]
+        if is_report_due:
+            self._report_at_ms = self._host.now_ms + _REPORT_MS
+            shards = list(self._host.hosted)
+        machines = [_machine_of_leader(self._host.hosted.get(shard)) for shard in shards]
+        reports = [_report(machine) for machine in machines if machine is not None and machine.is_closed]
+        self._with_commits.update((report.shard, None) for report in reports if report.commits)
+        starts = range(0, len(reports), _SHARDS_MAX)
+        return [ClosedShards(tuple(reports[start : start + _SHARDS_MAX])) for start in starts]
+
+    def _newly_closed(self) -> Iterator[ShardId]:
+        """Advance the orders. One that cannot be executed is forgotten, because the coordinator repeats it."""
+        for shard, proposed in list(self._closing.items()):
+            hosted = self._host.hosted.get(shard)
+            machine = _machine_of_leader(hosted)
+            if hosted is None or machine is None or machine.merging.state.frozen is not None:
+                del self._closing[shard]
+            elif machine.is_closed:
+                del self._closing[shard]
+                yield shard
+            elif proposed is None or proposed.term != hosted.replica.term or proposed.index <= machine.applied.index:
+                entry = self._host.activate(hosted).propose(EntryKind.CLOSE, b"")
+                self._closing[shard] = EntryId(entry.index, entry.term) if entry is not None else None
+
+    def _newly_without_commits(self) -> Iterator[ShardId]:
+        for shard in list(self._with_commits):
+            machine = _machine_of_leader(self._host.hosted.get(shard))
+            if machine is None or not machine.transactions.commits:
+                del self._with_commits[shard]
+                yield shard
+
+
+def _machine_of_leader(hosted: LocalReplica[ShardStateMachine] | None) -> ShardStateMachine | None:
+    return hosted.machine if hosted is not None and hosted.replica.role is Role.LEADER else None
+
+
+def _report(machine: ShardStateMachine) -> ClosedShard:
+    own, commits = machine.descriptor, machine.transactions.commits
+    participants = dict.fromkeys(chain.from_iterable([record.participants for record in commits.values()]))
+    awaited = tuple(islice(participants, AWAITED_MAX))
+    return ClosedShard(own.shard, own.table, own.start, own.end, own.membership.version, len(commits), awaited)

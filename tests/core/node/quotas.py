@@ -11,6 +11,7 @@ from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import ABOVE_QUOTA, MAJORITY, Put, Reason, Rejected
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.space_map import scan
+from zkv.core.shardmap.creation_options import with_options
 from zkv.ids import TableId
 
 VALUE = bytes(88)  # with a key of three bytes and the header, a row has 100 bytes
@@ -19,8 +20,8 @@ VALUE = bytes(88)  # with a key of three bytes and the header, a row has 100 byt
 class Limited(Trio):
     """`is_silent`: the coordinator does not reply. `used`: the last sum."""
 
-    def __init__(self, max_bytes: int, when_full: WhenFull, name: str = "default") -> None:
-        self.name = name
+    def __init__(self, max_bytes: int, when_full: WhenFull, name: str = "default", delimiter: bytes = b"") -> None:
+        self.name, self.delimiter = name, delimiter
         super().__init__()
         self.is_silent, self.used, self._sequence = False, 0, 1
         self.watch = self._reply
@@ -30,7 +31,8 @@ class Limited(Trio):
 
     def map(self):
         whole = super().map()
-        return structs.replace(whole, tables=(structs.replace(whole.tables[0], name=self.name),))
+        nonce = with_options(0, replicas_grow=False, delimiter=self.delimiter)
+        return structs.replace(whole, tables=(structs.replace(whole.tables[0], name=self.name, nonce=nonce),))
 
     def _reply(self, name: str, turn: Turn) -> None:
         for report in [one for one in turn.coordinator if isinstance(one, UseReport) and not self.is_silent]:

@@ -1,7 +1,7 @@
-"""What quotas must know of the tables of the gateways and of documents. Tests compare it with their key layouts."""
+"""What quotas must know of the tables of gateways, documents and queues. Tests compare it with their key layouts."""
 
 import re
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -18,12 +18,27 @@ _REDIS_HEADER_BYTES: Final = 9  # of a head row: the type and the time of expiry
 _REDIS_GENERATION_AT: Final = 12  # in the head row of a collection, after its length
 _REDIS_GENERATION_BYTES: Final = 8  # the slot of the pages follows if it is not that of the head row
 _REDIS_WITH_PAGES: Final = (b"\xc4\x08", b"\xc4\x0d")  # these two lengths in msgpack
-_DEPENDENT_BYTES_MAX: Final = 2**42  # so that no row makes a sum too large for a message
+_REDIS_LISTS_MAX: Final = 3  # of a collection
+_PAGE_BYTES_MAX: Final = 2**42  # so that no row makes a sum too large for a message
 _DOCUMENT_DATA: Final = re.compile(rb"[0-9a-f]{16,17}/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
 
+_COLLECTION_NAMES: Final = b"catalogue/n"
+_COLLECTION_BYTES: Final = 1_024  # about the size of the rows of an empty collection
+_QUEUE_BOOKKEEPING: Final = re.compile(rb"[^/]+/(?:clock|version|waiters|waiter/\d+|held/[0-9a-f]{24}/lease)")
+_QUEUE_COUNTER_BYTES: Final = 20  # the longest value of these rows
+_QUEUE_RECORD_KEY: Final = re.compile(rb"[^/]+/(?:ready|timed|held|dead)/")
+_QUEUE_RECORD: Final = re.compile(rb"[\x91-\x94]\xb8[0-9a-f]{24}")  # in msgpack, it begins with the id of the job
+_QUEUE_RECORD_BYTES: Final = 8_192  # more than any record has with its key
 _decode_redis_head = msgspec.msgpack.Decoder(tuple[bytes, list[list[msgspec.Raw]], msgspec.Raw]).decode
 _decode_redis_directory = msgspec.msgpack.Decoder(list[tuple[msgspec.Raw, msgspec.Raw, int, msgspec.Raw]]).decode
 _decode_redis_root = msgspec.msgpack.Decoder(tuple[msgspec.Raw, msgspec.Raw, list[int], msgspec.Raw]).decode
+
+
+class Weight(NamedTuple):
+    """What a row counts for in a full table, where `data` must not grow, and `bookkeeping` only up to a limit."""
+
+    data: int = 0
+    bookkeeping: int = 0
 
 
 class Layout:
@@ -52,6 +67,18 @@ class Layout:
         """Whether reads or deletions need to write this row, so that a full table accepts it."""
         return False
 
+    def is_marker(self, key: bytes, value: bytes) -> bool:
+        """Whether the row only stands for an absent one, until a gateway deletes it. It is not evicted."""
+        return False
+
+    def is_record(self, key: bytes, value: bytes) -> bool:
+        """Whether the row is the state of a job, which workers must move until they can delete the job."""
+        return False
+
+    def weight(self, key: bytes, value: bytes) -> Weight:
+        """The weight of a row that is no large value."""
+        return Weight(len(key) + len(value))
+
     def is_temporary(self, key: bytes) -> bool:
         """Whether deletions need to upload pieces for this key, which no row will name."""
         return False
@@ -69,18 +96,24 @@ class _RedisLayout(Layout):
         return slot + b"p" + generation[:_REDIS_GENERATION_BYTES]
 
     def dependent_bytes(self, key: bytes, value: bytes) -> int:
-        if not _is_redis_collection(key, value):
-            return 0
-        try:
-            lists = _decode_redis_head(memoryview(value)[_REDIS_HEADER_BYTES:])[1]
-            return min(max(sum(map(_redis_page_bytes, lists)), 0), _DEPENDENT_BYTES_MAX)
-        except (msgspec.DecodeError, RecursionError):  # no gateway has written the row
-            return 0
+        return sum([paged for _, paged in _redis_lists(key, value)])
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
-        if key.startswith(b"v", _REDIS_KIND_AT):  # keyspace events
-            return True
-        return key.startswith(b"h", _REDIS_KIND_AT) and len(value) == 9 and value[:1] == b"w"  # of a watched key
+        return key.startswith(b"v", _REDIS_KIND_AT) or self.is_marker(key, value)  # the first: keyspace events
+
+    def is_marker(self, key: bytes, value: bytes) -> bool:
+        return len(value) == _REDIS_HEADER_BYTES and value[:1] == b"w" and key.startswith(b"h", _REDIS_KIND_AT)
+
+    def weight(self, key: bytes, value: bytes) -> Weight:
+        """Events need no limit: each commit replaces those of its slot. Consumers can only read a stream by writing."""
+        if self.is_marker(key, value):
+            return Weight(bookkeeping=len(key) + len(value))
+        if self.is_dependent(key) or self.is_bookkeeping(key, value):
+            return Weight()
+        lists = _redis_lists(key, value)
+        size = len(key) + len(value) + sum([paged for _, paged in lists])
+        data = len(key) + sum(lists[0]) if lists and value[:1] == b"x" else size
+        return Weight(data, size - data)
 
     def is_temporary(self, key: bytes) -> bool:
         return key[_REDIS_KIND_AT:] == b"r"  # the copy of a popped element
@@ -91,23 +124,58 @@ def _is_redis_collection(key: bytes, value: bytes) -> bool:
     return is_head and value.startswith(_REDIS_WITH_PAGES, _REDIS_GENERATION_AT - 2)
 
 
-def _redis_page_bytes(paged_list: list[msgspec.Raw]) -> int:
+def _redis_lists(key: bytes, value: bytes) -> list[tuple[int, int]]:
+    """For each paged list of a collection, its bytes in the head row and those in pages."""
+    if not _is_redis_collection(key, value):
+        return []
+    try:
+        lists = _decode_redis_head(memoryview(value)[_REDIS_HEADER_BYTES:])[1][:_REDIS_LISTS_MAX]
+        return [(sum(map(len, fields)), min(max(_redis_page_bytes(fields), 0), _PAGE_BYTES_MAX)) for fields in lists]
+    except (msgspec.DecodeError, RecursionError):  # no gateway has written the row
+        return []
+
+
+def _redis_page_bytes(fields: list[msgspec.Raw]) -> int:
     """A head row has the root of a tree, a directory of pages, or the items themselves."""
-    if len(paged_list) == 5:
-        return sum(_decode_redis_root(paged_list[4])[2])
-    return sum([size for _, _, size, _ in _decode_redis_directory(paged_list[2])]) if len(paged_list) == 3 else 0
+    if len(fields) == 5:
+        return sum(_decode_redis_root(fields[4])[2])
+    return sum([size for _, _, size, _ in _decode_redis_directory(fields[2])]) if len(fields) == 3 else 0
 
 
 class _DocumentLayout(Layout):
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
         return _DOCUMENT_DATA.match(key) is None
 
+    def weight(self, key: bytes, value: bytes) -> Weight:
+        """Only collections need a limit: the other rows expire, or each collection has a few."""
+        if key.startswith(_COLLECTION_NAMES):
+            return Weight(bookkeeping=_COLLECTION_BYTES)
+        return Weight() if self.is_bookkeeping(key, value) else super().weight(key, value)
 
-def layout_of(table: str) -> Layout:
-    """The layout of the table with this name."""
+
+class _QueueLayout(Layout):
+    def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
+        return len(value) <= _QUEUE_COUNTER_BYTES and _QUEUE_BOOKKEEPING.fullmatch(key) is not None
+
+    def is_record(self, key: bytes, value: bytes) -> bool:
+        is_small = len(key) + len(value) <= _QUEUE_RECORD_BYTES
+        return is_small and _QUEUE_RECORD.match(value) is not None and _QUEUE_RECORD_KEY.match(key) is not None
+
+    def weight(self, key: bytes, value: bytes) -> Weight:
+        """All records weigh the same. So each job can change its state for ever, and none can be added."""
+        if self.is_record(key, value):
+            return Weight(_QUEUE_RECORD_BYTES)
+        size = len(key) + len(value)
+        return Weight(bookkeeping=size) if self.is_bookkeeping(key, value) else Weight(size)
+
+
+def layout_of(table: str, delimiter: bytes = b"") -> Layout:
+    """The layout of the table with this name and delimiter."""
     if is_redis_database(table):
         return _RedisLayout(has_dependents=True)
-    return _DocumentLayout() if table == "documents" else Layout()
+    if table == "documents":
+        return _DocumentLayout()
+    return _QueueLayout() if delimiter == b"/" else Layout()
 
 
 def is_redis_key(key: bytes, first: bytes) -> bool:

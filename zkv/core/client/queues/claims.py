@@ -21,7 +21,7 @@ from zkv.core.client.steps import Pause, Steps, TimeLimited, Together, result_of
 from zkv.core.shard.atomic_batch import ANY_VERSION, Append, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shard.waiting.messages import CONDITIONS_MAX
-from zkv.errors import Timeout, Unavailable, ZkvError
+from zkv.errors import Overloaded, QuotaExceeded, Timeout, Unavailable, ZkvError
 
 _CHOICES_MAX: Final = 512
 _CHOICES_KEPT: Final = 7 / 8  # after a claim; then about one of six claims is lost, with any number of workers
@@ -171,12 +171,19 @@ class Claims:
     def _met_others(self) -> None:
         self._contended_ms = self._now_ms() + self._around.place_ms
 
-    def _line_up(self, end_ms: float) -> Steps[Place]:
-        """Take the last place in the line. Returns when the place before it is gone, at `end_ms`, or at its own end."""
+    def _line_up(self, end_ms: float) -> Steps[Place | None]:
+        """Take the last place in the line. Returns when the place before it is gone, at `end_ms`, or at its own end.
+
+        None: the table or a disk has no room for a place, so the worker watches the queue itself.
+        """
         rows, place_ms = self._rows, self._around.place_ms
-        number = yield from result_of(ops.increment(rows.waiters, table=rows.table))
-        place = Place(rows.waiter_key(number), self._now_ms() + place_ms)
-        yield rows.batch(PutWithTtl(place.key, b"", place_ms))
+        try:
+            number = yield from result_of(ops.increment(rows.waiters, table=rows.table))
+            place = Place(rows.waiter_key(number), self._now_ms() + place_ms)
+            yield rows.batch(PutWithTtl(place.key, b"", place_ms))
+        except (QuotaExceeded, Overloaded):
+            self._contended_ms = -inf
+            return None
         yield from self._wait([CheckVersion(rows.waiter_key(number - 1), ANY_VERSION)], min(end_ms, place.end_ms))
         return place
 

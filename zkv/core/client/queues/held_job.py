@@ -12,7 +12,7 @@ from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl
 from zkv.core.shard.commands import Delete, Put
-from zkv.errors import LeaseLost, ZkvError
+from zkv.errors import LeaseLost, QuotaExceeded, ZkvError
 
 _REPEAT_S: Final = 0.1  # between two attempts to finish a job
 
@@ -108,9 +108,9 @@ class HeldJob(Renewable):
                 yield from steps
             except ZkvError as failure:
                 is_interrupt = not isinstance(error, Exception | None)
-                if not (is_interrupt or isinstance(failure, LeaseLost) or is_temporary(failure)):
+                if not (is_interrupt or isinstance(failure, LeaseLost | QuotaExceeded) or is_temporary(failure)):
                     raise
-                if is_interrupt or not self.left_ms:
+                if is_interrupt or isinstance(failure, QuotaExceeded) or not self.left_ms:
                     self.failure = None if self._is_acknowledged(failure) else failure
                     return
                 yield Pause(_REPEAT_S)

@@ -19,7 +19,7 @@ from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.atomic_batch import ANY_VERSION, Append, AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Put
-from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, TableExists, ZkvError
+from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, QuotaExceeded, TableExists, ZkvError
 
 T = TypeVar("T")
 _ID_BYTES: Final = 12
@@ -146,7 +146,12 @@ class WorkQueue(Generic[T]):
 
     def _end_dead_letter(self, key: bytes, then: AtomicOperation) -> Steps[bool]:
         yield from self._require_table()
-        return (yield self._rows.batch(CheckVersion(key, ANY_VERSION), Delete(key), then)) is not None
+        try:
+            return (yield self._rows.batch(CheckVersion(key, ANY_VERSION), Delete(key), then)) is not None
+        except QuotaExceeded:  # without the dead letter, the batch looks like a new job
+            if (yield ops.get(key, table=self._rows.table)) is not None:
+                raise
+            return False
 
     def _count(self, span: Span) -> Steps[tuple[int, int]]:
         """The records and the leases of a span."""

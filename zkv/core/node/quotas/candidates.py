@@ -102,7 +102,7 @@ class Candidates:
             self._read_bytes += len(stored)
             if flags & (LARGE_PIECE | NEVER_EVICTED) or is_dependent(key):
                 continue
-            if not flags and self._layout.is_bookkeeping(key, stored[ROW_HEADER_BYTES:]):  # no key, so no event
+            if not flags and self._layout.is_marker(key, stored[ROW_HEADER_BYTES:]):  # no key, so no event
                 continue
             version = int.from_bytes(stored[:VERSION_BYTES], "big")
             if flags & HAS_EXPIRY:

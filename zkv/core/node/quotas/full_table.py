@@ -1,10 +1,11 @@
-"""Which writes a table accepts while it is above its quota: those that add no bytes."""
+"""Which writes a table accepts while it is above its quota: those that add no data, and bounded bookkeeping."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
-from zkv.core.node.quotas.shard_size import piece_bytes, value_of
+from zkv.core.node.quotas.shard_size import stored_weight, weight_of
 from zkv.core.shard.atomic_batch import (
+    Append,
     AtomicGroup,
     AtomicOperation,
     CheckRange,
@@ -17,76 +18,87 @@ from zkv.core.shard.atomic_batch import (
     PutWithTtl,
     RaiseVersion,
     ReleaseLocks,
-    value_bytes_in,
+    appended_key,
 )
-from zkv.core.shard.commands import Delete, Increment, Put, PutIf
+from zkv.core.shard.commands import Delete, Increment, PutIf
 from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.known_tables import Layout
+from zkv.core.shardmap.known_tables import Layout, Weight
 
 _CREDIT_BYTES: Final = 64 * 1024
+
+
+class _Growth(NamedTuple):
+    """The weight that a batch adds. `frees`: it deletes or shrinks the data of a row."""
+
+    data: int
+    bookkeeping: int
+    frees: bool
+
+
+def batches_of(group: WritingGroup) -> Sequence[Sequence[AtomicOperation]]:
+    """The operations of the group that take effect together: each atomic batch, or each single operation."""
+    if isinstance(group, AtomicGroup):
+        return [batch.operations for batch in group.batches]
+    return [(operation,) for operation in group.operations]
 
 
 class FullTable:
     """Decides for one table at one node.
 
-    A batch that moves a row, such as the claim of a job, can add a few bytes. Without it, a full queue would stay full.
-    Such batches use up a credit, which deletions restore.
+    A batch that moves data, such as a pop that keeps a copy, can add a few bytes. Without it, a full list would stay
+    full. Such batches use up a credit, which deletions restore.
     """
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
         self._credit = _CREDIT_BYTES
 
-    def accepts(self, machine: ShardStateMachine, group: WritingGroup) -> bool:
-        """Whether each atomic batch or single operation of the group may be written. Rows are read without the turn."""
-        batches: Sequence[Sequence[AtomicOperation]]
-        if isinstance(group, AtomicGroup):
-            batches = [batch.operations for batch in group.batches]
-        else:
-            batches = [(operation,) for operation in group.operations]
+    def accepts(self, machine: ShardStateMachine, group: WritingGroup, bookkeeping: int, bookkeeping_max: int) -> bool:
+        """Whether each batch of the group may be written. Rows are read without the turn.
+
+        `bookkeeping`: of the table at this node. Batches that free data can bring it to twice `bookkeeping_max`, so
+        that other writers cannot prevent the claim of a job.
+        """
         credit = self._credit
-        for operations in batches:
-            growth, deletes = self._growth(machine, operations)
-            if growth <= (credit if deletes else 0):
-                credit = min(credit - growth, _CREDIT_BYTES)
+        for operations in batches_of(group):
+            growth = self._growth(machine, operations)
+            room = bookkeeping_max * (2 if growth.frees else 1) - bookkeeping
+            if growth.data <= (credit if growth.frees else 0) and growth.bookkeeping <= max(room, -growth.data, 0):
+                credit = min(credit - growth.data, _CREDIT_BYTES)
+                bookkeeping += growth.bookkeeping
             elif not _is_outdated(machine, operations):
                 return False
         self._credit = credit
         return True
 
-    def _growth(self, machine: ShardStateMachine, operations: Sequence[AtomicOperation]) -> tuple[int, bool]:
-        """The bytes of keys and values that the operations add, and whether they delete a row."""
-        sizes: dict[bytes, int] = {}
-        growth, deletes = 0, False
-        for one in operations:
-            if isinstance(one, CheckVersion | CheckRange | ExtendTtl | RaiseVersion | ReleaseLocks):
+    def _growth(self, machine: ShardStateMachine, operations: Sequence[AtomicOperation]) -> _Growth:
+        layout, weights = self._layout, dict[bytes, Weight]()
+        extended = {operation.key for operation in operations if isinstance(operation, ExtendTtl) and operation.ttl_ms}
+        data, bookkeeping, frees = 0, 0, False
+        for operation in operations:
+            if isinstance(operation, CheckVersion | CheckRange | ExtendTtl | RaiseVersion | ReleaseLocks):
                 continue
-            if isinstance(one, PutPiece | PutLarge | EndUpload):
-                growth += self._upload_growth(one)
+            if isinstance(operation, PutPiece | PutLarge | EndUpload):
+                data += self._upload_growth(operation)
                 continue
-            if not isinstance(one, Put | PutIf | PutWithTtl | Delete | Increment | IncrementWithTtl):
-                growth += len(one.key) + value_bytes_in(one)  # it writes a new row
+            key = operation.key
+            if isinstance(operation, Append):
+                data += sum(layout.weight(appended_key(key, 0), operation.value))
                 continue
-            key = one.key
-            if key not in sizes:
-                stored = machine.rows.get({}, machine.partition(key))
-                sizes[key] = 0 if stored is None else self._size(key, value_of(stored), piece_bytes(stored))
-            before = sizes[key]
-            if isinstance(one, Delete):
-                sizes[key], deletes = 0, deletes or before > 0
-            elif isinstance(one, Increment | IncrementWithTtl):
-                sizes[key] = before or (0 if self._layout.is_bookkeeping(key, b"") else len(key) + 1)
-            elif not self._layout.is_bookkeeping(key, one.value):
-                sizes[key] = self._size(key, one.value)
-            growth += sizes[key] - before
-        return growth, deletes
-
-    def _size(self, key: bytes, value: bytes, pieces: int = 0) -> int:
-        if self._layout.is_dependent(key):
-            return 0
-        return len(key) + (pieces or len(value) + self._layout.dependent_bytes(key, value))
+            before = weights[key] if key in weights else stored_weight(layout, key, live_row(machine, key))
+            if isinstance(operation, Delete):
+                after = Weight()
+            elif isinstance(operation, Increment | IncrementWithTtl):
+                after = before if any(before) else layout.weight(key, b"1")
+            else:
+                after = weight_of(layout, key, operation.value, is_never_evicted=key in extended)
+            weights[key] = after
+            data += after.data - before.data
+            bookkeeping += after.bookkeeping - before.bookkeeping
+            frees = frees or after.data < before.data
+        return _Growth(data, bookkeeping, frees)
 
     def _upload_growth(self, step: PutPiece | PutLarge | EndUpload) -> int:
         """A value counts with its pieces. Under a temporary key, it counts only if a row names it."""
@@ -96,17 +108,27 @@ class FullTable:
 
 
 def _is_outdated(machine: ShardStateMachine, operations: Sequence[AtomicOperation]) -> bool:
-    """Whether a row is newer than a condition requires. Then the batch writes nothing, and its caller must learn why.
+    """Whether a row was replaced or deleted since the version that a condition requires.
 
-    The repetition of a write through another gateway finds out in this way that the first attempt has taken effect.
+    Then the batch writes nothing, and its caller must learn why. A worker finds out in this way that another one has
+    taken the job, and the repetition of a write through another gateway that the first attempt has taken effect.
     """
     written: set[bytes] = set()
     for one in operations:
         if isinstance(one, CheckRange):
             continue
-        if isinstance(one, PutIf | PutWithTtl | CheckVersion) and one.version >= 0 and one.key not in written:
+        if isinstance(one, PutIf | PutWithTtl | CheckVersion | Delete) and one.version >= 0 and one.key not in written:
             row = machine.rows.get({}, machine.partition(one.key))
+            if row is None and 0 < one.version <= machine.counter:  # no later write gets this version
+                return True
             if row is not None and int.from_bytes(row[:VERSION_BYTES], "big") > one.version:
                 return True
         written.add(one.key)
     return False
+
+
+def live_row(machine: ShardStateMachine, key: bytes) -> bytes | None:
+    """The stored row with a user's key, unless it has expired."""
+    partition_key = machine.partition(key)
+    stored = machine.rows.stored({}, partition_key)
+    return None if stored is None or machine.rows.is_gone(partition_key, stored) else stored

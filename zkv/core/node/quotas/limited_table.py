@@ -2,6 +2,7 @@
 
 from typing import Final, NamedTuple
 
+from zkv import limits
 from zkv.core.node.quotas.evictor import Evictor
 from zkv.core.node.quotas.full_table import FullTable
 from zkv.core.node.quotas.shard_size import ShardSize
@@ -33,9 +34,9 @@ class LimitedTable:
     `has_old_nodes`: other nodes count dependents in the shards that have them, so no row may count those again.
     """
 
-    def __init__(self, quota: Quota) -> None:
+    def __init__(self, quota: Quota, delimiter: bytes) -> None:
         self.quota = quota
-        self.layout = layout_of(quota.name)
+        self.layout = layout_of(quota.name, delimiter)
         self.has_old_nodes = False
         self.shards: dict[ShardId, LedShard] = {}
         self._use: TableUse | None = None
@@ -104,7 +105,8 @@ class LimitedTable:
         if self._written is not None and self._written < self._evicted_bytes() // 2:
             self._written += size
             return None
-        if self._full.accepts(machine, group):
+        bookkeeping = sum([led.size.bookkeeping for led in self.shards.values()])
+        if self._full.accepts(machine, group, bookkeeping, self.quota.max_bytes + limits.BOOKKEEPING_BYTES):
             return None
         if not self.is_full:
             return _SLOWED

@@ -24,6 +24,7 @@ from zkv.core.shard.eviction import EvictRows, encode
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.messages import TableInfo
 from zkv.ids import NodeId, TableId
 
 REPORT_MS: Final = 1_000
@@ -154,17 +155,16 @@ class NodeQuotas:
                 if info is not None and info.name in self._limits:
                     by_table.setdefault(info.table, []).append(hosted)
         before = [led for table in self.tables.values() for led in table.shards.values()]
-        self.tables = {
-            table: self._table(table, self._limits[known[table].name], led) for table, led in by_table.items()
-        }
+        self.tables = {table: self._table(known[table], led) for table, led in by_table.items()}
         led_now = [led for table in self.tables.values() for led in table.shards.values()]
         if before != led_now:
             self._led = deque([(self._host.hosted[led.machine.descriptor.shard], led) for led in led_now])
             self.meter = ChangeMeter(self._rows, [led.size for led in led_now])
         self._update_guards()
 
-    def _table(self, table_id: TableId, quota: Quota, led: list[Hosted]) -> LimitedTable:
-        table = self.tables.get(table_id) or LimitedTable(quota)
+    def _table(self, info: TableInfo, led: list[Hosted]) -> LimitedTable:
+        quota = self._limits[info.name]
+        table = self.tables.get(info.table) or LimitedTable(quota, info.delimiter)
         same_order, table.quota = table.quota.when_full is quota.when_full, quota
         table.has_old_nodes = table.layout.has_dependents and self._has_old_nodes()
         before = table.shards if same_order else {}

@@ -8,11 +8,13 @@ from collections.abc import Iterable
 from itertools import chain
 from typing import Final
 
+from zkv.core.shard.eviction import is_lock_owner
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
     HAS_EXPIRY,
     LARGE_HEADER,
     LARGE_PIECE,
+    NEVER_EVICTED,
     ROW_HEADER_BYTES,
     SPACE_BYTES,
     TTL_BYTES,
@@ -22,10 +24,11 @@ from zkv.core.shard.key_layout import (
 from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.space_map import read_slice
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.known_tables import Layout
+from zkv.core.shardmap.known_tables import Layout, Weight
 from zkv.core.shardmap.partitioner import after_prefix
 
 SLICE_ROWS: Final = 1_000
+_LOCK_VALUE_BYTES: Final = 1_024  # a row with a longer value is data
 
 
 def value_of(stored: bytes) -> bytes:
@@ -42,25 +45,44 @@ def row_bytes(layout: Layout, key: bytes, stored: bytes | None) -> int:
     """The bytes of a row in a quota: its partition key, header and value.
 
     Pieces and dependents count in the row that names them. They outlast it for a while, and other rows would be evicted
-    or refused for them.
+    or refused for them. For the same reason, markers do not count.
     """
     if stored is None or stored[FLAGS_AT] & LARGE_PIECE:
         return 0
     size = len(key) + len(stored) + (piece_bytes(stored) if stored[FLAGS_AT] else 0)
-    if layout.has_dependents:
-        return 0 if layout.is_dependent(key) else size + layout.dependent_bytes(key, value_of(stored))
-    return size
+    if not layout.has_dependents:
+        return size
+    value = value_of(stored)
+    if layout.is_marker(key, value):
+        return 0
+    return 0 if layout.is_dependent(key) else size + layout.dependent_bytes(key, value)
+
+
+def weight_of(layout: Layout, key: bytes, value: bytes, *, is_never_evicted: bool) -> Weight:
+    """The weight of a row that is no large value. Locks are bookkeeping: programs take them in order to delete."""
+    if is_never_evicted and len(value) <= _LOCK_VALUE_BYTES and is_lock_owner(value):
+        return Weight(bookkeeping=len(key) + len(value))
+    return layout.weight(key, value)
+
+
+def stored_weight(layout: Layout, key: bytes, stored: bytes | None) -> Weight:
+    """The weight of a stored row."""
+    if stored is None or stored[FLAGS_AT] & LARGE_PIECE or layout.is_dependent(key):
+        return Weight()
+    if stored[FLAGS_AT] & LARGE_HEADER:
+        return Weight(len(key) + piece_bytes(stored))
+    return weight_of(layout, key, value_of(stored), is_never_evicted=bool(stored[FLAGS_AT] & NEVER_EVICTED))
 
 
 class ShardSize:
     """The size of one range of a replica. `size` is complete if `is_counted`.
 
-    `elsewhere`: the part of it for dependents that other shards can have.
+    `elsewhere`: the part of it for dependents that other shards can have. `bookkeeping`: the sum of these weights.
     """
 
     def __init__(self, machine: ShardStateMachine, layout: Layout) -> None:
         self.ranges = machine.row_ranges()
-        self.size = self.elsewhere = 0
+        self.size = self.elsewhere = self.bookkeeping = 0
         self._settled = self._settling = 0  # `elsewhere` at the last two calls of `settle`
         self._layout = layout
         self._start, self._end = machine.descriptor.start, machine.descriptor.end
@@ -91,6 +113,8 @@ class ShardSize:
         layout = self._layout
         size = sign * row_bytes(layout, key, stored)
         self.size += size
+        if stored[FLAGS_AT] & NEVER_EVICTED or type(layout) is not Layout:
+            self.bookkeeping += sign * stored_weight(layout, key, stored).bookkeeping
         prefix = layout.dependents(key, value_of(stored)) if size and layout.has_dependents else b""
         if prefix and (prefix < self._start or b"" < self._end < after_prefix(prefix)):
             self.elsewhere += size - sign * (len(key) + len(stored))

@@ -1,74 +1,25 @@
 """Points of a continuous backup in a simulated cluster without faults: what they cost, have, and refuse."""
 
 from collections.abc import Iterator
-from itertools import count
-from typing import Any
 
 import pytest
 
-from tests.core.client.large_commits import ROWS, TABLE, Site
+from tests.backup.simulated import Backup, put, whole_shards
+from tests.core.client.large_commits import ROWS, TABLE
 from zkv.backup.format import rows_in
 from zkv.backup.points.merging import read_point
-from zkv.backup.points.recording import Recorder, record_point
-from zkv.backup.points.segment import Point, read_segment
 from zkv.backup.points.timeline import NO_PARENT, Timeline
 from zkv.core.client import admin
 from zkv.core.client import operations as op
 from zkv.core.client.changefeeds.changefeed import Changefeed
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.steps import Steps
+from zkv.core.client.transactions import shard_calls
 from zkv.core.client.transactions.snapshot_requests import PointRequest
-from zkv.errors import InvalidRequest, ZkvError
-from zkv.sim.backups import Files
-from zkv.sim.environment.world import MS, SECOND
+from zkv.core.protocol.versions import PROTOCOL_VERSION
+from zkv.errors import InvalidRequest
+from zkv.sim.environment.world import MS
 from zkv.sim.faults.swarm import small_limits
-from zkv.sim.processes.operation import SimOperation
-
-
-class Backup(Site):
-    def __init__(self) -> None:
-        super().__init__()
-        self.files, self.last, ids = Files(), None, count(1)
-        self.recorder = Recorder(
-            1_000, 3_600_000, self.now_ms, lambda: f"{next(ids):08x}" * 2, self.files.writing, lambda header: header
-        )
-
-    def now_ms(self) -> int:
-        return self.world.now_us // MS
-
-    def do(self, *requests: object) -> None:
-        for request in requests:
-            assert not isinstance(result := self.ask(request), ZkvError), result
-
-    def run(self, steps: Steps[Any]) -> Any:
-        operation = SimOperation(self.world, self.other, steps, lambda: 10_000)
-        self.until(lambda: not operation.is_running)
-        return operation.result
-
-    def pass_s(self, seconds: int) -> None:
-        self.world.run(self.world.now_us + seconds * SECOND)
-
-    def point(self) -> Point:
-        self.last = self.run(record_point(self.recorder, self.last))
-        return self.last
-
-    def values(self, point: Point, table: str = TABLE) -> dict[bytes, bytes]:
-        return {key: row.value for (name, key), row in self.files.restored(point).items() if name == table}
-
-    def ttls(self, point: Point) -> dict[bytes, float]:
-        return {key: row.ttl_ms / 1_000 for (_, key), row in self.files.restored(point).items()}
-
-    def saved_rows(self, point: Point) -> int:
-        with self.files.reading(point.name.file) as file:
-            return sum(map(rows_in, read_segment(file, point.name)[2]))
-
-
-def whole_shards(point: Point) -> int:
-    return sum(one.is_whole for _, shards in point.tables for one in shards)
-
-
-def put(key: str, value: str = "v", ttl_s: float | None = None, table: str = TABLE) -> object:
-    return op.put(key, value, table=table, ttl_s=ttl_s)
 
 
 @pytest.fixture
@@ -97,7 +48,7 @@ def test_rows_have_the_ttl_that_was_left_at_the_point(backup: Backup) -> None:
     backup.do(feed.start_request())
     backup.pass_s(20)  # only the clock of the first shard runs
     backup.do(op.expire("b", 500, table=TABLE), op.expire("c", None, table=TABLE), op.expire("d", 300, table=TABLE))
-    backup.do(put("t", ttl_s=200), admin.merge_shards(TABLE, "r"))
+    backup.do(put("t", ttl_s=200))
     point = backup.point()
     assert whole_shards(point) == 0
     assert backup.ttls(point) == pytest.approx({b"a": 80, b"b": 500, b"c": 0, b"d": 300, b"t": 200}, abs=3)
@@ -107,8 +58,14 @@ def test_rows_have_the_ttl_that_was_left_at_the_point(backup: Backup) -> None:
     assert set(changed) <= {b"e", b"t"}
 
 
-def test_merge_does_not_shift_the_expiry_times_in_the_changes_of_the_target(backup: Backup) -> None:
-    """After a split, the scan of the new shard also returns some changes of the other one."""
+def test_merge_does_not_shift_the_expiry_times_in_the_changes_of_the_target(
+    backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a split, the scan of the new shard also returns some changes of the other one.
+
+    Only a writer of release 0.3.0 reads expiry times from the changes across a merge.
+    """
+    monkeypatch.setattr(shard_calls, "POINT_CLOCKS_SINCE", PROTOCOL_VERSION + 1)
     backup.point()
     backup.do(put("a", ttl_s=100), admin.split_table(TABLE, "b"))
     backup.pass_s(8)

@@ -34,6 +34,30 @@ FAULTS = (
         why="the simulator compares TTLs only at the last point",
     ),
     Mutant(
+        "point ages rows by the time of day",
+        "70",
+        "a restore after an outage lacks live rows",
+        (
+            Edit(
+                "zkv/backup/points/ages.py",
+                "earlier.clock_ms(age.start), later.clock_ms(age.start)",
+                "earlier.point.time_ms, later.point.time_ms",
+            ),
+        ),
+        seeds=0,
+        tests=("tests/backup/test_point_ttls.py",),
+        why="the TTLs of the backup load last for days",
+    ),
+    Mutant(
+        "point compares the clocks of two shards",
+        "70",
+        "a row of a merged shard is restored with a wrong TTL",
+        (Edit(_PINNED, "and not group.has_clock and", "and False and"),),
+        seeds=0,
+        tests=("tests/backup/test_point_ttls.py",),
+        why="the TTLs of the backup load last for days",
+    ),
+    Mutant(
         "whole shard does not hide older rows",
         "70",
         "a restore brings back deleted rows",

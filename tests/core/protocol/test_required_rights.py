@@ -30,7 +30,14 @@ from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
-from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, RenewSnapshot, ResumeWrites, SnapshotPage
+from zkv.core.shard.read_views.messages import (
+    PauseWrites,
+    PinChanges,
+    PinChangesAndClock,
+    RenewSnapshot,
+    ResumeWrites,
+    SnapshotPage,
+)
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import NodeId, ShardId, TableId
@@ -118,6 +125,7 @@ GROUP_REQUESTS: list[tuple[Group, set[str]]] = [
     (ReadChanges(*GROUP, b"", b"", b"", b"", 1), READERS),
     (PauseWrites(*GROUP, 1), READERS),
     (PinChanges(*GROUP, 1, 1, ()), READERS),
+    (PinChangesAndClock(*GROUP, 1, 1, (), False), READERS),
     (ResumeWrites(*GROUP, 1, NODE, ()), READERS),
     (SnapshotPage(*GROUP, 1, NODE, 1), READERS),
     (RenewSnapshot(*GROUP, 1, NODE, True), READERS),

@@ -11,6 +11,7 @@ from typing import BinaryIO, Protocol
 from msgspec.structs import replace
 
 from zkv.backup.format import ArchivedRow, Content, Header, LargePart, Rows, read_archive
+from zkv.backup.points.ages import Ages
 from zkv.backup.points.segment import Point, read_segment
 from zkv.backup.points.timeline import NO_PARENT, PointName
 from zkv.core.client.transactions.open_snapshot import ShardPosition
@@ -75,6 +76,7 @@ class _Table:
     """A table of the point, and what the segments so far have decided."""
 
     def __init__(self, table: TableId, place: int, partitioner: Partitioner, seen: KeySet) -> None:
+        self.ages = Ages()
         self._id = table
         self._place = place
         self._prefix = table.to_bytes(8, "big")
@@ -84,13 +86,13 @@ class _Table:
         self._starts: list[bytes] = []
         self._large: ArchivedRow | None = None  # the first part of the present large value, if it counts
 
-    def take(self, content: Content, age_ms: int, *, is_last: bool) -> Content | None:
-        """What counts of a piece that was saved so long before the point. `is_last`: no older segment follows."""
+    def take(self, content: Content, *, is_last: bool) -> Content | None:
+        """What counts of a piece of the segment that `ages` visits. `is_last`: no older segment follows."""
         if isinstance(content, Rows):
-            rows = tuple(filter(None, [self._row(row, age_ms, is_last=is_last) for row in content.rows]))
+            rows = tuple(filter(None, [self._row(row, is_last=is_last) for row in content.rows]))
             return Rows(self._place, rows) if rows else None
         if not content.start:
-            self._large = self._row(content.row, age_ms, is_last=is_last)
+            self._large = self._row(content.row, is_last=is_last)
         if self._large is None:
             return None
         return LargePart(self._place, replace(content.row, ttl_ms=self._large.ttl_ms), content.start, content.size)
@@ -103,15 +105,18 @@ class _Table:
             self._hidden = united([*self._hidden, *whole])
             self._starts = [one.start for one in self._hidden]
 
-    def _row(self, row: ArchivedRow, age_ms: int, *, is_last: bool) -> ArchivedRow | None:
+    def _row(self, row: ArchivedRow, *, is_last: bool) -> ArchivedRow | None:
         key = self._prefix + row.key
         if (self._hidden and self._is_hidden(row.key)) or key in self._seen:
             return None
         if not is_last:
             self._seen.add(key)
-        if not row.version or 0 < row.ttl_ms <= age_ms:
+        if not row.version:
             return None
-        return replace(row, ttl_ms=row.ttl_ms - age_ms) if row.ttl_ms else row
+        if not row.ttl_ms:
+            return row
+        left_ms = self.ages.of(partition_key(self._partitioner, row.key)).left_of(row.ttl_ms)
+        return replace(row, ttl_ms=left_ms) if left_ms > 0 else None
 
     def _is_hidden(self, user_key: bytes) -> bool:
         key = partition_key(self._partitioner, user_key)
@@ -123,25 +128,26 @@ def _contents(reading: Reading, chain: Sequence[PointName], tables: dict[TableId
     for name in chain:
         with _opened(reading, name.file) as file:
             point, header, contents = read_segment(file, name)
-            yield from _counting(point, contents, tables, chain[0].time_ms)
+            for table, shards in point.tables:
+                if table in tables:
+                    tables[table].ages.visit(name, shards)
+            yield from _counting(point, contents, tables)
         if name.parent == NO_PARENT:
             with _opened(reading, name.base) as file:
                 base, contents = read_archive(file)
                 check_base(base, header)
-                yield from _counting(point, contents, tables, chain[0].time_ms)
+                yield from _counting(point, contents, tables)
         for table, shards in point.tables:
             if table in tables:
                 tables[table].hide(shards)
 
 
-def _counting(
-    point: Point, contents: Iterator[Content], tables: dict[TableId, _Table], at_ms: int
-) -> Iterator[Content]:
+def _counting(point: Point, contents: Iterator[Content], tables: dict[TableId, _Table]) -> Iterator[Content]:
     """A piece without rows stands for each skipped one, so that a restore can renew its leases meanwhile."""
-    age_ms, is_last = at_ms - point.name.time_ms, point.name.parent == NO_PARENT
+    is_last = point.name.parent == NO_PARENT
     nothing = [Rows(0, ())] if tables else []
     yield from nothing
     for content in contents:
         table = tables.get(point.tables[content.table][0])
-        found = None if table is None else table.take(content, age_ms, is_last=is_last)
+        found = None if table is None else table.take(content, is_last=is_last)
         yield from nothing if found is None else [found]

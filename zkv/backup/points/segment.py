@@ -17,7 +17,8 @@ from zkv.core.message import Message
 from zkv.errors import InvalidRequest
 from zkv.ids import TableId
 
-MAGIC: Final = b"zkv point 1\n"
+MAGIC: Final = b"zkv point 2\n"
+_MAGIC_1: Final = b"zkv point 1\n"  # of release 0.3.0, whose positions have no clocks
 _FIELD_BYTES: Final = 4
 _POINT_BYTES_MAX: Final = 64 * 1024 * 1024
 
@@ -53,7 +54,7 @@ def begin_segment(file: BinaryIO, point: Point, header: Header) -> ArchiveWriter
 def read_segment(file: BinaryIO, name: PointName) -> tuple[Point, Header, Iterator[Content]]:
     """See `read_archive`. A segment under another name than its own is refused."""
     magic, size, checksum = file.read(len(MAGIC)), file.read(_FIELD_BYTES), file.read(_FIELD_BYTES)
-    data = file.read(min(int.from_bytes(size, "big"), _POINT_BYTES_MAX)) if magic == MAGIC else b""
+    data = file.read(min(int.from_bytes(size, "big"), _POINT_BYTES_MAX)) if magic in (MAGIC, _MAGIC_1) else b""
     if not data or zlib.crc32(data) != int.from_bytes(checksum, "big"):
         raise InvalidRequest("the segment is damaged, or of another format version")
     try:

@@ -8,6 +8,7 @@ from zkv.core.protocol.versions import (
     INCREMENT_TTL_SINCE,
     LARGE_VALUES_SINCE,
     PARTS_SINCE,
+    POINT_CLOCKS_SINCE,
     POINTS_SINCE,
     TRANSACTIONS_SINCE,
     not_stated,
@@ -33,7 +34,7 @@ from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_w
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import Group, WritingGroup
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
-from zkv.core.shard.read_views.messages import PinChanges
+from zkv.core.shard.read_views.messages import PinChanges, PinChangesAndClock
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId
 
@@ -132,6 +133,8 @@ def protocol_needed(group: Group) -> int:
         return PARTS_SINCE
     if type(group) is PinChanges:
         return POINTS_SINCE
+    if type(group) is PinChangesAndClock:
+        return POINT_CLOCKS_SINCE
     if isinstance(group, KnowsHeaders):
         return LARGE_VALUES_SINCE
     is_newer = isinstance(group, AtomicGroup) and not OF_PROTOCOL_4.isdisjoint(map(type, group.operations))

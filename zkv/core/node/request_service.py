@@ -56,7 +56,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.messages import ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
-from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinnedGroup, PinnedRequest
+from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, PinnedRequest
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine, rejected_as_closed
 from zkv.core.shard.waiting.messages import WaitForChange
@@ -279,6 +279,8 @@ class RequestService:
         missing: Sequence[NodeId] = (),
     ) -> None:
         if leader and leader != self.me and forward:
+            if type(group) is PinChangesAndClock and 0 < self._protocol_of(leader) < protocol_needed(group):
+                group = group.without_clock()
             if not self._is_unknown_to(group, leader):
                 self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)
                 return

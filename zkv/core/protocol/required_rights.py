@@ -29,7 +29,14 @@ from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.large_values import read_groups as large
-from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, RenewSnapshot, ResumeWrites, SnapshotPage
+from zkv.core.shard.read_views.messages import (
+    PauseWrites,
+    PinChanges,
+    PinChangesAndClock,
+    RenewSnapshot,
+    ResumeWrites,
+    SnapshotPage,
+)
 from zkv.core.shard.waiting.messages import WaitForChange
 
 
@@ -112,6 +119,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ReadChanges: Right.READ,
     PauseWrites: Right.READ,
     PinChanges: Right.READ,
+    PinChangesAndClock: Right.READ,
     ResumeWrites: Right.READ,
     SnapshotPage: Right.READ,
     RenewSnapshot: Right.READ,

@@ -34,6 +34,7 @@ GRANTS_SINCE: Final = 4  # first version whose leaders grant keys to read caches
 SPREADING_SINCE: Final = 4  # first version that cuts key groups
 BACKUP_TIMES_SINCE: Final = 4  # first version whose coordinators keep the times of the last backups
 TWO_PASSWORDS_SINCE: Final = 4  # first version in which a user has two passwords during a change
+POINT_CLOCKS_SINCE: Final = 5  # first version whose leaders report the shard clock for a point
 POINTS_SINCE: Final = 4  # first version whose leaders pin the changes since a point of a continuous backup
 CLOSED_SHARDS_SINCE: Final = 5  # first version in which a drop closes the shards and waits for their commit records
 CLUSTER_PROTOCOL_SINCE: Final = 5  # first version whose coordinators record the protocol of the whole cluster

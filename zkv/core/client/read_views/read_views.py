@@ -29,7 +29,7 @@ from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     ChangesPinned,
     PauseWrites,
-    PinChanges,
+    PinChangesAndClock,
     RenewSnapshot,
     ResumeWrites,
     SnapshotPage,
@@ -350,8 +350,8 @@ def _pause(
     info: ShardDescriptor, snapshot: int, request: SnapshotRequest, tables: set[TableId], number: int, budget_ms: int
 ) -> PauseWrites:
     if isinstance(request, PointRequest):
-        since = request.since(info, tables)
-        return PinChanges(number, info.shard, info.range_version, budget_ms, snapshot, request.keep_ms, since)
+        changes = (request.keep_ms, request.since(info, tables), request.has_clock_of(info))
+        return PinChangesAndClock(number, info.shard, info.range_version, budget_ms, snapshot, *changes)
     return PauseWrites(number, info.shard, info.range_version, budget_ms, snapshot)
 
 

@@ -19,7 +19,8 @@ class ShardPin(NamedTuple):
 class ShardPosition(NamedTuple):
     """A shard at a point of a continuous backup: its first partition key, and its version counter.
 
-    `deciding`: the tables of the commit shards of its prepared writes. For the others, see ChangesPinned.
+    `deciding`: the tables of the commit shards of its prepared writes. `clock_ms`: the shard clock; None: a process of
+    protocol 4 was involved. For `is_whole` and `has_old_records`, see ChangesPinned.
     """
 
     start: bytes
@@ -27,6 +28,8 @@ class ShardPosition(NamedTuple):
     is_whole: bool
     has_old_records: bool = False
     deciding: tuple[TableId, ...] = ()
+    range_version: int = 0
+    clock_ms: int | None = None
 
 
 @dataclass(frozen=True, eq=False)

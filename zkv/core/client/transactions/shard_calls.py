@@ -8,12 +8,12 @@ from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.retry_policy import attempt_ms
 from zkv.core.client.state import ClientState
-from zkv.core.protocol.versions import POINTS_SINCE, TRANSACTIONS_SINCE, not_stated
+from zkv.core.protocol.versions import POINT_CLOCKS_SINCE, POINTS_SINCE, TRANSACTIONS_SINCE, not_stated
 from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.read_groups import IN_PIECES
-from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinnedGroup, SnapshotReply
+from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
 from zkv.errors import AccessDeniedError
 from zkv.ids import NodeId
 
@@ -111,7 +111,10 @@ class ShardCalls:
             return
         number = self._new_id()
         group = call.make(number, min(call.deadline_ms - now_ms, limits.DEADLINE_MS_MAX))
-        if isinstance(group, PinChanges) and self._endpoints.by_address[target.address].protocol < POINTS_SINCE:
+        protocol = self._endpoints.by_address[target.address].protocol
+        if isinstance(group, PinChangesAndClock) and protocol < POINT_CLOCKS_SINCE:
+            group = group.without_clock()
+        if isinstance(group, PinChanges) and protocol < POINTS_SINCE:
             call.detail, call.next_ms = not_stated(target.address, POINTS_SINCE), now_ms + _UNREACHABLE_MS
             return
         if call.lost:

@@ -10,7 +10,7 @@ from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin, S
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.large_values.rows import value_of
-from zkv.core.shard.read_views.messages import ChangesPinned, WritesPaused
+from zkv.core.shard.read_views.messages import ChangesAndClockPinned, ChangesPinned, WritesPaused
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.errors import InvalidRequest
 from zkv.ids import ShardId, TableId
@@ -55,12 +55,24 @@ class PointRequest(SnapshotRequest):
 
         If the table of a commit shard is dropped, prepared writes of the last point may never have been applied.
         """
-        known, start = self.positions.get(info.table, ()), attrgetter("start")
-        after = bisect_left(known, info.end, key=start) if info.end else len(known)
-        own = known[max(0, bisect_right(known, info.start, key=start) - 1) : after]
+        own = self._overlapping(info)
         if any(one.has_old_records or not all(table in tables for table in one.deciding) for one in own):
             return ()
         return tuple([(one.start, one.counter) for one in own])
+
+    def has_clock_of(self, info: ShardDescriptor) -> bool:
+        """Whether the last point has read the clock that the shard's rows have had ever since.
+
+        A split keeps the clock, but a merge moves rows to another one. Two steps of the range version can be a split
+        and a merge that leave the same range.
+        """
+        own = self._overlapping(info)
+        return len(own) == 1 and own[0].clock_ms is not None and info.range_version - own[0].range_version in (0, 1)
+
+    def _overlapping(self, info: ShardDescriptor) -> Sequence[ShardPosition]:
+        known, start = self.positions.get(info.table, ()), attrgetter("start")
+        after = bisect_left(known, info.end, key=start) if info.end else len(known)
+        return known[max(0, bisect_right(known, info.start, key=start) - 1) : after]
 
 
 class EntryPage(NamedTuple):
@@ -145,7 +157,10 @@ def committed_in(paused: Mapping[ShardId, WritesPaused]) -> dict[ShardId, tuple[
 def position_of_pin(info: ShardDescriptor, paused: ChangesPinned) -> ShardPosition:
     """The position of a pinned shard."""
     deciding = tuple(commit_tables([paused]))
-    return ShardPosition(info.start, paused.counter, paused.is_whole, paused.has_old_records, deciding)
+    clock_ms = paused.clock_ms if isinstance(paused, ChangesAndClockPinned) else None
+    return ShardPosition(
+        info.start, paused.counter, paused.is_whole, paused.has_old_records, deciding, info.range_version, clock_ms
+    )
 
 
 def commit_tables(paused: Iterable[WritesPaused]) -> dict[TableId, None]:

@@ -11,6 +11,7 @@ from zkv.core.shard.changefeed.records import has_all, position_of, unpack_chang
 from zkv.core.shard.key_layout import SPACE_BYTES, KvReader, pack_row, unpack_row_with_ttl, with_expiry
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.core.shard.large_values.rows import with_flags
+from zkv.core.shard.read_views.messages import PinChanges, PinChangesAndClock
 from zkv.core.shard.recovery import COUNTER_STEP
 from zkv.core.shard.state_machine import ShardStateMachine
 
@@ -20,11 +21,15 @@ _SKIPPED: Final = b"-"  # a change of another shard, or one that the last point 
 _NO_TIME_LEFT: Final = with_expiry(pack_row(0, b""), 0)
 
 
-def knows_changes(machine: ShardStateMachine, since: Since) -> bool:
+def knows_changes(machine: ShardStateMachine, group: PinChanges) -> bool:
     """Whether the history has each difference between the rows at the last point and now.
 
     It lacks the TTLs in old records. After a recovery from one copy, the point may have writes that the shard has lost.
+    It also lacks the time that has passed for a row with a TTL, which only two readings of one clock show.
     """
+    if isinstance(group, PinChangesAndClock) and not group.has_clock and machine.expirations.has_ttls:
+        return False
+    since = group.since
     if not since or not machine.history.keep_ms or machine.expirations.old.by_key:
         return False
     own = machine.descriptor

@@ -41,11 +41,11 @@ class PinnedShard:
         self.has_old_records = bool(machine.expirations.old.by_key)
         self._applying = [one for one, is_committed in machine.transactions.decided.items() if is_committed]
         self._user = machine.user
-        self._clock_ms = machine.expirations.clock_ms
+        self.clock_ms = machine.expirations.clock_ms
         self._view: ExpiryView | None = None
         if machine.expirations.has_ttls:
             old = dict(machine.expirations.old.by_key)
-            self._view = ExpiryView(self._clock_ms, old, machine.transactions.kept_rows())
+            self._view = ExpiryView(self.clock_ms, old, machine.transactions.kept_rows())
         self._ttls: dict[bytes, int] = {}  # as committed transactions change them
         # Open all iterators now, so that they show the same state.
         self._scans = self._open_scans(machine, rows)
@@ -100,7 +100,7 @@ class PinnedShard:
         if not self._view.shows(key, stored):
             return None
         expires_at = self._view.expiry(key, stored)
-        return stored if expires_at is None else with_expiry(stored, max(1, expires_at - self._clock_ms))
+        return stored if expires_at is None else with_expiry(stored, max(1, expires_at - self.clock_ms))
 
 
 def with_writes(stored: StoredRows, writes: Mapping[bytes, StoredValue | None], version: int) -> StoredRows:

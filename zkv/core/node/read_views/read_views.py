@@ -22,9 +22,11 @@ from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
+    ChangesAndClockPinned,
     ChangesPinned,
     PauseWrites,
     PinChanges,
+    PinChangesAndClock,
     PinnedGroup,
     RenewSnapshot,
     ResumeWrites,
@@ -192,13 +194,16 @@ class ReadViews:
         shard = pin.shard
         prepared = tuple([(one, parts[0].held.table) for one, parts in shard.prepared.items()])
         paused = (group.id, self._me, shard.counter, prepared, shard.commits)
-        if isinstance(group, PinChanges):
-            self._reply(route, ChangesPinned(*paused, not isinstance(shard, PinnedChanges), shard.has_old_records))
+        changes = (*paused, not isinstance(shard, PinnedChanges), shard.has_old_records)
+        if isinstance(group, PinChangesAndClock):
+            self._reply(route, ChangesAndClockPinned(*changes, shard.clock_ms))
+        elif isinstance(group, PinChanges):
+            self._reply(route, ChangesPinned(*changes))
         else:
             self._reply(route, WritesPaused(*paused))
 
     def _pinned(self, machine: ShardStateMachine, group: PauseWrites, last: EntryId) -> PinnedShard:
-        if isinstance(group, PinChanges) and knows_changes(machine, group.since):
+        if isinstance(group, PinChanges) and knows_changes(machine, group):
             return PinnedChanges(machine, self._host.rows, last, group.since)
         return PinnedShard(machine, self._host.rows, last)
 

@@ -49,6 +49,22 @@ class PinChanges(PauseWrites, tag=42, frozen=True, gc=False):
     since: tuple[tuple[Bound, Count], ...]
 
 
+class PinChangesAndClock(PinChanges, tag=43, frozen=True, gc=False):
+    """As PinChanges, and the reply has the shard clock. Protocol version 5.
+
+    `has_clock`: the last point has read the same clock. Otherwise the age of its rows is unknown, so a shard with TTLs
+    returns all rows.
+    """
+
+    has_clock: bool
+
+    def without_clock(self) -> PinChanges:
+        """The request for a node of protocol 4."""
+        return PinChanges(
+            self.id, self.shard, self.range_version, self.budget_ms, self.snapshot, self.keep_ms, self.since
+        )
+
+
 class PinnedRequest(Message, frozen=True, gc=False):
     """A request to the node that has pinned the rows of a shard. This can be a former leader."""
 
@@ -102,6 +118,12 @@ class ChangesPinned(WritesPaused, tag=42, frozen=True, gc=False):
     has_old_records: bool
 
 
+class ChangesAndClockPinned(ChangesPinned, tag=43, frozen=True, gc=False):
+    """The reply to PinChangesAndClock. The remaining times of the rows count from `clock_ms` of the shard clock."""
+
+    clock_ms: int
+
+
 class WritesResumed(Message, tag=9, frozen=True, gc=False):
     """`is_valid`: the node has led the shard all the time since the pause, and its log has no new entry."""
 
@@ -122,4 +144,4 @@ class SnapshotRows(Message, tag=10, frozen=True, gc=False):
 
 
 PinnedGroup = ResumeWrites | SnapshotPage | RenewSnapshot
-SnapshotReply = WritesPaused | ChangesPinned | WritesResumed | SnapshotRows
+SnapshotReply = WritesPaused | ChangesPinned | ChangesAndClockPinned | WritesResumed | SnapshotRows

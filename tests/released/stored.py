@@ -1,8 +1,8 @@
 """Stores data through all interfaces, and describes it, so that a later release can be compared with this one.
 
-`python -m tests.released.stored formatN-COMMIT.tar.xz` writes the archive of the present tree: the data directories, a
-backup, and `expected.json`. The cluster has keys and a user. Two nodes and the coordinator end by kill -9, so that
-their logs must be replayed.
+`python -m tests.released.stored formatN-COMMIT.tar.xz` writes the archive of the present tree: the data directories, an
+encrypted backup, a continuous backup, and `expected.json`. The cluster has keys and a user. Two nodes and the
+coordinator end by kill -9, so that their logs must be replayed.
 """
 
 import datetime
@@ -22,11 +22,14 @@ import pymongo
 import redis
 
 import zkv
+from tests.cluster.backup_follower import Follower
+from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
 YEARS = 50 * 365 * 86_400
 PASSWORD = "only for this test"
 DOUBLE = "return 2 * tonumber(ARGV[1])"
+LIBRARY = "#!lua name=numbers\nredis.register_function('triple', function(keys, args) return 3 * tonumber(args[1]) end)"
 AFTER_THE_CURSOR = b"after the cursor"
 
 
@@ -104,6 +107,45 @@ def fill_documents(mongo: pymongo.MongoClient) -> None:
     shop.events.insert_many({"_id": n, "kind": n % 5} for n in range(800))
 
 
+def fill_tables_of_format_4(cluster: Cluster, client: zkv.Client) -> None:
+    client.create_table("films")
+    client.put("film", b"0123456789" * 500_000, table="films")
+    client.mput({f"title:{n}": str(n) for n in range(1000)}, table="films")
+    command(cluster, "table", "split", "films", "--slot", "1000")
+    mail = client.queue("mail")
+    for n in range(5):
+        mail.put({"n": n})
+    mail.put({"n": "later"}, delay_s=9 * 365 * 86_400)
+    mail.claim(timeout_s=10).fail("no address")
+
+
+def fill_redis_of_format_4(database: redis.Redis) -> None:
+    database.set("longer", "M" * 3_000_000)
+    database.zadd("zset:tree", {f"m{n}": n % 977 for n in range(40_000)})
+    database.hset("hash:expiring", mapping={"a": 1, "b": 2})
+    database.hexpire("hash:expiring", YEARS, "a")
+    database.function_load(LIBRARY)
+
+
+def fill_documents_of_format_4(mongo: pymongo.MongoClient) -> None:
+    shop, texts = mongo.shop, ("running dogs", "a sleeping cat")
+    shop.notes.create_index([("text", "text")])
+    shop.notes.create_index([("place", "2dsphere")])
+    shop.notes.create_index([("more.$**", 1)])
+    shop.notes.insert_many(
+        {"_id": n, "text": texts[n % 2], "place": point(n / 10), "more": {f"k{n % 7}": n}} for n in range(200)
+    )
+    shop.create_collection("log", capped=True, size=100_000, max=10).insert_many({"_id": 100 - n} for n in range(25))
+    shop.create_collection("adults", viewOn="people", pipeline=[{"$match": {"age": {"$gte": 68}}}])
+    shop.orders.insert_many({"_id": n, "customer": n % 50, "number": n} for n in range(600))
+    shop.orders.create_index([("customer", 1), ("number", 1)], unique=True)
+    mongo.admin.command("shardCollection", "shop.orders", key={"customer": 1})
+
+
+def point(longitude: float) -> dict[str, object]:
+    return {"type": "Point", "coordinates": [longitude, 47]}
+
+
 def error_code(write: Callable[[], object]) -> int | None:
     try:
         write()
@@ -126,15 +168,20 @@ def redis_keys(database: redis.Redis) -> list[tuple[bytes, object, bool]]:
     return [(key, readers[database.type(key)](key), database.ttl(key) > 0) for key in keys]
 
 
-def describe(clients: Clients) -> dict[str, str]:
-    """A digest of each part of the data."""
+def describe(clients: Clients, data_format: int) -> dict[str, str]:
+    """A digest of each part of the data that the archive of this format has."""
+    found = read_format_3(clients) | (read_format_4(clients) if data_format >= 4 else {})
+    return {name: hashlib.sha256(repr(value).encode()).hexdigest()[:16] for name, value in found.items()}
+
+
+def read_format_3(clients: Clients) -> dict[str, object]:
     client, shop = clients.native, clients.mongo.shop
     found: dict[str, object] = {f"table {name}": sorted(client.scan(table=name)) for name in ("default", "shop")}
     found["expiry"] = client.get_entry("session:7").ttl_s > YEARS / 2
     for number, one in enumerate(clients.databases):
         found[f"redis {number}"] = redis_keys(one)
         found[f"redis {number}, others"] = one.pfcount("visitors"), one.xpending("stream", "workers")["pending"]
-    for name in sorted(shop.list_collection_names()):
+    for name in sorted(shop.list_collection_names(filter={"type": "collection"})):
         found[f"documents {name}"] = [bson.encode(document) for document in shop[name].find().sort("_id")]
         found[f"indexes {name}"] = sorted(shop[name].index_information()), shop[name].estimated_document_count()
     by_index = shop.people.find({"age": 7, "tags": 1}).hint("age_-1_tags_1").sort("_id")
@@ -143,22 +190,56 @@ def describe(clients: Clients) -> dict[str, str]:
     found["unique"] = error_code(lambda: shop.people.insert_one({"email": "p7@EXAMPLE.org"}))
     found["validator"] = error_code(lambda: shop.people.insert_one({"age": 1}))
     found["script"] = clients.databases[0].evalsha(hashlib.sha1(DOUBLE.encode()).hexdigest(), 0, 21)
-    return {name: hashlib.sha256(repr(value).encode()).hexdigest()[:16] for name, value in found.items()}
+    return found
+
+
+def read_format_4(clients: Clients) -> dict[str, object]:
+    database, shop, mail = clients.databases[0], clients.mongo.shop, clients.native.queue("mail")
+    near = shop.notes.find({"place": {"$near": {"$geometry": point(5.02), "$maxDistance": 30_000}}})
+    by_wildcard = shop.notes.find({"more.k3": {"$lt": 40}}).hint("more.$**_1").sort("_id")
+    counts = mail.counts()
+    return {
+        "films": sorted(clients.native.scan(table="films")),
+        "queue": (counts.ready, counts.delayed, counts.dead, [(job.value, job.error) for job in mail.dead_letters()]),
+        "rank": (database.zrank("zset:tree", "m31000"), database.zcount("zset:tree", 10, 500)),
+        "field TTL": [ttl > 0 for ttl in database.httl("hash:expiring", "a", "b")],
+        "function": database.fcall("triple", 0, 14),
+        "text": shop.notes.count_documents({"$text": {"$search": "dog run"}}),
+        "near": [document["_id"] for document in near],
+        "wildcard": [document["_id"] for document in by_wildcard],
+        "capped": [document["_id"] for document in shop.log.find()],
+        "view": shop.adults.count_documents({}),
+        "unique, sharded": error_code(lambda: shop.orders.insert_one({"customer": 7, "number": 57})),
+    }
+
+
+def fill(cluster: Cluster, clients: Clients) -> str:
+    """Returns the cursor of a changefeed."""
+    cursor = fill_tables(clients.native)
+    for database in clients.databases:
+        fill_redis(database)
+    clients.databases[0].script_load(DOUBLE)
+    fill_documents(clients.mongo)
+    fill_tables_of_format_4(cluster, clients.native)
+    fill_redis_of_format_4(clients.databases[0])
+    fill_documents_of_format_4(clients.mongo)
+    return cursor
 
 
 def make(archive: Path, home: Path) -> None:
+    key, points = home / "backup.key", home / "points"
+    key.write_text(hashlib.sha256(PASSWORD.encode()).hexdigest())
+    key.chmod(0o600)
+    points.mkdir()
     with Cluster(nodes=3, data=home / "data", secure=True) as cluster:
         command(cluster, "role", "grant", "all", "admin", "*")
         command(cluster, "user", "add", "ada", "--role", "all", stdin=PASSWORD + "\n")
-        with connected(cluster) as clients:
-            cursor = fill_tables(clients.native)
-            for database in clients.databases:
-                fill_redis(database)
-            clients.databases[0].script_load(DOUBLE)
-            fill_documents(clients.mongo)
-            expected = {"cursor": cursor, "found": describe(clients)}
-        cluster.terminate("gateway1")
-        command(cluster, "backup", str(home / "backup.zkv"))
+        with Follower(cluster, str(points), "--keys", str(cluster.keys)) as follower:
+            with connected(cluster) as clients:
+                expected = {"cursor": fill(cluster, clients), "found": describe(clients, FORMAT)}
+            cluster.terminate("gateway1")
+            follower.point_after_now()
+        command(cluster, "backup", str(home / "backup.zkv"), "--encryption-key", str(key))
         cluster.terminate("node1")
         for name in ("node2", "node3", "coordinator"):
             cluster.kill(name)

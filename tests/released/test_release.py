@@ -1,4 +1,4 @@
-"""Programs, commands and data of the releases 0.1.0 (commit 04d6348) and 0.2.0 (2a8a7f40) keep working."""
+"""Programs, commands and data of 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40) and 0.3.0 (31edf707) keep working."""
 
 import hashlib
 import json
@@ -18,6 +18,7 @@ from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
 HERE = Path(__file__).parent
+ARCHIVES = {3: "format3-2a8a7f40.tar.xz", 4: "format4-31edf707.tar.xz"}
 
 pytestmark = pytest.mark.cluster
 
@@ -27,7 +28,7 @@ def extract(name: str, directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
-@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40"])
+@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40", "31edf707"])
 def test_no_released_name_argument_command_or_option_is_missing(commit: str) -> None:
     released = json.loads((HERE / f"surface-{commit}.json").read_text())
     assert list(missing(released, surface())) == []
@@ -60,24 +61,33 @@ def test_data_of_format_2_opens_whole(tmp_path: Path) -> None:
         assert formats(cluster) == {FORMAT}
 
 
-def test_data_of_format_3_opens_whole(tmp_path: Path) -> None:
-    extract("format3-2a8a7f40.tar.xz", tmp_path)
+@pytest.mark.parametrize("data_format", [pytest.param(3, marks=pytest.mark.release), 4])
+def test_data_of_all_interfaces_opens_whole(tmp_path: Path, data_format: int) -> None:
+    extract(ARCHIVES[data_format], tmp_path)
     expected = json.loads((tmp_path / "expected.json").read_text())
     with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster, connected(cluster) as clients:
-        assert describe(clients) == expected["found"]
+        assert describe(clients, data_format) == expected["found"]
         changes = clients.native.watch("feed/", table="shop", after=expected["cursor"], timeout_s=20)
         assert next(changes).value == AFTER_THE_CURSOR
         assert formats(cluster) == {FORMAT}
 
 
 @pytest.mark.release
-def test_backup_of_the_last_release_is_restored_whole(tmp_path: Path) -> None:
-    extract("format3-2a8a7f40.tar.xz", tmp_path)
+@pytest.mark.parametrize(
+    ("data_format", "arguments"),
+    [(3, ["backup.zkv"]), (4, ["backup.zkv", "--encryption-key", "backup.key"]), (4, ["points/", "--to", "latest"])],
+    ids=["0.2.0", "0.3.0, encrypted", "0.3.0, continuous"],
+)
+def test_backup_of_a_release_is_restored_whole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, data_format: int, arguments: list[str]
+) -> None:
+    extract(ARCHIVES[data_format], tmp_path)
     expected = json.loads((tmp_path / "expected.json").read_text())
+    monkeypatch.chdir(tmp_path)
     with Cluster(nodes=3, secure=True) as cluster:
-        command(cluster, "restore", str(tmp_path / "backup.zkv"))
+        command(cluster, "restore", *arguments)
         with connected(cluster) as clients:
-            assert describe(clients) == expected["found"]
+            assert describe(clients, data_format) == expected["found"]
 
 
 def change_collections(database: Redis) -> list[tuple[bytes, object, bool]]:
@@ -93,7 +103,7 @@ def change_collections(database: Redis) -> list[tuple[bytes, object, bool]]:
 
 @pytest.mark.release
 def test_redis_collections_of_format_3_become_trees_that_a_backup_restores(tmp_path: Path) -> None:
-    extract("format3-2a8a7f40.tar.xz", tmp_path)
+    extract(ARCHIVES[3], tmp_path)
     with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster:
         with connected(cluster) as clients:
             expected = change_collections(clients.databases[0])  # in the form of 0.2.0

@@ -5,7 +5,7 @@ import subprocess
 import sys
 import tarfile
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pymongo
@@ -16,28 +16,29 @@ import zkv
 from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 
-LAST_RELEASE = "2a8a7f40"  # 0.2.0
+LAST_RELEASE = "31edf707"  # 0.3.0
 ROOT = Path(__file__).parents[2]
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
 GATEWAYS = ("gateway1", "gateway2")
 
 
-def without_new_options(arguments: Sequence[str]) -> list[str]:
-    """The arguments of a command, without the options that a gateway of the last release lacks."""
-    kept = list(arguments)
-    for option in ("--mongos", "--id"):
-        if kept[0] == "gateway" and option in kept:
-            del kept[(at := kept.index(option)) : at + 2]
-    return kept
+def extract_release(commit: str, directory: Path) -> Path:
+    """Write the package of a release into the directory, and return that. Skips the test without the git history."""
+    archive = subprocess.run(["git", "archive", commit, "zkv"], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip("needs the git history")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(directory, filter="data")
+    return directory
 
 
 class ReleasedCluster(Cluster):
-    """A cluster whose processes in `old` run the last release from the directory `code`."""
+    """A cluster whose processes in `old` run the release in the directory `code`."""
 
-    def __init__(self, code: Path) -> None:
+    def __init__(self, code: Path, gateways: int = len(GATEWAYS)) -> None:
         self.code = code
         self.old = {"coordinator", "node1", "node2", "node3", *GATEWAYS}
-        super().__init__(nodes=3, gateways=len(GATEWAYS))
+        super().__init__(nodes=3, gateways=gateways)
 
     def command(self, name: str) -> list[str]:
         """The command line of the process."""
@@ -45,14 +46,18 @@ class ReleasedCluster(Cluster):
         return self.released(*arguments) if name in self.old else [python, "-m", "zkv", *arguments]
 
     def released(self, *arguments: str) -> list[str]:
-        """A command of the last release."""
-        return [sys.executable, "-c", RUN_RELEASE, str(self.code), *without_new_options(arguments)]
+        """A command of the release."""
+        return [sys.executable, "-c", RUN_RELEASE, str(self.code), *arguments]
+
+    def start_upgraded(self, *names: str) -> None:
+        """Start stopped processes with the present version."""
+        self.old.difference_update(names)
+        self.start(*names)
 
     def upgrade(self, name: str) -> None:
         """Restart the process with the present version."""
         assert self.terminate(name) == 0
-        self.old.remove(name)
-        self.start(name)
+        self.start_upgraded(name)
         self.wait_until_whole(lag_max=10_000)
 
 
@@ -90,10 +95,5 @@ class Load:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ReleasedCluster]:
-    archive = subprocess.run(["git", "archive", LAST_RELEASE, "zkv"], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip("needs the git history")
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(tmp_path, filter="data")
-    with ReleasedCluster(tmp_path) as cluster:
+    with ReleasedCluster(extract_release(LAST_RELEASE, tmp_path)) as cluster:
         yield cluster

@@ -1,8 +1,5 @@
 """A change of a password under open clients of all interfaces, and beside a gateway of the last release."""
 
-import io
-import subprocess
-import tarfile
 from base64 import b64encode
 from collections.abc import Callable
 from contextlib import ExitStack, closing
@@ -14,7 +11,7 @@ import pytest
 from pymongo.errors import PyMongoError
 
 import zkv
-from tests.cluster.released_cluster import LAST_RELEASE, ROOT, RUN_RELEASE, without_new_options
+from tests.cluster.released_cluster import LAST_RELEASE, RUN_RELEASE, extract_release
 from tests.cluster.users import command, target
 from tests.cluster.waits import wait_until
 from tests.gateway.access.probes import RedisConnection
@@ -38,7 +35,7 @@ class WithOldGateway(Cluster):
         python, _, _, *arguments = present = super().command(name)
         if name != "gateway2":
             return present
-        return [python, "-c", RUN_RELEASE, str(self._code), *without_new_options(arguments)]
+        return [python, "-c", RUN_RELEASE, str(self._code), *arguments]
 
 
 def succeeds(call: Callable[[], object]) -> bool:
@@ -77,12 +74,7 @@ def outcomes(reads: Reads) -> set[bool]:
 
 
 def test_open_clients_work_during_a_change_and_end_with_their_password(tmp_path: Path) -> None:
-    archive = subprocess.run(["git", "archive", LAST_RELEASE, "zkv"], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip("needs the git history")
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(tmp_path, filter="data")
-    with WithOldGateway(tmp_path) as cluster, ExitStack() as stack:
+    with WithOldGateway(extract_release(LAST_RELEASE, tmp_path)) as cluster, ExitStack() as stack:
 
         def run(*words: str, password: str = "") -> str:
             ended = command(cluster, *words, password=password)
@@ -113,7 +105,7 @@ def test_open_clients_work_during_a_change_and_end_with_their_password(tmp_path:
         for name in ("gateway1", "gateway2"):  # the old one, too, follows changes meanwhile
             await_gateway(name, run("user", "token", "bob"))
         new_token = run("user", "token", "ann")
-        new = clients("new", new_token, "gateway1")
+        new = clients("new", new_token, "gateway1", "gateway2")
         old += clients("old", old_token, "gateway1", "gateway2")
         assert outcomes(old + new) == {True}
 

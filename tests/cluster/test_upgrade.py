@@ -4,6 +4,7 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from itertools import islice
+from pathlib import Path
 
 import pymongo
 import pytest
@@ -11,12 +12,14 @@ import redis
 
 import zkv
 from tests.cluster.backup_follower import Follower
-from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster
+from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster, extract_release
 from zkv.cli.main import run
 from zkv.client.transaction import Transaction
 from zkv.testing import Cluster
 
 __all__ = ["cluster"]
+
+LARGE = bytes(2_000_000)
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 
@@ -41,13 +44,24 @@ def gateway_load(cluster: Cluster, name: str, stack: ExitStack) -> Load:
     return load
 
 
+def use_features_of_protocol_4(client: zkv.Client, name: str) -> None:
+    """An increment with a TTL, a transaction of several parts, and a large value, under keys that begin with `name`."""
+    assert client.increment(f"{name}/rate", ttl_s=600) == 1
+    assert client.get_entry(f"{name}/rate").ttl_s > 0
+    keys = [f"{name}/many{number}" for number in range(2_000)]
+    client.transact(lambda txn: [txn.put(key, "v") for key in keys])
+    assert dict(client.scan(prefix=f"{name}/many")) == {key.encode(): b"v" for key in keys}
+    client.put(f"{name}/large", LARGE)
+    assert client.get(f"{name}/large") == LARGE
+
+
 def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
     with ExitStack() as stack:
         client = stack.enter_context(cluster.client(timeout_s=30))
         database = stack.enter_context(redis.from_url(cluster.redis_url))
         counts = stack.enter_context(pymongo.MongoClient(cluster.mongo_uri)).shop.counts
         counts.insert_one({"_id": 1, "count": 0})
-        assert database.info()["zkv_version"] == "0.2.0"
+        assert database.info()["zkv_version"] == "0.3.0"
         transfers = Load(lambda: client.transact(transfer))
         stack.callback(transfers.stop)
         running = {name: gateway_load(cluster, name, stack) for name in GATEWAYS}
@@ -55,17 +69,10 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
         for name in ("node1", "gateway1", "coordinator", "node2", "node3", "gateway2"):
             if name in running:
                 running[name].stop()
-            if name.startswith("node"):
-                limited = client.ask(zkv.requests.increment("rate", ttl_s=600), timeout_s=2)
-                assert client.put("rate", "0", ttl_s=600), "it delays no other write"
-                with pytest.raises(zkv.Unavailable, match="has not stated protocol 4"):
-                    limited.result()
-                with pytest.raises(zkv.Unavailable, match="has not stated protocol 4") as refused:
-                    client.transact(lambda txn: [txn.put(f"many{one}", "") for one in range(2_000)], timeout_s=1)
-                assert refused.value.effect == "none"
             cluster.upgrade(name)
             if name in running:
                 loads.append(gateway_load(cluster, name, stack))
+            use_features_of_protocol_4(client, name)
             client.create_table("scratch", shards=2)
             versions.append(client.put("key", name, table="scratch"))
             client.drop_table("scratch")
@@ -74,8 +81,7 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
         for load in (transfers, *loads):
             load.stop()
             assert load.errors == []
-        assert versions[-1] > versions[-2] > max(versions[:-2]), "from the upgrade of the last node on"
-        assert client.increment("rate", ttl_s=600) == 1
+        assert versions == sorted(set(versions)), "each table continues the versions of the dropped one"
         calls = sum(load.done for load in loads)
         assert (int(database.get("count")), database.llen("list"), counts.find_one()["count"]) == (calls, calls, calls)
         assert database.info()["zkv_version"] == zkv.__version__
@@ -85,19 +91,20 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
     assert (found.returncode, found.stdout) == (0, f"{transfers.done}\n"), "a client of the last release works"
 
 
-def test_last_release_refuses_a_piped_backup_with_a_large_value_before_it_writes(cluster: ReleasedCluster) -> None:
+@pytest.mark.usefixtures("protocol_4")
+def test_release_0_2_refuses_a_piped_backup_with_a_large_value_before_it_writes(tmp_path: Path) -> None:
     """In a pipe, the version at the start of the backup stays 1."""
+    code, path = extract_release("2a8a7f40", tmp_path), tmp_path / "piped.zkv"
     with Cluster(nodes=1) as source, source.client(timeout_s=30) as client:
         client.create_table("files")
-        client.mput({"a": "small", "b": bytes(2_000_000)}, table="files")
+        client.mput({"a": "small", "b": LARGE}, table="files")
         command = [sys.executable, "-m", "zkv", "backup", "-", "--address", source.address]
-        path = cluster.code / "piped.zkv"
         path.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
-    command = cluster.released("restore", str(path), "--replace", "--address", cluster.address)
-    found = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert found.returncode
-    assert "the backup is damaged" in found.stderr
-    with cluster.client(timeout_s=30) as client:
+    with ReleasedCluster(code, gateways=0) as cluster, cluster.client(timeout_s=30) as client:
+        command = cluster.released("restore", str(path), "--replace", "--address", cluster.address)
+        found = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert found.returncode
+        assert "the backup is damaged" in found.stderr
         assert "files" not in [table.name for table in client.shard_map().tables]
 
 

@@ -21,6 +21,7 @@ Measured (two cores, rows of 100 bytes): `flush` releases the GIL. It takes 2-3 
 import os
 import weakref
 from collections.abc import Generator, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import rocksdict
@@ -82,6 +83,7 @@ class RocksEngine:
         except Exception as error:
             raise storage_error(error) from error
         scan = _scan_forward(rows, bounds, start) if not reverse else _scan_backward(rows, bounds, start)
+        next(scan)  # enter its `try`: some Pythons do not free the iterator when they close a scan that has not begun
         self._scans.add(scan)
         return scan
 
@@ -129,6 +131,7 @@ def _scan_forward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, star
     # These methods are looked up once, because they dominate the time of a scan.
     valid, key, value, advance = rows.valid, rows.key, rows.value, rows.next
     try:
+        yield b"", b""  # for `RocksEngine.scan`
         rows.seek(start)  # only now, because it passes all tombstones before the first row
         while valid():
             yield key(), value()
@@ -141,6 +144,7 @@ def _scan_forward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, star
 def _scan_backward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, start: bytes) -> Scan:
     assert bounds, "the options own the upper bound of `rows`"
     try:
+        yield b"", b""  # for `RocksEngine.scan`
         while rows.valid():
             key = rows.key()
             if key < start:
@@ -171,8 +175,9 @@ def _deprioritize_compactions() -> None:
     if not hasattr(os, "SCHED_IDLE"):
         return
     for thread in Path("/proc/self/task").iterdir():
-        if (thread / "comm").read_text() == _COMPACTION_THREAD:
-            os.sched_setscheduler(int(thread.name), os.SCHED_IDLE, os.sched_param(0))
+        with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended meanwhile
+            if (thread / "comm").read_text() == _COMPACTION_THREAD:
+                os.sched_setscheduler(int(thread.name), os.SCHED_IDLE, os.sched_param(0))
 
 
 def _options() -> rocksdict.Options:

@@ -81,9 +81,9 @@ def test_an_impossible_header_is_refused_before_its_body_arrives(header):
 
 
 def test_deep_nesting_is_an_error_of_the_command_alone():
-    document = b"\5\0\0\0\0"
-    for _ in range(5_000):
-        document = struct.pack("<i", len(document) + 8) + b"\3a\0" + document + b"\0"
+    depth = 200_000  # how many levels the decoder manages depends on the version of Python
+    beginnings = [struct.pack("<i", 5 + 8 * levels) + b"\3a\0" for levels in range(depth, 0, -1)]
+    document = b"".join(beginnings) + b"\5\0\0\0\0" + b"\0" * depth
     with pytest.raises(frames.InvalidCommand) as caught:
         frames.parse_request(message(b"\0" + document))
     assert caught.value.cause.code == Code.InvalidBSON

@@ -157,9 +157,8 @@ def test_objects_of_the_parent_fail_in_the_child(client: zkv.Client) -> None:
 
 
 def test_child_that_exits_inside_blocks_releases_nothing(cluster: Cluster) -> None:
-    ended = subprocess.run(
-        [sys.executable, "-c", EXITS], env=environment(cluster), capture_output=True, timeout=60, check=False
-    )
+    command = [sys.executable, "-W", "ignore:This process:DeprecationWarning", "-c", EXITS]  # 3.12 warns of each fork
+    ended = subprocess.run(command, env=environment(cluster), capture_output=True, timeout=60, check=False)
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, b"True b'v' 2\n", b"")
 
 

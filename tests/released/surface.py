@@ -80,6 +80,8 @@ def _missing_arguments(where: str, old: Arguments, new: Arguments | None) -> Ite
     if new is None:
         yield where
         return
+    if not old and new and all(kind == "POSITIONAL_ONLY" for _, kind, _ in new):
+        return  # a built-in method such as `add_note`, which has a signature only in newer Pythons
     takes_any = "VAR_KEYWORD" in {kind for _, kind, _ in new}
     known, present = {name for name, _, _ in old}, {name for name, _, _ in new}
     yield from (f"{where}: argument {name}" for name in known - present if not takes_any)

@@ -304,10 +304,3 @@ def test_no_module_imports_a_file_of_tests() -> None:
     """What several files of tests share belongs in a module that is named for its subject."""
     imports = re.compile(r"^ *(from|import) tests\b.*\btest_\w+", re.MULTILINE)
     assert [short(path) for path in TESTS if imports.search(path.read_text())] == []
-
-
-def test_markers_of_stages_are_in_the_files_of_their_tests() -> None:
-    """`bin/test` finds the tests of these markers by the text of their files."""
-    marker = re.compile(r"mark\.(cluster|timing)\b")
-    others = [path for path in (ROOT / "tests").rglob("*.py") if not path.name.startswith("test_")]
-    assert [short(path) for path in others if marker.search(path.read_text())] == []

@@ -78,6 +78,7 @@ def test_counter_history_status(name: str) -> None:
     assert (verdict.status, evidence in str(verdict)) == (expected, True), str(verdict)
 
 
+@pytest.mark.slow
 def test_counter_checker_agrees_with_linearizability() -> None:
     confirmed = {True: 0, False: 0}
     for seed in range(2_000):

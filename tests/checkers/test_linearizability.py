@@ -17,6 +17,7 @@ from zkv.checkers.linearizability import check
 from zkv.checkers.verdict import Status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", PROFILES)
 def test_checker_agrees_with_brute_force(profile: str) -> None:
     increments = compare(profile, 500)
@@ -24,6 +25,7 @@ def test_checker_agrees_with_brute_force(profile: str) -> None:
     assert min(increments["still right"], increments["wrong"], increments["by versions"]) > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("row", rows(), ids=lambda row: f"{row.fault}, {row.where}")
 def test_only_history_with_planted_fault_fails(row: Row) -> None:
     assert detected_and_passed(row, 3) == (3, 3)

@@ -13,7 +13,7 @@ from zkv.cli.main import run
 from zkv.core.shardmap.partitioner import hash_slot
 from zkv.testing import Cluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.smoke]
 
 Result = tuple[int, str, str]  # exit code, stdout, stderr
 Zkv = Callable[..., Result]

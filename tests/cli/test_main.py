@@ -182,6 +182,7 @@ def modules_after(code: str) -> set[str]:
     return set(finished.stdout.split())
 
 
+@pytest.mark.slow
 def test_get_imports_no_engine_and_no_other_command() -> None:
     """The imports of `zkv get` determine its latency."""
     command = ["get", "key", "--address", "127.0.0.1:1", "--timeout", "0.1"]
@@ -193,12 +194,14 @@ def test_get_imports_no_engine_and_no_other_command() -> None:
     assert loaded & {"zkv.sim", "zkv.bench", "zkv.chaos", "zkv.tour", "zkv.server.node"} == set()
 
 
+@pytest.mark.slow
 def test_node_imports_no_client_and_no_benchmark() -> None:
     loaded = modules_after("from zkv.cli import main; main.app_for('node'); import zkv.server.run")
     assert "zkv.server.node" in loaded
     assert loaded & {"asyncio", "zkv.client", "zkv.sim", "zkv.bench", "zkv.chaos", "zkv.testing"} == set()
 
 
+@pytest.mark.slow
 def test_up_and_gateway_import_no_test_tools() -> None:
     loaded = modules_after("from zkv.cli import main; main.app_for('up'); main.app_for('gateway')")
     assert "zkv.local.cluster" in loaded

@@ -88,6 +88,7 @@ def test_wake_all_wakes_all_threads() -> None:
     assert all(sleeper.wakes() for sleeper in sleepers)
 
 
+@pytest.mark.slow
 def test_concurrent_results_and_waits_lose_no_wakeup() -> None:
     chain = WakeupChain(lambda: None)
     asked: deque[ResultFuture[object]] = deque()

@@ -40,6 +40,7 @@ def client(server: FakeServer) -> Iterator[zkv.Client]:
         yield client
 
 
+@pytest.mark.slow
 def test_requests_of_many_threads_share_messages(server: FakeServer, client: zkv.Client) -> None:
     def work(worker: int) -> list[int]:
         own = b"worker%d" % worker
@@ -219,6 +220,7 @@ def test_invalid_frame_is_counted_and_dropped(server: FakeServer) -> None:
         context.term()
 
 
+@pytest.mark.slow
 def test_pipeline_sends_many_requests_in_few_messages(server: FakeServer, client: zkv.Client) -> None:
     before = server.frames
     with client.pipeline() as pipeline:

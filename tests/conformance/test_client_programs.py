@@ -123,6 +123,7 @@ def output(program: subprocess.Popen[str]) -> tuple[str, str]:
     return streams
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     [_FORGET_SYNC, _FORGET_IN_EACH_LOOP, _FORGET_IN_RUNNING_LOOP, _FORGET_WITH_CALL_IN_PROGRESS],
@@ -135,18 +136,21 @@ def test_program_with_unclosed_clients_goes_on_with_warning(program: str, server
     assert "ResourceWarning: a zkv client was never closed" in err
 
 
+@pytest.mark.slow
 def test_each_exit_handler_can_use_the_client(server: FakeServer) -> None:
     started = start(_AT_EXIT, server)
     out, err = output(started)
     assert (out, started.returncode) == ("done\n" * 3, 0), err
 
 
+@pytest.mark.slow
 def test_call_after_the_exit_handlers_is_refused(server: FakeServer) -> None:
     started = start(_AFTER_EXIT, server)
     out, err = output(started)
     assert (out, started.returncode) == ("InvalidRequest none\n", 0), err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [_WAIT_SYNC, _WAIT_ASYNC], ids=["sync", "asyncio"])
 def test_interrupt_ends_program_with_call_in_progress(program: str, server: FakeServer) -> None:
     server.fault = lambda address, group: REPLY_LOST

@@ -230,6 +230,7 @@ def write_until_killed(kind: str, directory: str, flush_every: int) -> None:
             print(flushed, flush=True)  # noqa: T201
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "lines", "flush_every"),
     [

@@ -44,7 +44,7 @@ def test_models_print_and_draw_what_the_guide_shows(
     assert Path("rings.svg").read_text() == (ROOT / "docs/start/course/rings.svg").read_text()
 
 
-@pytest.mark.skipif(not LESSON.exists(), reason="needs the text of the course")
+@pytest.mark.skipif(not LESSON.exists(), reason="needs public test data: the course")
 @pytest.mark.parametrize("virtual_nodes", [1, 100])
 def test_model_is_the_ring_of_the_lesson(virtual_nodes: int) -> None:
     tree = ast.parse(program_of_lesson("class ConsistentHash"))

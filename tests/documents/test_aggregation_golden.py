@@ -143,7 +143,7 @@ def first_difference(replay: ModuleType, test: Document) -> Document | None:
     return None
 
 
-@pytest.mark.skipif(not GOLDEN.exists(), reason="needs the answers of a MongoDB beside the project")
+@pytest.mark.skipif(not GOLDEN.exists(), reason="needs public test data: the answers of MongoDB")
 def test_updates_and_aggregations_answer_as_mongodb() -> None:
     replay = load_replay()
     tests = list(filter(is_relevant, replay.tests([str(name) for name in sorted(GOLDEN.glob("*.jsonl.gz"))])))

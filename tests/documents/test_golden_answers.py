@@ -21,7 +21,7 @@ UNKNOWN_FIELD = 40415
 
 Document = dict[str, Any]
 
-pytestmark = pytest.mark.skipif(not GOLDEN.exists(), reason="needs the answers of a real MongoDB")
+pytestmark = pytest.mark.skipif(not GOLDEN.exists(), reason="needs public test data: the answers of MongoDB")
 
 
 def load_replay() -> ModuleType:

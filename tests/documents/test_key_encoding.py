@@ -111,6 +111,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @seed(1)
 @settings(max_examples=120)
 @given(one=st.lists(VALUES, min_size=2, max_size=2), other=st.lists(VALUES, min_size=2, max_size=2))

@@ -80,6 +80,7 @@ def test_semicolons_and_decimal_commas_make_points_ambiguous() -> None:
         read(b"a,b\n1,2\n", Format.csv, None, ("c",))
 
 
+@pytest.mark.slow
 def test_last_row_of_a_long_pipe_decides_in_bounded_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     class Pipe(io.BytesIO):
         def seek(self, *_: int) -> int:

@@ -175,6 +175,7 @@ def test_name_of_file_gives_format(name: str, form: str) -> None:
 TEXT = st.text(alphabet="ab1 ,;|\t\"'=\néüß", max_size=8)
 
 
+@pytest.mark.slow
 @given(
     rows=st.lists(st.tuples(TEXT.filter(bool), TEXT), min_size=1, max_size=6),
     delimiter=st.sampled_from(",;\t|"),

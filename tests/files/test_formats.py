@@ -22,6 +22,7 @@ def read(text: bytes, form: Format) -> list[Line]:
     return list(read_lines(io.BytesIO(text), form))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", list(Format))
 @given(rows=ROWS)
 def test_arbitrary_bytes_survive_round_trip(form: Format, rows: list[tuple[bytes, bytes]]) -> None:
@@ -80,6 +81,7 @@ def test_invalid_line_has_reason_and_next_line_is_read(form: Format, text: bytes
     assert (lines[2].key, lines[2].value) == (b"key", b"value")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", [Format.tsv, Format.csv, Format.jsonl])
 def test_oversized_line_is_rejected_with_bounded_memory(form: Format, tmp_path: Path) -> None:
     row, megabytes = write_row(form)(b"key", b"value"), 64

@@ -21,6 +21,7 @@ def server() -> Iterator[FakeServer]:
         yield server
 
 
+@pytest.mark.slow
 def test_import_writes_and_retries_while_its_input_pauses(server: FakeServer) -> None:
     attempts: list[Group] = []
     was_retried = threading.Event()

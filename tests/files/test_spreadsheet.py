@@ -67,6 +67,7 @@ def test_large_value_is_refused_with_the_format_that_takes_it() -> None:
         write_long_row(Format.spreadsheet, b"film", [b"=1"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece", [b"\n", b"=\n", b";\r=", b"\t;"])
 def test_largest_value_is_restored_with_all_its_guards(piece: bytes) -> None:
     value = piece * (limits.VALUE_BYTES_MAX // len(piece))

@@ -25,6 +25,7 @@ VALUES = st.recursive(
 MESSAGES = st.builds(lambda tag, fields: [tag, *fields], TAGS, st.lists(VALUES, max_size=12))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "target",  # those of the log inherit from its disk
     [pytest.param(one, marks=[pytest.mark.interpreted] if one.name.startswith("log ") else []) for one in TARGETS],
@@ -37,6 +38,7 @@ def test_decoder_raises_only_typed_errors_in_bounded_memory(target: Target) -> N
     assert result.counts["rejected"] > 0 or not target.refusals
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(frame=st.binary(max_size=100) | (MESSAGES | VALUES).map(msgpack.packb))
 def test_decoder_raises_only_typed_errors_for_any_value(frame: bytes) -> None:

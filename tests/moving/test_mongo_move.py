@@ -53,6 +53,7 @@ def write(source: Model, random: Random) -> None:
         source.move(name, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_import_under_writes_and_kills_ends_equal(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mongo_move, "REFUSED_MAX", 1 if seed % 2 else 100)

@@ -162,6 +162,7 @@ class Schedule:
         self.cut |= {link for one in self.group.processes for link in ((one, process.id), (process.id, one))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members_change", [False, True], ids=["fixed", "changing"])
 @pytest.mark.parametrize("voters", [3, 4, 5])
 @pytest.mark.parametrize("seed", range(4))

@@ -56,6 +56,7 @@ def test_redis_programs_have_the_recorded_replies(rewrite: bool) -> None:
             assert [got[:200] for got, wanted in pairs if checksum(got) != wanted] == [], f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_mongodb_programs_have_the_recorded_answers(rewrite: bool) -> None:
     if rewrite:
         with real_servers.mongod() as port:
@@ -71,6 +72,7 @@ def test_mongodb_programs_have_the_recorded_answers(rewrite: bool) -> None:
                 assert checksum(got.result) == wanted or is_named, f"seed {seed}: {operation}: {got}"
 
 
+@pytest.mark.slow
 def test_programs_with_shapes_have_the_recorded_answers(rewrite: bool) -> None:
     pytest.importorskip("s2geometry")
 
@@ -89,6 +91,7 @@ def test_programs_with_shapes_have_the_recorded_answers(rewrite: bool) -> None:
                 assert checksum(got) == wanted, f"seed {seed}: {operation}: {got}"
 
 
+@pytest.mark.slow
 def test_programs_with_text_wildcards_and_caps_have_the_recorded_answers(rewrite: bool) -> None:
     if rewrite:
         with real_servers.mongod() as port:

@@ -53,6 +53,7 @@ raise SystemExit(run_to_end(serve))
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "status", "output"),
     [

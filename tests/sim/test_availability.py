@@ -41,6 +41,7 @@ def forget_leader_staleness(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StalenessBound, "stepped_down", lambda bound, commit, term_start, sent_ms: None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "coordinators", "expected"),
     [

@@ -19,6 +19,7 @@ def balanced_simulation(day: BalanceScenario = SMALL) -> BalanceSimulation:
     return simulation
 
 
+@pytest.mark.slow
 def test_unbalanced_cluster_converges() -> None:
     simulation = BalanceSimulation(SMALL)
     hours_seen = tuple(hours(simulation))
@@ -79,6 +80,7 @@ def test_shard_moves_once_per_cooling_time() -> None:
     assert max(simulation.spread(stored=True)) <= 1.3
 
 
+@pytest.mark.slow
 def test_equal_seeds_give_equal_results() -> None:
     day = BalanceScenario(nodes=8, shards=60, still=0.0, moving=1.0, rest=0.0, zones=4)
     first, repeated, other = (

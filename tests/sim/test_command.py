@@ -34,6 +34,7 @@ def test_many_runs_print_json_reports_and_summary(capsys: pytest.CaptureFixture[
     assert output.err.startswith("3 runs, 0 not passed, ")
 
 
+@pytest.mark.slow
 def test_killed_search_leaves_no_worker_process() -> None:
     command = [sys.executable, "-m", "zkv", "sim", "--runs", "100000", "--jobs", "2", "--json", *QUICK]
     with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as search:
@@ -43,6 +44,7 @@ def test_killed_search_leaves_no_worker_process() -> None:
     wait_until(lambda: not is_running(-search.pid), "all processes of the search have exited")
 
 
+@pytest.mark.slow
 def test_trace_option_prints_events(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["sim", "--seed", "3", "--trace", *QUICK]) == 0
     output = capsys.readouterr().out
@@ -50,6 +52,7 @@ def test_trace_option_prints_events(capsys: pytest.CaptureFixture[str]) -> None:
         assert part in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("result", ["failed", "unknown"])
 def test_search_stops_at_first_seed_that_does_not_pass(
     result: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch

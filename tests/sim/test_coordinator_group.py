@@ -29,6 +29,7 @@ def test_new_leader_completes_table_creation() -> None:
     assert len(group.map.shards) == group.shards + 4, "the retried request creates no second table"
 
 
+@pytest.mark.slow
 def test_broadcasts_of_new_leader_have_no_gap() -> None:
     group = GroupCluster()
     versions = []
@@ -129,6 +130,7 @@ def test_older_coordinator_cannot_join_an_upgraded_group() -> None:
         assert is_logged == (not learners)
 
 
+@pytest.mark.slow
 def test_failover_marks_no_node_down() -> None:
     group = GroupCluster()
     for _ in range(3):

@@ -12,6 +12,7 @@ SHORT = Plan(burst_ms=1_500)
 WITH_QUIET_PERIOD = Plan(bursts=2, burst_ms=300, calm_ms=20_000)  # long enough for shards to hibernate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plan", "seeds"),
     [

@@ -8,6 +8,7 @@ from zkv.sim.plan import Plan
 from zkv.sim.run import simulate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("load", [name for name in LOADS if name != "resharding"])
 def test_load_passes_while_gateways_are_killed(load: str) -> None:
     plan = Plan(gateways=2, burst_ms=3_000, include=(load, "kill gateway", "resharding"))

@@ -99,6 +99,7 @@ FIRST_SEED: dict[Plant, int] = {vote_for_every_candidate: 49, skip_flush: 15, ke
 SLOW = (lose_results, vote_for_every_candidate, skip_map_deltas)  # they need many seeds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "expected"),
     [

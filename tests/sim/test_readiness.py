@@ -37,6 +37,7 @@ def replicas_of(process: Server) -> dict[ShardId, Replica]:
     return {shard: hosted.replica for shard, hosted in process.host.hosted.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loses_disk", [False, True])
 @pytest.mark.parametrize("role", ["nodes", "coordinators"])
 def test_ready_process_is_a_voter_with_all_entries_in_each_group(role: str, loses_disk: bool) -> None:

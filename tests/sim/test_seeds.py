@@ -55,6 +55,7 @@ def test_regression_seed_passes(regression: Regression) -> None:
     assert report.passed, f"{regression.reason}: {report.failures}"
 
 
+@pytest.mark.slow
 def test_selected_seeds_pass_with_every_fault_kind() -> None:
     kinds: set[str] = set()
     injected: set[str] = set()
@@ -70,6 +71,7 @@ def test_selected_seeds_pass_with_every_fault_kind() -> None:
     assert injected - set(HOLDER_FAULTS) == set(TIMED_FAULTS) - {"lost map"}
 
 
+@pytest.mark.slow
 def test_seed_with_caches_has_hits_and_every_fault_of_holders() -> None:
     report = simulate(11, for_caches(Plan(include=HOLDER_FAULTS)))
     assert report.passed, report.failures

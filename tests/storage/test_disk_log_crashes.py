@@ -60,6 +60,7 @@ def after_each_call(directory: Path, scenario: Callable[[Log], None]) -> list[St
     return states
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 @pytest.mark.parametrize("how", SURVIVING_BYTES)
 @pytest.mark.parametrize("names", SURVIVING_NAMES)

@@ -210,6 +210,7 @@ def test_random_bytes_raise_only_bad_frame(frame: bytes) -> None:
         _decode_safely(decode, frame)
 
 
+@pytest.mark.slow
 def test_mutated_frames_raise_only_bad_frame() -> None:
     rng = random.Random(20)
     for _ in range(20_000):

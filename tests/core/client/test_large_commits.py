@@ -45,6 +45,7 @@ EVENTS: dict[str, Callable[[Site], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("phase", ["preparing", "applying"])
 @pytest.mark.parametrize("event", EVENTS)
 def test_event_amid_the_parts_loses_none(site: Site, event: str, phase: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -161,6 +162,7 @@ def test_reads_alone_are_validated_in_slices(site: Site) -> None:
     assert isinstance(site.commit([], reads=checks), Conflict)
 
 
+@pytest.mark.slow
 def test_each_part_has_the_whole_timeout(site: Site) -> None:
     def ask(request: object) -> tuple[object, int]:
         began_us = site.world.now_us
@@ -179,6 +181,7 @@ def test_each_part_has_the_whole_timeout(site: Site) -> None:
     assert (error.effect, site.rows()) == ("none", ROWS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", EVENTS)
 def test_parts_have_large_values(site: Site, event: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PART_MS", 50)

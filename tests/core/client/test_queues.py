@@ -71,6 +71,7 @@ def requests_of_backlog(site: Site, jobs: int, workers: int) -> float:
     return sum(worker.requests for worker in running) / jobs
 
 
+@pytest.mark.slow
 def test_many_workers_do_not_fight_for_the_first_job(site: Site) -> None:
     alone = requests_of_backlog(site, 30, 1)
     assert alone < 4.5
@@ -92,6 +93,7 @@ def requests_of_single_jobs(site: Site, workers: int) -> float:
     return requests / 20
 
 
+@pytest.mark.slow
 def test_job_does_not_wake_all_idle_workers(site: Site) -> None:
     alone = requests_of_single_jobs(site, 1)
     assert alone <= 6
@@ -111,6 +113,7 @@ def test_worker_waits_for_a_delayed_job_and_an_expired_lease_without_polling(sit
         assert claim.requests <= 14
 
 
+@pytest.mark.slow
 def test_fast_clock_of_a_worker_ends_no_delay_or_lease(site: Site) -> None:
     queue, hasty = site.queue(), site.queue(clock_rate=1_000)
     site.held(queue)

@@ -44,6 +44,7 @@ bound = st.one_of(st.none(), st.sampled_from([*KEYS, b"a", b"b", b"b3", b"zz", b
 prefix = st.sampled_from([None, b"", b"a", b"b3", b"b39", b"zz", b"\xff"])
 
 
+@pytest.mark.slow
 @given(start=bound, end=bound, prefix=prefix, limit=st.sampled_from([None, 0, 1, 7, 500]), reverse=st.booleans())
 @settings(max_examples=150, deadline=None)
 def test_range_table_scan_equals_sorted_list(

@@ -1,5 +1,6 @@
 """Random faults of nodes, messages and the coordinator: ids stay unique, and all shards recover."""
 
+import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
@@ -110,6 +111,7 @@ def check_history(cluster: FakeCluster) -> None:
         ended |= set(command.delta.dropped_shards)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(fault_lists)
 @example(  # a member is added and removed at the same time

@@ -12,6 +12,7 @@ def replica_count(cluster: FakeCluster, node: str) -> int:
     return sum(voter.node == node for info in cluster.map.shards for voter in info.membership.voters)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause_ms", [0, 600, 5_000])
 def test_coordinator_with_pauses_declares_dead_node(pause_ms: int) -> None:
     cluster = FakeCluster("n1", "n2", "n3", "n4")
@@ -37,6 +38,7 @@ def test_node_back_during_long_pause_is_not_declared_dead() -> None:
     assert not cluster.state.operators
 
 
+@pytest.mark.slow
 def test_shard_without_majority_does_not_block_balancing() -> None:
     cluster = FakeCluster("n1", "n2", "n3", "n4", "n5")
     cluster.run(8_000)

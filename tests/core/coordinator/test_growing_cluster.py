@@ -87,6 +87,7 @@ def test_table_without_requested_replicas_grows() -> None:
     cluster.run_until(lambda: voter_counts(cluster, "scratch") == {3} and not cluster.state.operators, 60_000)
 
 
+@pytest.mark.slow
 def test_dead_new_node_does_not_block_growth() -> None:
     cluster = with_new_nodes()
     cluster.kill("n3")
@@ -96,6 +97,7 @@ def test_dead_new_node_does_not_block_growth() -> None:
     assert all(map(cluster.is_alive, (voter for info in cluster.map.shards for voter in info.membership.voters)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dies", ["n2", "n3"])
 def test_one_of_two_new_nodes_dies_other_gets_replicas(dies: str) -> None:
     cluster = with_new_nodes()

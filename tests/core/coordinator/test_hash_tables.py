@@ -124,6 +124,7 @@ def test_even_load_splits_no_table_with_two_shards_for_each_node() -> None:
     assert len(cluster.starts) == 6
 
 
+@pytest.mark.slow
 def test_joining_nodes_get_shards_and_leaders_that_no_merge_takes_back() -> None:
     cluster = HashCluster(shards=0)
     cluster.ask(m.SetMergeThresholds(3, -1, 0))

@@ -11,6 +11,7 @@ from zkv.core.protocol import messages as m
 from zkv.ids import NodeId
 
 
+@pytest.mark.slow
 def test_new_node_gets_its_share_of_bytes_then_moves_stop() -> None:
     cluster = with_new_node()
     cluster.run(FIRST_MS + 12 * EVERY_MS)
@@ -23,6 +24,7 @@ def test_new_node_gets_its_share_of_bytes_then_moves_stop() -> None:
     assert not cluster.state.operators
 
 
+@pytest.mark.slow
 def test_one_huge_shard_stays_and_small_ones_move() -> None:
     cluster = with_new_node()
     large = cluster.shards_of("ordered")[0].shard
@@ -88,6 +90,7 @@ def test_cancelled_move_excludes_its_shard() -> None:
     assert [other_plan.id for other_plan in cluster.plans if other_plan.shard == plan.shard] == [plan.id]
 
 
+@pytest.mark.slow
 def test_leaders_follow_requests() -> None:
     """Three of the nine shards get nearly all requests: each node must lead one of them."""
     cluster = RangeCluster("n1", "n2", "n3")
@@ -118,6 +121,7 @@ def test_idle_leaders_are_balanced_by_count() -> None:
     assert max(cluster.leader_counts().values()) <= 4
 
 
+@pytest.mark.slow
 def test_unknown_statistics_count_as_average() -> None:
     """A node of the previous version reports no request rate, and one that is never idle reports no size."""
     cluster = with_new_node()

@@ -196,6 +196,7 @@ def led_by(cluster: FakeCluster, node: str) -> list[int]:
     return [shard for shard, leader in leaders.items() if leader is not None and leader.node == node]
 
 
+@pytest.mark.slow
 def test_named_voter_gets_leadership_and_keeps_it() -> None:
     cluster = settled_cluster()
     wanted = [info for info in cluster.shards_of("default") if "n1" in nodes_of(info)][:3]

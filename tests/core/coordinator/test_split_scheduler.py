@@ -76,6 +76,7 @@ def hot_spot() -> KeyLoad:
     return KeyLoad([900.0 if 500 <= number < 510 else 1.0 for number in range(KEYS)])
 
 
+@pytest.mark.slow
 def test_hot_spot_is_split_until_load_is_distributed() -> None:
     cluster = LoadedCluster(hot_spot())
     cluster.advance(12 * HOT_MS)
@@ -114,6 +115,7 @@ def test_low_or_indivisible_load_causes_no_split(asked: KeyLoad) -> None:
     assert len(ranges(cluster)) == 1
 
 
+@pytest.mark.slow
 def test_split_rate_is_stored_and_can_be_disabled() -> None:
     cluster = LoadedCluster(hot_spot())
     cluster.ask(m.SetSplitThresholds(8, -1, 0))
@@ -201,6 +203,7 @@ def test_single_node_splits_nothing_by_load() -> None:
     assert len(ranges(cluster)) == 1
 
 
+@pytest.mark.slow
 def test_load_splits_stop_at_their_shard_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(splits, "HOT_SHARDS_MAX", 3)
     cluster = LoadedCluster(hot_spot())
@@ -222,6 +225,7 @@ def test_merge_rate_is_far_below_split_rate(bound: int) -> None:
     assert requests_together_max(0) == requests_together_max(1_000_000) == COLD_REQUESTS
 
 
+@pytest.mark.slow
 def test_shard_split_by_load_is_not_merged_under_load() -> None:
     cluster = LoadedCluster(hot_spot())
     cluster.ask(m.SetMergeThresholds(9, -1, 0))
@@ -230,6 +234,7 @@ def test_shard_split_by_load_is_not_merged_under_load() -> None:
     assert not any(command.merges for command in cluster.commands)
 
 
+@pytest.mark.slow
 def test_even_load_is_split_for_available_nodes() -> None:
     cluster = LoadedCluster(KeyLoad([100.0 * limits.SPLIT_REQUESTS / KEYS] * KEYS))
     cluster.advance(12 * HOT_MS)

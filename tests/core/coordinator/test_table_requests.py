@@ -186,6 +186,7 @@ def test_disk_lost_during_creation_is_replaced_afterwards() -> None:
         assert {voter.node for voter in after.membership.voters} == {"n1", "n2", "n3"}
 
 
+@pytest.mark.slow
 def test_shard_becomes_active_without_dead_node() -> None:
     cluster = serving_cluster("n1", "n2", "n3", "n4")
     cluster.on_order = lambda node, order: not (node.name == "n3" and isinstance(order, m.CreateReplica))

@@ -34,6 +34,7 @@ def sleeping_leader(trio: Trio) -> str:
     return max((one.term, name) for name, one in replicas.items() if one.role is Role.LEADER)[1]
 
 
+@pytest.mark.slow
 def test_hibernating_groups_send_one_heartbeat_per_node(trio: Trio) -> None:
     said: Counter[str] = Counter()
     leader = sleeping_leader(trio)

@@ -67,6 +67,7 @@ class Busy:
         )
 
 
+@pytest.mark.slow
 def test_returning_node_catches_up_with_busy_shards(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LOG_CACHE_BYTES_PER_NODE_MAX", 200_000)
     monkeypatch.setattr(limits, "CATCH_UP_LOG_BYTES_MAX", 60_000_000)

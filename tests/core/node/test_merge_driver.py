@@ -101,6 +101,7 @@ def test_replica_that_is_not_frozen_is_dropped_on_command() -> None:
     assert SHARD not in node.host.hosted
 
 
+@pytest.mark.slow
 def test_merge_during_snapshot_makes_progress() -> None:
     """The source is frozen meanwhile, and the snapshot uses the whole rate limit of the node."""
     trio = Trio()

@@ -183,6 +183,7 @@ def test_size_without_new_count_grows_with_writes() -> None:
     assert int(size.size_split_key) == pytest.approx(len(ROWS) / 2, abs=len(ROWS) / 8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("operations", "left"),
     [

@@ -108,6 +108,7 @@ def moved_part(before: Ring, after: Ring) -> float:
     return moved / TOKENS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", NAME_SETS)
 @pytest.mark.parametrize("count", [3, 10])
 def test_joining_node_takes_few_keys_and_moves_no_others(pattern: str, count: int) -> None:
@@ -119,6 +120,7 @@ def test_joining_node_takes_few_keys_and_moves_no_others(pattern: str, count: in
     assert moved == pytest.approx(after.shares()[new_node])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", NAME_SETS)
 def test_leaving_node_moves_only_its_own_keys(pattern: str) -> None:
     nodes = named(pattern, 11)

@@ -102,6 +102,7 @@ owners_of = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(owners_of)
 def test_leader_spread_equals_brute_force(owners: list[Owners]) -> None:

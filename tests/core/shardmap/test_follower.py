@@ -245,6 +245,7 @@ events = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(events, st.integers(1, 5))
 def test_random_losses_end_with_the_current_map(steps: list[tuple[str, int]], buffered_max: int) -> None:

@@ -30,6 +30,7 @@ FIELDS = st.dictionaries(st.sampled_from(["a", "b", "a.b"]), CONDITIONS, min_siz
 FILTERS = st.one_of(FIELDS, st.builds(lambda parts: {"$or": parts}, st.lists(FIELDS, min_size=1, max_size=2)))
 
 
+@pytest.mark.slow
 @seed(1)
 @settings(max_examples=100)
 @given(spec=FILTERS, documents=st.lists(DOCUMENTS, max_size=8), descending=st.booleans())

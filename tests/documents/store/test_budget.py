@@ -113,6 +113,7 @@ def test_long_computation_pauses_and_ends_at_its_time_limit(shop: Shop, name: st
     assert shop.find({"n": 1}, projection={"_id": 1}) == [{"_id": 1}]
 
 
+@pytest.mark.slow
 def test_short_operations_end_beside_many_endless_ones(shop: Shop) -> None:
     async def scene() -> None:
         endless = [LONG["filter"], LONG["pipeline update"]] * 30  # these update the same document as the short one

@@ -76,6 +76,7 @@ def outcome(change: Operation, command: Operation, *, has_cache: bool) -> list[A
     return [Running(shop, one).finish() for one in (steps, other.list_indexes(USERS), all_of(other.find(USERS)))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", COMMANDS)
 def test_cache_changes_no_outcome(command: str) -> None:
     for name, change in CHANGES.items():

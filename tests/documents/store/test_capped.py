@@ -46,6 +46,7 @@ def before_request(shop: Shop, number: int, document: dict[str, Any]) -> list[bo
     return done
 
 
+@pytest.mark.slow
 def test_writes_in_batches_equal_writes_one_by_one() -> None:
     shop, chance, model = capped(size=400, max=6), random.Random(1), {}
     indexes = [{"key": {"u": 1}, "name": "u", "unique": True}, {"key": {"text": 1}, "name": "text"}]

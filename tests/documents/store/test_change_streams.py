@@ -54,6 +54,7 @@ def test_events_say_what_has_happened(shop: Shop) -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_a_stream_continues_at_each_event(shop: Shop, is_sharded: bool) -> None:
     shop.run(shop.client.create_collection(USERS, is_sharded=is_sharded))
@@ -186,6 +187,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.dictionaries(st.sampled_from("abc"), VALUES), st.dictionaries(st.sampled_from("abc"), VALUES))
 def test_the_differences_turn_one_document_into_the_other(before: dict[str, Any], after: dict[str, Any]) -> None:

@@ -78,6 +78,7 @@ def change_the_catalogue(client: DocumentStore) -> Steps[None]:
     yield from client.modify_collection(USERS, {"validator": {"money": 10}})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", READS)
 def test_reads_survive_unrelated_changes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOMENT_ROWS", 2)
@@ -96,6 +97,7 @@ REMOVALS: dict[str, Callable[[Shop], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", READS)
 def test_reads_are_whole_or_fail_when_their_collection_goes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOMENT_ROWS", 2)
@@ -165,6 +167,7 @@ SUMS: dict[str, Operation] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SUMS)
 @pytest.mark.parametrize("is_sharded", [False, True])
 @pytest.mark.parametrize("small_rows", [2, 900])

@@ -50,6 +50,7 @@ def geometry(chance: random.Random, kinds: tuple[str, ...] = ("Point", "LineStri
             return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("key", "is_sharded"), [({"a": "2dsphere"}, False), ({"k": -1, "a": "2dsphere"}, True)])
 @needs_s2
 def test_an_index_finds_what_a_scan_finds(

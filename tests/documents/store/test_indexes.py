@@ -31,6 +31,7 @@ def random_filter(source: random.Random) -> dict[str, Any]:
     return {name: source.choice([3, {"$gte": 30}]) if name == "_id" else random_condition(source) for name in names}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_indexes_find_what_a_scan_finds(seed: int) -> None:
     source = random.Random(seed)

@@ -54,6 +54,7 @@ class Driver:
             self.answers.append(end.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_each_write_has_one_effect(seed: int) -> None:
     source = random.Random(seed)

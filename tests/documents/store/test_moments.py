@@ -91,6 +91,7 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOMENT_ATTEMPTS", 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", READS)
 @pytest.mark.parametrize(("is_sharded", "small_rows"), [(False, 2), (False, 900), (True, 2)])
 def test_a_read_beside_transfers_shows_one_moment(

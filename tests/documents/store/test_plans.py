@@ -101,6 +101,7 @@ def random_document(source: random.Random, number: int, arrays: str) -> dict[str
     return {"_id": number} | {name: source.choice(values[name]) for name in values if source.random() < 0.9}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("arrays", "is_sharded", "is_upgraded"), [("ab", 0, 0), ("c", 0, 0), ("a", 0, 1), ("", 1, 0)])
 def test_unions_and_merges_find_what_the_filter_selects(
     arrays: str, is_sharded: bool, is_upgraded: bool, monkeypatch: pytest.MonkeyPatch

@@ -108,6 +108,7 @@ def test_spilled_results_are_equal(shop: Spilling, name: str, monkeypatch: pytes
     assert all(file.closed for file in shop.files)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", JOINS)
 def test_join_has_equal_results_with_indexes_and_without_a_disk(
     shop: Spilling, name: str, monkeypatch: pytest.MonkeyPatch

@@ -68,6 +68,7 @@ COMMANDS: dict[str, Callable[[Shop], Steps[Any]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", COMMANDS)
 def test_a_stopped_command_has_its_whole_effect_or_none(name: str) -> None:
     shop = filled()
@@ -278,6 +279,7 @@ def test_a_paused_garbage_collection_deletes_nothing_that_was_restored() -> None
         assert checked_content(shop) == checked_content(backup)
 
 
+@pytest.mark.slow
 def test_a_build_survives_a_change_of_the_index_row_by_the_last_release() -> None:
     for shop, running in at_each_step(filled, partial(build, GOOD)):
         for key in [key for key in shop.memory.keys if key.endswith(b"/c")]:
@@ -298,6 +300,7 @@ def test_a_collection_without_free_index_numbers_stays_writable() -> None:
     assert shop.insert({"_id": 9, "name": 9}) == {"n": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("specs", [GOOD, [{"key": {"half": 1}, "unique": True}]])
 def test_a_restored_build_waits_for_all_rows_of_its_collection(specs: list[dict[str, Any]]) -> None:
     def make() -> Shop:

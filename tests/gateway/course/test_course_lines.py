@@ -68,7 +68,7 @@ def run(first: int) -> Callable[[str], Answer]:
     return run_line
 
 
-@pytest.mark.skipif(not COURSE.exists(), reason="needs the text of the course")
+@pytest.mark.skipif(not COURSE.exists(), reason="needs public test data: the course")
 def test_these_are_all_lines_of_the_course() -> None:
     printed = [line for line in COURSE.read_text().splitlines() if line.startswith("curl ")]
     assert printed == BEFORE + JOIN + LEAVE

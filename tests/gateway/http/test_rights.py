@@ -252,6 +252,7 @@ def _random_request(rng: Random) -> tuple[str, bytes, list[str]]:
     return line, body.encode(), rng.choices(_HEADERS, k=rng.choice((0, 1, 1, 2)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("grant", "possible"),
     [

@@ -49,7 +49,7 @@ def people(client):
     return people
 
 
-@pytest.mark.skipif(not COURSE.exists(), reason="needs the text of the course")
+@pytest.mark.skipif(not COURSE.exists(), reason="needs public test data: the course")
 @pytest.mark.parametrize("options", [["--replicaset", "rs0"], []], ids=["replica set", "hosts alone"])
 def test_the_program_of_the_course_reports_no_error(hosts, options, tmp_path):
     blocks = re.findall(r"```python\n(.*?)```", COURSE.read_text(), re.DOTALL)

@@ -112,6 +112,7 @@ def wrong_commands() -> Iterator[Document]:
             yield from (command | {field: other} for other in variants(command.get(field)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", [0.05, pytest.param(1.0, marks=pytest.mark.release)])
 def test_a_value_of_any_type_gets_a_reply(secured: Secured, part: float) -> None:
     source, codes = random.Random(1), set()

@@ -268,6 +268,7 @@ def random_frame(source: random.Random) -> bytes:
     return frame((len(elements) + 4).to_bytes(4, "little") + elements)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", ["", "none", "browser"])
 def test_no_command_reaches_rows_beyond_the_grant(secured: Secured, user: str) -> None:
     memory, source = secured.memory, random.Random(user)

@@ -138,6 +138,7 @@ def test_housekeeping_finishes_a_build_although_expiry_fails(
     assert caplog.text.count("cannot delete expired documents") > 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [{"find": "users", "filter": {"$expr": ENDLESS}}, {"listCollections": 1, "filter": {"$expr": ENDLESS}}],

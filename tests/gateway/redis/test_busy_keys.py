@@ -33,6 +33,7 @@ def test_a_key_with_breaks_needs_no_pause():
     assert pauses(5, gap_s=9 * COMMIT_S, has_conflicted=True) == []
 
 
+@pytest.mark.slow
 def test_workers_of_two_gateways_both_get_jobs(redis, remote, rows, loop, clock, monkeypatch):
     """Each request takes a millisecond of `clock`. A pause lets the other gateway run until it has passed."""
     sleep, popped = asyncio.sleep, Counter()

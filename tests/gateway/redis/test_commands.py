@@ -170,7 +170,7 @@ def test_a_key_past_the_limit_is_refused_with_the_limit(redis):
     assert redis("WATCH", "k" * 4_091).startswith("ERR the key is larger")
 
 
-@pytest.mark.skipif(not PUBLIC_CASES.exists(), reason="the public cases are not on this machine")
+@pytest.mark.skipif(not PUBLIC_CASES.exists(), reason="needs public test data: cases of commands")
 @pytest.mark.parametrize("name", PUBLIC_DIFFERENCES)
 def test_public_cases(port, name):
     """The replies are those that a Redis server gave, except for those in docs/reference/compatibility.md."""

@@ -165,6 +165,7 @@ def test_a_large_collection_is_read_whole_beside_a_writer(redis, remote, rows, m
     assert rows.snapshots == snapshots
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 3, 5])
 def test_transfers_through_three_gateways_keep_their_sum(rows, loop, monkeypatch, caplog, seed):
     choose = random.Random(seed)

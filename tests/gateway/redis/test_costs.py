@@ -404,6 +404,7 @@ ODD = (b"9" * 5_000, b"i" + b"9" * 5_000, b"1-" + b"9" * 5_000, b"nan", b"inf", 
 ODD += (b"9223372036854775807", b"-9223372036854775808", b"1e308", b"0x1p9999", b"", b"\xff\r\n", b"-1", b"0e99999999")
 
 
+@pytest.mark.slow
 def test_no_argument_causes_an_exception(server, redis, loop, caplog):
     random = Random(49)
     for name in sorted(name for name, one in COMMANDS.items() if not one.flags & RUNS_SCRIPT and "flush" not in name):

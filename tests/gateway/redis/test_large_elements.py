@@ -55,6 +55,7 @@ def random_command(rng, number):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 @pytest.mark.parametrize("member_bytes", [8_000_000, 256], ids=["loaded", "streamed"])
 def test_commands_reply_alike_with_and_without_pieces(loop, monkeypatch, member_bytes):

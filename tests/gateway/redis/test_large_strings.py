@@ -43,6 +43,7 @@ def random_command(rng):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 def test_commands_reply_alike_with_and_without_pieces(loop, request):
     rng, commands = random.Random(1), []

@@ -111,6 +111,7 @@ def attempts(names, rounds):
         yield random_command(random, name), random.choice(ways[2:] if COMMANDS[name].flags & BLOCKS else ways)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("user", "readable", "writable"),
     [
@@ -130,6 +131,7 @@ def test_no_command_reaches_rows_beyond_the_grants(connect, rows, loop, user, re
     assert (0 in rows.read, 0 in rows.changed) == (0 in readable, 0 in writable)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", ["stranger", "reader"])
 def test_a_wrong_declaration_gives_no_right(connect, rows, loop, monkeypatch, user):
     names = [name for name, one in COMMANDS.items() if one.right.tables != ()]

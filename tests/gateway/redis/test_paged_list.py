@@ -121,6 +121,7 @@ def change_stream(rng, client, key, model):
 IDS = "local ids = redis.call('XRANGE', KEYS[1], '-', '+') for i, one in ipairs(ids) do ids[i] = one[1] end return ids"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("tiny")
 @pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.release) for seed in range(2, 8)]])
 @pytest.mark.parametrize(("change", "kind"), [(change_list, list), (change_sorted_set, dict), (change_stream, list)])
@@ -163,6 +164,7 @@ def test_a_scan_returns_each_member_that_stays(redis, remote, seed):
     assert calls < 150
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("tiny", "clock")
 def test_pending_entries_are_the_same_with_and_without_their_list_by_consumer(redis, rows, loop, monkeypatch):
     rng, depths = random.Random(1), []
@@ -304,6 +306,7 @@ def test_the_head_row_stays_small_with_long_members(redis, rows, name):
     assert len(head_of(rows, "jobs")) < 3 * limits.PAGE_BYTES
 
 
+@pytest.mark.slow
 def test_a_search_by_place_finds_what_the_distances_say(redis):
     rng = random.Random(1)
     places = [(rng.choice([-180, 180, 0]) * rng.uniform(0.9, 1), rng.uniform(60, 85)) for _ in range(60)]

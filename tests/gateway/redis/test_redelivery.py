@@ -301,6 +301,7 @@ def test_each_list_has_its_own_hash_in_its_slot():
     assert [slot_of(held_key(key)) for key in keys] == [*map(slot_of, keys)]
 
 
+@pytest.mark.slow
 def test_a_pattern_that_cannot_apply_is_refused(server):
     with pytest.raises(StartError, match="--redeliver has an invalid pattern"):
         server.redelivery.use_for([b"?" * 1_000])

@@ -60,7 +60,7 @@ def test_each_command_needs_a_right(name: str) -> None:
 def test_commands_that_write_are_those_of_redis() -> None:
     """A command that writes and does not say so would need only the right to read."""
     if not REAL_COMMANDS.exists():
-        pytest.skip("the table of Redis is not here")
+        pytest.skip("needs public test data: the table of Redis")
     real = {one["name"].lower().replace(" ", "|"): one for one in json.loads(REAL_COMMANDS.read_text())}
     writing = {name for name, one in real.items() if "WRITE" in one["flags"] and name in COMMANDS}
     assert {name for name in writing if not COMMANDS[name].writes} == set()

@@ -1,0 +1,62 @@
+"""Which tests belong to a suite or to one of its parts, and which of them the full suite may skip."""
+
+import re
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+
+_NEVER_QUICK = frozenset({"slow", "timing", "release"})
+_PAGES_OF_PROMISES = ("README.md", "docs/internals/invariants.md")
+_CITED_PATH = re.compile(r"\btests/[\w/]*\w(?:\.\w+)?")
+_RUNS_SCENARIOS = "tests/scenarios/test_scenarios.py"
+# The tests of upgrades, of released data, of restores and of features in combination count even if no page cites them.
+_UNCITED_PROMISES = (
+    "tests/cluster/test_upgrade*.py",
+    "tests/released/**/test_*.py",
+    "tests/cluster/test_*restore*.py",
+    "tests/together/**/test_*.py",
+)
+# No installation helps against these reasons of a skip.
+_UNAVOIDABLE_SKIP = re.compile(
+    r"\bLinux\b|/proc\b|\broot\b|IPv6|namespaces|small disk|this C library|this system|other systems|no clock counts"
+    r"|git history|interpreted build|public test data"
+)
+
+
+def is_quick(markers: Collection[str]) -> bool:
+    """Whether a test with these markers belongs to the quick suite."""
+    return _NEVER_QUICK.isdisjoint(markers) and ("cluster" not in markers or "smoke" in markers)
+
+
+def all_files(root: Path = ROOT) -> list[str]:
+    """Return the files of tests, relative to the root of the project."""
+    return sorted(path.relative_to(root).as_posix() for path in (root / "tests").rglob("test_*.py"))
+
+
+def cited_paths(root: Path = ROOT) -> set[str]:
+    """Return the files and folders under `tests` that the README and the page of invariants name."""
+    return {path for page in _PAGES_OF_PROMISES for path in _CITED_PATH.findall((root / page).read_text())}
+
+
+def files_of_promises(root: Path = ROOT) -> set[str]:
+    """Return the files of tests that guard a promise to users."""
+    cited = {_RUNS_SCENARIOS if path.endswith(".txt") else path for path in cited_paths(root)}
+    files = {file for file in all_files(root) if any(Path(file).is_relative_to(path) for path in cited)}
+    return files | {path.relative_to(root).as_posix() for pattern in _UNCITED_PROMISES for path in root.glob(pattern)}
+
+
+def divided(seconds_of_files: Mapping[str, float], count: int) -> list[list[str]]:
+    """Divide the files into parts of about equal duration: each file, longest first, joins the shortest part."""
+    parts: list[list[str]] = [[] for _ in range(count)]
+    totals_s = [0.0] * count
+    for file in sorted(seconds_of_files, key=lambda file: (-seconds_of_files[file], file)):
+        shortest = totals_s.index(min(totals_s))
+        parts[shortest].append(file)
+        totals_s[shortest] += seconds_of_files[file]
+    return parts
+
+
+def may_be_skipped(reason: str) -> bool:
+    """Whether the full suite accepts this skip. It accepts none for a program or package that can be installed."""
+    return _UNAVOIDABLE_SKIP.search(reason) is not None

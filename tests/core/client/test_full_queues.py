@@ -1,4 +1,4 @@
-"""Workers empty a queue whose table is above its quota, on a simulated cluster."""
+"""Workers empty a queue whose table is above its quota or whose disks are full, on a simulated cluster."""
 
 from typing import Any
 
@@ -13,6 +13,7 @@ from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.protocol.quotas import WhenFull
 from zkv.errors import LeaseLost, Overloaded, QuotaExceeded
+from zkv.sim.processes.node import SimNode
 
 
 @pytest.fixture(scope="module")
@@ -23,6 +24,7 @@ def shared_site() -> Site:
 @pytest.fixture
 def site(shared_site: Site, request: pytest.FixtureRequest) -> Site:
     shared_site.name = request.node.name
+    shared_site.pass_ms(2_000)  # the nodes notice that their disks have space again
     return shared_site
 
 
@@ -32,9 +34,13 @@ def fill_table(site: Site, table: str) -> None:
     site.pass_ms(2_500)
 
 
-@pytest.fixture
-def fill():
-    return fill_table
+@pytest.fixture(params=["quota", "disk"])
+def fill(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch):
+    def fill_disks(site: Site, table: str) -> None:
+        monkeypatch.setattr(SimNode, "disk_state", lambda node, now_ms: (True, False))
+        site.pass_ms(5_000)
+
+    return fill_table if request.param == "quota" else fill_disks
 
 
 @pytest.fixture

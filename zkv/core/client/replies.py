@@ -29,8 +29,8 @@ from zkv.core.shard.commands import (
     EFFECT_NONE,
     EFFECT_UNKNOWN,
     REPLY_LIMIT,
-    Delete,
     Page,
+    Put,
     Reason,
     Rejected,
     Values,
@@ -277,7 +277,7 @@ class ReplyHandler:
 
 
 def _may_pass_alone(part: SubRequest, rejection: Rejected, rule: RetryRule) -> bool:
-    """A full disk accepts deletes, and a full table all that does not add bytes."""
+    """A full disk accepts deletes and their bookkeeping, and a full table all that does not add data."""
     if rule.error is QuotaExceeded:
         return True
-    return rejection.reason is Reason.DISK_FULL and all(type(item) is Delete for item in part.items)
+    return rejection.reason is Reason.DISK_FULL and any(type(item) is not Put for item in part.items)

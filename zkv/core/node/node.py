@@ -124,7 +124,7 @@ class Node:
             self.pending,
             sampler=self.request_sampler,
             leaders=self._leader_cache,
-            voters_of=self.follower.voters_of,
+            follower=self.follower,
             splits=self._split_proposer,
             protocol_of=self.links.protocol_of,
         )

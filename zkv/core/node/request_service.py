@@ -14,7 +14,6 @@ from zkv.core.node.admission import (
     group_bytes,
     level_reject_reason,
     locks_reject_reason,
-    needs_no_space,
     old_records_reason,
     protocol_needed,
     ttl_reject_reason,
@@ -25,6 +24,7 @@ from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.leader_cache import LeaderCache, is_removed
 from zkv.core.node.pending_requests import PendingReplication, PendingWrite, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
+from zkv.core.node.quotas.full_disk import FullDisk
 from zkv.core.node.quotas.limited_table import LimitedTable
 from zkv.core.node.read_service import ReadService
 from zkv.core.node.read_views.read_views import ReadViews
@@ -60,6 +60,7 @@ from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChang
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine, rejected_as_closed
 from zkv.core.shard.waiting.messages import WaitForChange
+from zkv.core.shardmap.follower import MapFollower
 from zkv.ids import ClientId, NodeId, ShardId, TableId
 
 _FOR_ONE_NODE: Final = (PinnedRequest, RenewLease, ReleaseGrants)  # never forwarded to the leader
@@ -86,7 +87,7 @@ class RequestService:
         *,
         sampler: RequestSampler,
         leaders: LeaderCache,
-        voters_of: Callable[[ShardDescriptor], int],
+        follower: MapFollower,
         splits: SplitProposer,
         protocol_of: Callable[[NodeId], int],
     ) -> None:
@@ -100,12 +101,13 @@ class RequestService:
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
         self._upload_cleaner = UploadCleaner(host, self.read_views)
+        self._full_disk = FullDisk(follower)
         self._host = host
         self._pending = pending
         self._reply = pending.answer
         self._request_sampler = sampler
         self._leaders = leaders
-        self._voters_of = voters_of
+        self._voters_of = follower.voters_of
         self._splitting_shards = splits.waiting
         self._awaits_split = splits.is_postponed
         self._protocol_of = protocol_of
@@ -201,9 +203,11 @@ class RequestService:
             )
             return
         disk_full_reason = "the leader's disk is full" if self.disk_full else refusals.others_full(hosted)
-        if disk_full_reason and not needs_no_space(group):
+        if disk_full_reason and not self._full_disk.accepts(machine, group):
             self.refuse(group, route, Reason.DISK_FULL, disk_full_reason)
             return
+        if self._full_disk.debts and not disk_full_reason:
+            self._full_disk.debts.pop(hosted.shard, None)
         table = self.guarded_tables.get(machine.descriptor.table) if self.guarded_tables else None
         if table is not None and (refusal := table.refusal(machine, group, size)) is not None:
             self.refuse(group, route, refusal.reason, refusal.detail, retry_ms=refusal.retry_ms)

@@ -20,7 +20,7 @@ from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
 from zkv.documents.meter import NotBrief
-from zkv.errors import NotPossible, Overloaded, StorageError, TooLarge, ValueReplaced, ZkvError
+from zkv.errors import NotPossible, Overloaded, QuotaExceeded, StorageError, TooLarge, ValueReplaced, ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.data.collections import HashValue
@@ -370,6 +370,11 @@ async def expire_fields(rows: Rows, recent: RecentRows, head: RowAddress, until_
 def is_full_disk(error: object) -> bool:
     """Whether it is the error of a write for which a disk has no space."""
     return isinstance(error, StorageError) or (isinstance(error, Overloaded) and "disk" in error.what)
+
+
+def lacks_room(error: ZkvError) -> bool:
+    """Whether a full table or disk has refused a write, which has had no effect."""
+    return error.effect == "none" and (isinstance(error, QuotaExceeded) or is_full_disk(error))
 
 
 def _reused(write: LargeWrite, before: LargeWrite, row: LargeValue) -> LargeValue | None:

@@ -16,7 +16,7 @@ from zkv.documents.meter import tick
 from zkv.errors import QuotaExceeded, Timeout, Unavailable, ZkvError
 from zkv.gateway.large_replies import LargeReplies
 from zkv.gateway.redis import limits
-from zkv.gateway.redis.attempts import Attempts, is_full_disk
+from zkv.gateway.redis.attempts import Attempts, is_full_disk, lacks_room
 from zkv.gateway.redis.blocked_clients import BlockedClients
 from zkv.gateway.redis.busy_keys import BusyKeys
 from zkv.gateway.redis.command_batch import Call, CommandBatch
@@ -176,9 +176,9 @@ class Executor:
         )
         try:
             outcomes = await attempts.result()
-        except (RedisError, QuotaExceeded) as error:  # a full table accepts the reads and deletions among them
+        except (RedisError, ZkvError) as error:  # a full table or disk accepts the reads and deletions among them
             attempts.release(error)
-            if isinstance(error, QuotaExceeded) and (error.effect != "none" or not (len(batches) > 1 or is_divisible)):
+            if isinstance(error, ZkvError) and not (lacks_room(error) and (len(batches) > 1 or is_divisible)):
                 return _refuse_all(batches, error)
             if isinstance(ended := error.__cause__, ScriptEnded) and ended.runner is not None:
                 ended.runner.ending = ended  # it does not run again with each half
@@ -188,9 +188,6 @@ class Executor:
             if not is_divisible and isinstance(error, RedisError):
                 return [batches[0].refuse(error)]
             return [await self._commit_halves(batches[0])]
-        except ZkvError as error:
-            attempts.release(error)
-            return _refuse_all(batches, error)
         attempts.release()
         if attempts.written and (len(batches) > 1 or key in self._busy.turns):
             self._busy.committed(key, began_s, machine.monotonic_s(), has_conflicted=attempts.has_conflicted)

@@ -16,10 +16,11 @@ from zkv.core.client.request import LINEARIZABLE, READ, WRITE, KeyRequest, Reply
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, unpack_row
 from zkv.core.shard.large_values.rows import has_header
-from zkv.errors import Conflict, NoSuchTable, NotPossible, QuotaExceeded, ZkvError
+from zkv.errors import Conflict, NoSuchTable, NotPossible, ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
 from zkv.gateway.read_cache import ask_cached
 from zkv.gateway.redis import limits
+from zkv.gateway.redis.attempts import lacks_room
 from zkv.gateway.redis.cluster_rows import ClusterRows, RowReader
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.rows import KEY_BYTES_MAX, encode_string, head_key
@@ -82,7 +83,7 @@ class PlainBatch:
                 return [self._null] * self._count
             if may_execute_after(error):
                 return None
-            if isinstance(error, QuotaExceeded) and error.effect == "none" and {*(self._stored or ())} != {_OK}:
+            if lacks_room(error) and {*(self._stored or ())} != {_OK}:
                 return None  # the GETs between the SETs work
             return [encode(error_reply(error), 2)] * self._count
         return self._stored or found

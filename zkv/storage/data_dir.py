@@ -40,7 +40,7 @@ def _no_change(path: Path) -> None:
     Format 2 adds splits and merges to the log, and ranges in several spaces. Format 3 adds atomic batches to the log,
     and shard metadata beside the sessions.
     Format 4 adds the versions of dropped tables (rule 37), and rows of the gateways.
-    Format 5 adds the drop of a table to the log.
+    Format 5 adds closed shards and tables, the first step of a drop (rule 38).
     """
 
 

@@ -5,6 +5,8 @@ tests let that happen only after the upgrade.
 """
 
 import itertools
+import os
+import signal
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -21,6 +23,7 @@ from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 
 NODES = ("node1", "node2", "node3")
 PAID = b"paid"
+KILLS = 4  # each must come within some milliseconds of the reply to find an unapplied commit
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 
@@ -162,3 +165,31 @@ def test_new_coordinator_finishes_a_drop_that_the_old_one_began(
     moves.from_table("staging")
     client.drop_table("staging")
     moves.check()
+
+
+def test_drop_after_the_upgrade_keeps_a_commit_whose_leader_was_killed(
+    cluster: ReleasedCluster, client: zkv.Client
+) -> None:
+    """The last release has created the tables. One node leads both tables of a transaction."""
+    sources = [f"staging{number}" for number in range(KILLS)]
+    for table in (*sources, "final"):
+        client.create_table(table, "range")
+        client.put(table, PAID, table=table)
+    for name in ("coordinator", *NODES):
+        cluster.upgrade(name)
+    (final,) = shards_of(client, "final")
+
+    def lead_final(node: str) -> bool:
+        client.transfer_leadership(final.shard, node)
+        return cluster.leader_of("final", "final") == node
+
+    for source in sources:
+        leader = cluster.leader_of(source, source)
+        wait_until(partial(lead_final, leader), "one node leads both tables")
+        move(client, source.encode(), source, "final")
+        os.kill(cluster.pid(leader), signal.SIGKILL)  # unlike `cluster.kill`, this does not wait
+        client.drop_table(source)
+        cluster.kill(leader)
+        cluster.start(leader)
+        assert client.get(source, table="final") == PAID
+        cluster.wait_until_whole()

@@ -184,6 +184,18 @@ def test_no_command_has_fields_that_another_coordinator_may_not_know(stated: int
     else:
         assert (answer.effect, "the version of coordinator c2 is unknown" in answer.what) == (EFFECT_NONE, True)
     assert max(len(msgspec.msgpack.decode(encode_command(command))) for command in cluster.commands) <= 23
+    assert cluster.state.protocol_needed <= 4
+
+
+def test_a_state_that_has_recorded_a_drop_needs_protocol_5_for_good() -> None:
+    cluster = FakeCluster("n1", "n2")
+    cluster.join("n3", protocol=4)
+    cluster.run_until(lambda: cluster.serves("default"))
+    assert cluster.state.protocol_needed == 4
+    drop(with_tables(cluster))
+    assert (cluster.state.closed_tables, cluster.state.protocol, cluster.state.protocol_needed) == ((), 0, 5)
+    cluster.start_coordinator()
+    assert cluster.state.protocol_needed == 5
 
 
 def test_the_replicas_of_a_table_are_repaired_while_its_drop_waits() -> None:

@@ -264,7 +264,7 @@ class Coordinator:
 
     def _hello_received(self, hello: CoordinatorHello) -> None:
         """Record another coordinator. Invite it to the new group, or tell it that it was removed."""
-        if self.peers.refuses(hello, has_version_floor=self.state.version_floor is not None):
+        if self.peers.refuses(hello, self.state.protocol_needed):
             return
         hosted = self.hosted
         membership = hosted.replica.membership if hosted is not None else Membership(0, ())

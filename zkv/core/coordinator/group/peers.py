@@ -62,13 +62,13 @@ class CoordinatorPeers:
         self._heard_ms[hello.name] = self._now_ms = now_ms
         return True
 
-    def refuses(self, hello: CoordinatorHello, *, has_version_floor: bool) -> bool:
-        """Whether the other coordinator's protocol version cannot work in this group. Logs the reason."""
+    def refuses(self, hello: CoordinatorHello, protocol_needed: int) -> bool:
+        """Whether the other coordinator cannot work in this group, or cannot read its state. Logs the reason."""
         peer = f"refused coordinator {hello.name}: it"
         if not versions.is_compatible(hello.protocol):
             self._log(hello.name, versions.version_mismatch(peer, hello.protocol, "this coordinator"))
             return True
-        if has_version_floor and hello.protocol < versions.VERSION_FLOOR_SINCE:
+        if hello.protocol < protocol_needed:
             self._log(hello.name, f"{peer} speaks protocol {hello.protocol} and cannot read the map: upgrade it")
             return True
         return False

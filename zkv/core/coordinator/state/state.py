@@ -19,6 +19,7 @@ from zkv.core.message import Message
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.quotas import Quotas
+from zkv.core.protocol.versions import CLUSTER_PROTOCOL_SINCE, VERSION_FLOOR_SINCE
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, NodeInfo, Partitioner, TableInfo
@@ -209,6 +210,7 @@ class CoordinatorState:
         self.version_floor: int | None = None  # see `first_versions`
         self.protocol = 0  # see `admin.cluster_protocol`
         self.closed_tables: tuple[TableId, ...] = ()  # in the map, and dropped through `operators.closing`
+        self._has_rows_of_protocol_5 = False  # the last two fields have been written; their rows are never deleted
 
     @classmethod
     def load(cls, rows: KvReader) -> "CoordinatorState":
@@ -244,8 +246,10 @@ class CoordinatorState:
                     state.backups = _backups.decode(value)
                 case b"cf":
                     state.protocol = value[0]
+                    state._has_rows_of_protocol_5 = True
                 case b"cd":
                     state.closed_tables = _closed_tables.decode(value)
+                    state._has_rows_of_protocol_5 = True
                 case b"cv":
                     state.version_floor = int.from_bytes(value, "big")
                 case b"ct":
@@ -333,7 +337,15 @@ class CoordinatorState:
             self.protocol = command.protocol
         if command.closed_tables is not None:
             self.closed_tables = command.closed_tables
+        self._has_rows_of_protocol_5 |= command.protocol is not None or command.closed_tables is not None
         return True
+
+    @property
+    def protocol_needed(self) -> int:
+        """The oldest protocol whose coordinators can read this state and its log."""
+        if self._has_rows_of_protocol_5:
+            return CLUSTER_PROTOCOL_SINCE
+        return VERSION_FLOOR_SINCE if self.version_floor is not None else 0
 
     def dropped_tables(self) -> set[TableId]:
         """Return the ids of the tables that were dropped, except those dropped long ago."""

@@ -1,8 +1,10 @@
 """Splits, merges and moves of the shards in which the gateways store their rows."""
 
 from collections.abc import Sequence
+from random import Random
 from typing import Final
 
+from zkv.client.aio import AsyncClient
 from zkv.client.documents import environment
 from zkv.client.runners import run_async
 from zkv.core.client import admin
@@ -18,6 +20,18 @@ from zkv.loads.load import Load, Step
 _CHANGE_S: Final = 1.0  # the mean time between two changes
 _ROWS_MAX: Final = 500  # among which a cut is chosen
 _SHARDS_MAX: Final = 10  # of a table
+
+
+async def cut_at_rows(client: AsyncClient, table: str, rng: Random) -> None:
+    """Cut a table of the gateways at two random rows, as if their groups had outgrown a shard."""
+    catalogue = Catalogue(environment, ALL_RIGHTS)
+    keys = [key async for key, _ in client.scan(table=table, limit=_ROWS_MAX) if not key.endswith(b"\0")]
+    for key in rng.sample(keys, min(len(keys), 2)):
+        if table != TABLE:
+            await client.ask(admin.cut_group(table, key))
+        elif not is_in_head(key):
+            for listed in [one for one in await run_async(client.ask, catalogue.all_names()) if key.startswith(one.id)]:
+                await run_async(client.ask, cut_collection(catalogue, listed, [key]))
 
 
 class Resharding(Load):
@@ -51,25 +65,12 @@ class Resharding(Load):
         except ZkvError as error:
             raise Unanswered(str(error), error.effect) from error
 
-    async def _cut(self, table: str) -> None:
-        """Cut at a random row, as if its group had outgrown a shard."""
-        client, catalogue = self.driver.client, Catalogue(environment, ALL_RIGHTS)
-        keys = [key async for key, _ in client.scan(table=table, limit=_ROWS_MAX) if not key.endswith(b"\0")]
-        for key in self.rng.sample(keys, min(len(keys), 2)):
-            if table != TABLE:
-                await client.ask(admin.cut_group(table, key))
-            elif not is_in_head(key):
-                for listed in [
-                    one for one in await run_async(client.ask, catalogue.all_names()) if key.startswith(one.id)
-                ]:
-                    await run_async(client.ask, cut_collection(catalogue, listed, [key]))
-
     async def _change(self, table: str, shards: Sequence[ShardDescriptor], nodes: Sequence[str]) -> None:
         client, shard, choice = self.driver.client, self.rng.choice(shards), self.rng.random()
         voters = [voter.node for voter in shard.membership.voters]
         others = [node for node in nodes if node not in voters]
         if self.scale.split_bytes and self.rng.random() < 0.5 and len(shards) < 2 * _SHARDS_MAX:
-            await self._cut(table)
+            await cut_at_rows(client, table, self.rng)
         elif choice < 0.5 and len(shards) < _SHARDS_MAX:
             await client.split_table(table, b"%04x" % self.rng.randrange(0x10000 if table == TABLE else 0x4000))
             self.counts["splits"] += 1

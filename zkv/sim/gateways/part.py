@@ -2,28 +2,24 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from random import Random
-from typing import Any
 
 from zkv.loads import kinds
-from zkv.loads.driver import Refused
 from zkv.loads.load import Scale, WrongReply, persist
 from zkv.loads.mongo_load import MongoLoad
 from zkv.loads.redis_load import RedisLoad
-from zkv.sim.environment.world import SECOND, InvariantViolation, World
+from zkv.sim.environment.world import World
 from zkv.sim.faults.injector import FaultInjector
 from zkv.sim.faults.swarm import Swarm
 from zkv.sim.gateways import garbage
-from zkv.sim.gateways.drivers import SimDriver
 from zkv.sim.gateways.gateway import SimGateway
-from zkv.sim.gateways.program import Program
+from zkv.sim.gateways.processes import GatewayProcesses
 from zkv.sim.processes.client import SimClient
 from zkv.sim.report import Report
 
-_STEP_US = 300 * SECOND  # longer than any wait of a load
 _GARBAGE_S = 120  # until gateways have deleted what no key or collection uses
 _GARBAGE_POLL_S = 2
 
@@ -38,14 +34,10 @@ class Gateways:
         self._report = report
         names = [name for name in swarm.kinds if name in kinds.LOADS]
         self._protocols = [one for one in ("redis", "mongo") if any(name.startswith(one) for name in names)]
-        self._gateways = [
-            SimGateway(
-                new_process(f"gateway{number}"), report.fail, self._protocols, has_modes="redis failover" in names
-            )
-            for number in range(1, count + 1)
-        ]
-        self._program = Program(new_process("loads"), report.fail)
-        self._driver = SimDriver(self._program, self._gateways, world.rng("drivers"))
+        self._processes = GatewayProcesses(
+            world, report, new_process, count, self._protocols, has_modes="redis failover" in names
+        )
+        self._gateways, self._driver = self._processes.gateways, self._processes.driver
         is_alone = [name for name in names if name.startswith("mongo")] == ["mongo model"]
         pause_s = world.rng("load pace").choice([0.15, 0.3, 0.3])
         split_bytes = world.rng("split size").choice([0, 1_000, 3_000])
@@ -78,34 +70,29 @@ class Gateways:
 
     def prepare(self) -> None:
         """Wait for the gateways, and create what the loads need."""
-        if not self._world.run(self._world.now_us + _STEP_US, self._all_serve):
-            raise InvariantViolation("the gateways have not started")
-        self._complete(kinds.prepare(self._loads))
-
-    def _all_serve(self) -> bool:
-        return all(gateway.is_serving for gateway in self._gateways)
+        self._processes.wait_until_serving()
+        self._processes.complete(kinds.prepare(self._loads))
 
     def start(self) -> None:
         """Start the loads."""
-        self._wait_for(self._running)
+        self._wait_for_loads()
         self._stopping = asyncio.Event()
-        self._running = self._program.loop.create_task(kinds.run(self._loads, self._stopping))
+        self._running = self._processes.begin(kinds.run(self._loads, self._stopping))
 
     def stop(self) -> None:
         """Stop the loads, and repair all gateways."""
-        self._program.loop.call_soon(self._stopping.set)
+        self._processes.program.loop.call_soon(self._stopping.set)
         for gateway in self._gateways:
             self._repair(gateway)
 
     def check(self) -> None:
         """Check the loads after the cluster has recovered. Then delete all data, and check that no garbage remains."""
-        self._wait_for(self._running)
-        for failure in self._complete(kinds.finish(self._loads)):
+        self._wait_for_loads()
+        for failure in self._processes.complete(kinds.finish(self._loads)):
             self._report.fail(failure)
         if self._report.passed:
-            self._complete(self._check_garbage())
-        for program in (*self._gateways, self._program):
-            program.loop.forget_finished()
+            self._processes.complete(self._check_garbage())
+        self._processes.report_unhandled_errors()
 
     async def _check_garbage(self) -> None:
         arguments = (self._driver, self._world.rng("garbage"), self._scale)
@@ -119,25 +106,13 @@ class Gateways:
             await asyncio.sleep(_GARBAGE_POLL_S)
         raise WrongReply(f"{len(rows)} rows remain {_GARBAGE_S} s after all data was deleted: {rows[:3]}")
 
-    def _complete(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        return self._wait_for(self._program.loop.create_task(coroutine))
-
-    def _wait_for(self, task: "asyncio.Task[Any] | None") -> Any:
-        if task is None:
-            return None
-        if not self._world.run(self._world.now_us + _STEP_US, task.done):
-            raise InvariantViolation(f"the loads of the gateways have not ended within {_STEP_US // SECOND} s")
-        try:
-            return task.result()
-        except (WrongReply, Refused) as error:
-            raise InvariantViolation(str(error)) from error
+    def _wait_for_loads(self) -> None:
+        if self._running is not None:
+            self._processes.wait_for(self._running)
 
     def end(self) -> None:
         """End all processes, and add the outcomes of the loads to the report."""
-        for program in (*self._gateways, self._program):
-            program.kill()
-        for load in self._loads:
-            self._report.outcomes |= {f"{load.name} {outcome}": count for outcome, count in load.counts.items()}
+        self._processes.end(self._loads)
 
 
 class _Log(logging.Handler):

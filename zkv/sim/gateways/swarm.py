@@ -88,6 +88,12 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
 }
 
 
+def draw_limits(rng: Random, share: float) -> dict[str, int]:
+    """Tiny pages and short intervals for the gateways. `share`: the probability of each further tiny limit."""
+    limits = {name: rng.choice(values) for name, values in _ALWAYS.items()}
+    return limits | {name: rng.choice(values) for name, values in _SOMETIMES.items() if rng.random() < share}
+
+
 def with_gateways(
     rng: Callable[[str], Random], swarm: Swarm, without: tuple[str, ...], include: tuple[str, ...]
 ) -> Swarm:
@@ -99,8 +105,7 @@ def with_gateways(
     kinds = tuple(kind for kind in (*others, *drawn, *loads) if kind not in (*without, *_UNUSED))
     every_us = {kind: rng(f"pace {kind}").choice([1, 3, 8]) * SECOND for kind in GATEWAY_FAULTS}
     sizes = rng("gateway limits")
-    limits = {name: sizes.choice(values) for name, values in _ALWAYS.items()}
-    limits |= {name: sizes.choice(values) for name, values in _SOMETIMES.items() if sizes.random() < 0.5}
+    limits = draw_limits(sizes, 0.5)
     limits |= {"SPLIT_BYTES_MIN": 1_000, _REDIS + "CUT_INTERVAL_S": 2}
     if "redis elements" in loads:
         limits |= {_REDIS + "MEMBER_BYTES_MAX": 400, _REDIS + "PIECE_BYTES": sizes.choice((80, 200))}

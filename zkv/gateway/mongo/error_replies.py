@@ -8,6 +8,7 @@ from zkv.errors import (
     AccessDeniedError,
     Conflict,
     InvalidRequest,
+    NoSuchTable,
     Overloaded,
     QuotaExceeded,
     Timeout,
@@ -24,6 +25,7 @@ _CODES: Final[dict[type[ZkvError], Code]] = {
     Timeout: Code.HostUnreachable,
     Overloaded: Code.IngressRequestRateLimitExceeded,
     QuotaExceeded: Code.OutOfDiskSpace,
+    NoSuchTable: Code.NamespaceNotFound,
     Conflict: Code.WriteConflict,
     TooLarge: Code.BSONObjectTooLarge,
     InvalidRequest: Code.BadValue,
@@ -68,6 +70,8 @@ def _refusal_for(error: ZkvError, repetition: Repetition, *, has_time_limit: boo
         code = Code.HostUnreachable  # the code of an overload tells drivers to send the command again
     if isinstance(error, Unavailable | Timeout | Overloaded) and repetition in (Repetition.WRITE, Repetition.COMMIT):
         error = ZkvError(error.what, effect="unknown", advice=error.advice)  # this can be a repetition
+    if isinstance(error, NoSuchTable):  # a command creates the table if it needs one
+        error = ZkvError("the table of all collections was dropped during the command", effect=error.effect)
     return DocumentError(str(error), code, effect=error.effect)
 
 

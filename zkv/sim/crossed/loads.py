@@ -5,6 +5,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from zkv.sim.crossed import matrix
+from zkv.sim.crossed.gateways.load import GatewayLoad, gateway_limits
 from zkv.sim.crossed.native.load import NativeLoad, native_limits
 from zkv.sim.crossed.scene import Load, Scene
 from zkv.sim.plan import Plan
@@ -20,7 +21,10 @@ class LoadKind(NamedTuple):
     create: Callable[[Scene, Sequence[str]], Load]
 
 
-KINDS: Final = (LoadKind(matrix.NATIVE_USES, 4, 0.75, native_limits, NativeLoad),)
+KINDS: Final = (
+    LoadKind(matrix.NATIVE_USES, 4, 0.75, native_limits, NativeLoad),
+    LoadKind(matrix.GATEWAY_USES, 1, 0.25, gateway_limits, GatewayLoad),
+)
 
 
 def draw_load(rng: Random, plan: Plan) -> tuple[LoadKind, list[str]]:

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from itertools import product
 from typing import Final
 
 PLAIN_WRITES: Final = "plain writes"
@@ -24,13 +25,18 @@ NATIVE_USES: Final = (
     CACHED_READS,
     CHANGEFEEDS,
 )
-USES: Final = NATIVE_USES
+REDIS_TREES: Final = "Redis trees"
+DOCUMENTS: Final = "documents"
+GATEWAY_USES: Final = (REDIS_TREES, DOCUMENTS)
+USES: Final = (*NATIVE_USES, *GATEWAY_USES)
 
 SPLIT: Final = "split"
 MERGE: Final = "merge"
 MOVE: Final = "move"
 LEADER_CHANGE: Final = "leader change"
 DROP: Final = "drop"
+FLUSH: Final = "flush"
+RENAME: Final = "rename"
 QUOTA: Final = "quota"
 EVICTION: Final = "eviction"
 FULL_DISK: Final = "full disk"
@@ -43,6 +49,8 @@ EVENTS: Final = (
     MOVE,
     LEADER_CHANGE,
     DROP,
+    FLUSH,
+    RENAME,
     QUOTA,
     EVICTION,
     FULL_DISK,
@@ -54,7 +62,13 @@ EVENTS: Final = (
 Cell = tuple[str, str]  # use, event
 
 # Why no run can fill a cell.
-REASONS: Final[dict[Cell, str]] = {}
+REASONS: Final[dict[Cell, str]] = {
+    **dict.fromkeys(
+        product(NATIVE_USES, (FLUSH, RENAME)),
+        "only gateways flush and rename, in tables that no other client may write",
+    ),
+    (DOCUMENTS, EVICTION): "the coordinator refuses a quota that evicts documents",
+}
 
 
 class Matrix:

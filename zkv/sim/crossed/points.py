@@ -10,6 +10,7 @@ from zkv.backup.points.segment import Point
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.shardmap.partitioner import partition_key
+from zkv.documents.store import keys
 from zkv.errors import NoSuchTable, Overloaded, SnapshotGone, Timeout, Unavailable, ValueReplaced
 from zkv.sim.backups import Files, State, read_cluster
 from zkv.sim.crossed import matrix
@@ -20,6 +21,7 @@ from zkv.sim.environment.world import MS, InvariantViolation
 _EVERY_MS: Final = 1_000
 _KEEP_MS: Final = 3_600_000
 _COMPARED_TTL_MS: Final = 600_000  # a shorter TTL may be that of a lease, which is renewed without a new version
+_RENEWED_TABLE: Final = keys.TABLE  # its garbage collection sets long TTLs, also without a new version
 _ROUNDING_MS: Final = 20
 _RETRY_S: Final = 0.1
 _EXPECTED: Final = (Timeout, Unavailable, Overloaded, NoSuchTable, SnapshotGone, ValueReplaced)
@@ -84,7 +86,7 @@ class Points:
             found, row = restored.get((table, key)), later[table, key]
             if found is None or found.value != row.value:
                 raise InvariantViolation(f"a restore has {found} for {key!r} of {table}, but the shard had {row}")
-            is_compared = has_steady_clocks and row.ttl_ms > _COMPARED_TTL_MS
+            is_compared = has_steady_clocks and row.ttl_ms > _COMPARED_TTL_MS and table != _RENEWED_TABLE
             if is_compared and not -_ROUNDING_MS <= found.ttl_ms - row.ttl_ms <= elapsed_ms + _ROUNDING_MS:
                 raise InvariantViolation(
                     f"a restore gives {key!r} of {table} a TTL of {found.ttl_ms} ms, "

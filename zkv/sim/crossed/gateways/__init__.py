@@ -1,0 +1,1 @@
+"""The crossed load through Redis and MongoDB gateways."""

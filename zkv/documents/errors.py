@@ -66,6 +66,7 @@ class Code(IntEnum):
     QueryFeatureNotAllowed = 224
     TransactionTooOld = 225
     NotImplemented = 238
+    SnapshotTooOld = 239
     NoSuchTransaction = 251
     TransactionCommitted = 256
     TransactionTooLarge = 257

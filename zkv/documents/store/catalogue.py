@@ -95,7 +95,7 @@ class Catalogue:
         return catalogue
 
     def copy(self) -> "Catalogue":
-        """A catalogue for a transaction, in which collections can have changes that others do not see."""
+        """A catalogue for a transaction or a snapshot, whose collections can differ from those that others see."""
         copy = Catalogue(self._environment, self.authority)
         copy._collections = dict(self._collections) if len(self._collections) <= _COPIED_MAX else {}
         return copy

@@ -30,6 +30,7 @@ from zkv.documents.store.parallel import RunAll, one_by_one, together
 from zkv.documents.store.reading.bounds import Hint
 from zkv.documents.store.reading.cursors import Cursor, FindCursor
 from zkv.documents.store.reading.distinct import distinct
+from zkv.documents.store.reading.document_snapshot import DocumentSnapshot
 from zkv.documents.store.reading.id_cursor import IdCursor
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.plans import single_id
@@ -89,6 +90,12 @@ class DocumentStore:
         store = DocumentStore(self._state.environment)
         store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True)
         return DocumentTransaction(store, self._state.sessions, lambda: self._state.environment().random())
+
+    def begin_snapshot(self) -> DocumentSnapshot:
+        """Begin reads that all show one moment."""
+        store = DocumentStore(self._state.environment)
+        store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_on_snapshot=True)
+        return DocumentSnapshot(store, self._state.environment().disk)
 
     def reporting_to(self, reads: Reads) -> "DocumentStore":
         """The same store. Its queries report their indexes and the documents that they read."""

@@ -52,10 +52,12 @@ MOMENT_ROWS = 900  # a read that needs more documents or index entries is large:
 MOMENT_BYTES = 16 * 1024 * 1024  # the same for their size
 MOMENT_ATTEMPTS = 16  # of a small read, before it takes a snapshot; at least 1
 # The rows that a large read takes from a snapshot, with those that it skips, or 20 times the rows that it needs. Above
-# it, the read shows no single moment.
+# it, a read that has not asked for one moment shows none.
 SNAPSHOT_ROWS_MAX = 100_000
 SNAPSHOT_FACTOR = 20
-SNAPSHOT_BYTES_MAX = 100 * 1024 * 1024  # of the rows of a snapshot in memory; above it, the read shows no single moment
+# The rows of such a snapshot in memory. Above it, a read that has not asked for one moment shows none.
+SNAPSHOT_BYTES_MAX = 100 * 1024 * 1024
+SNAPSHOT_BLOCK_BYTES = 16 * 1024  # of the rows that `readConcern: snapshot` reads from its temporary file at once
 VALIDATION_SLOTS = 65_536  # of the sums by which `validate` compares indexes with documents
 VALIDATION_ENTRIES = 10_000  # that it keeps in memory to name the differences
 CHANGES_AT_ONCE = 25  # of a change stream; between these, other operations of the process go on

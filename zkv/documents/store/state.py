@@ -21,6 +21,7 @@ class StoreState(NamedTuple):
     """The caches of a client, and what it needs from the outside. `validates`: collections can refuse documents.
 
     `collation`: that of the command. `is_in_transaction`: the writes wait for a commit, which checks all reads.
+    `is_on_snapshot`: a DocumentSnapshot answers all requests.
     """
 
     catalogue: Catalogue
@@ -34,9 +35,15 @@ class StoreState(NamedTuple):
     validates: bool = True
     collation: Collation | None = None
     is_in_transaction: bool = False
+    is_on_snapshot: bool = False
     reads: Reads | None = None  # gets what the queries of the command read
     allows_disk: bool = True
     fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)
+
+    @property
+    def is_at_one_moment(self) -> bool:
+        """Whether the caller makes all requests show one moment, so that a read needs no check of its own."""
+        return self.is_in_transaction or self.is_on_snapshot
 
     @property
     def disk(self) -> Disk | None:

@@ -39,8 +39,10 @@ from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.fields import GENERIC_FIELDS, INTEGER, check_value
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.owners import Killed, Owner, Selection, memory_shares, owner_of
+from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.rights import Opened, Rights
+from zkv.gateway.mongo.snapshots import KeptSnapshot, Snapshots
 from zkv.gateway.mongo.steps import Allowance, run_steps
 from zkv.gateway.mongo.transactions import Transactions
 from zkv.net import machine
@@ -86,6 +88,7 @@ class Gateway:
     store_without_users: DocumentStore = field(init=False)
     transactions: Transactions = field(init=False)
     cursors: Cursors[Cursor] = field(init=False)
+    snapshots: Snapshots = field(init=False)
     running: dict["Call", None] = field(init=False, default_factory=dict)
     peers: dict[int, "Peer"] = field(init=False, default_factory=dict)
     activity: Activity = field(init=False, default_factory=Activity)
@@ -95,6 +98,7 @@ class Gateway:
         memory = memory_shares()
         self.cursors = Cursors(memory)
         self.transactions = Transactions(memory, self.cursors.delete)
+        self.snapshots = Snapshots(self.cursors)
         self.access.on_change.append(self._forget_removed_users)
 
     def end_sessions(self, is_chosen: Selection) -> None:
@@ -138,12 +142,12 @@ class Call:
 
     `transaction`: the one that the command is part of. `deadline`: the end of `maxTimeMS` on the event loop's clock.
     `rights`: what it may open; None: the cluster has no users. `cursor_id`: the cursor that it opens or continues.
-    `operation_id`: for `killOp`; 0: `currentOp` has not shown the command yet.
+    `operation_id`: for `killOp`; 0: `currentOp` has not shown the command yet. `snapshot`: the one that it reads.
     """
 
     __slots__ = (
         *("command", "cursor_id", "deadline", "declared", "gateway", "is_killed", "name", "peer", "request"),
-        *("began_s", "operation_id", "reads", "rights", "session", "transaction"),
+        *("began_s", "operation_id", "reads", "rights", "session", "snapshot", "transaction"),
     )
 
     def __init__(self, gateway: Gateway, peer: Peer, request: Request, declared: Command) -> None:
@@ -154,6 +158,7 @@ class Call:
         self.name = request.name
         self.command: Mapping[str, Any] = request.body
         self.transaction: DocumentTransaction | None = None
+        self.snapshot: KeptSnapshot | None = None
         self.deadline = inf
         self.cursor_id = self.operation_id = 0
         self.began_s = machine.monotonic_s()
@@ -247,6 +252,8 @@ class Call:
         """The operations on documents, with the rights of the client; `run` runs them."""
         if self.transaction is not None:
             store = self.transaction.store.acting_for(self.authority)
+        elif self.snapshot is not None:
+            store = self.snapshot.documents.store.acting_for(self.authority)
         elif self.rights is not None:
             store = self.gateway.store.acting_for(self.rights)
         else:
@@ -335,6 +342,8 @@ class Call:
             raise DocumentError(f"the inner command of {self.name} is for another database", Code.InvalidNamespace)
         request = self.request._replace(name=name, body={**command, "$db": self.database})
         inner = Call(self.gateway, self.peer, request, declared)
+        if wants_snapshot(command):
+            raise no_snapshot(self.name)
         inner.deadline = self.deadline = min(self.deadline, inner.deadline)
         inner.reads = Reads(IndexUses(machine.wall_s))  # an explained query does not count as a use of its index
         self.rights = inner.rights
@@ -344,4 +353,6 @@ class Call:
         """Run an operation on documents. Raises ZkvError."""
         if self.transaction is not None:
             steps = self.transaction.within(steps)
+        elif self.snapshot is not None:
+            steps = self.snapshot.documents.within(steps)
         return run_steps(self.gateway.client, steps, self.allowance)

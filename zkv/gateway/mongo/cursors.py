@@ -5,8 +5,11 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Final, Generic, TypeVar
 
+from bson import Timestamp
+
 from zkv.budget import Charge
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.sessions import RetryId
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.footprints import footprint
 from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep
@@ -23,6 +26,7 @@ class OpenCursor(Generic[C]):
 
     `used`: when the client last asked. `left_s`: the rest of `maxTimeMS`. `size`: the bytes that its owner is charged.
     `growth`: the bytes that it has read or computed since it was measured. `charge`: what its Holds do not count.
+    `transaction`, `snapshot`: the one that all of its batches belong to.
     """
 
     cursor: C
@@ -31,6 +35,8 @@ class OpenCursor(Generic[C]):
     session: bytes
     rights: Rights | None = None
     never_expires: bool = False
+    transaction: RetryId | None = None
+    snapshot: Timestamp | None = None
     used: float = 0.0
     left_s: float = inf
     size: int = 0

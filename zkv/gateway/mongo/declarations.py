@@ -1,6 +1,6 @@
 """The table of commands. `command` declares one: its handler, right, fields and flags."""
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -9,6 +9,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
 from zkv.gateway.mongo.fields import ANY, GENERIC_FIELDS, Fields, Kind, check_fields, unknown_field
 from zkv.gateway.mongo.frames import Request
+from zkv.gateway.mongo.read_concern import check_read_concern
 
 if TYPE_CHECKING:
     from zkv.gateway.mongo.call import Call
@@ -126,12 +127,7 @@ def check_request(declared: Command, request: Request) -> None:
             raise unknown_field(name, field)
         if field in body:
             raise DocumentError(f"BSON field '{name}.{field}' is a duplicate field", _DUPLICATE_FIELD)
-    if body.get("autocommit") is not False:
-        _check_outside_transaction(body)
-
-
-def _check_outside_transaction(body: Mapping[str, Any]) -> None:
-    if body.get("autocommit") or body.get("startTransaction"):
+    if body.get("autocommit") is not False and (body.get("autocommit") or body.get("startTransaction")):
         raise DocumentError("a command of a transaction needs autocommit: false", Code.InvalidOptions)
-    if (concern := body.get("readConcern")) and concern.get("level") == "snapshot":
-        raise DocumentError("reads as of one moment are not supported: use another readConcern", Code.InvalidOptions)
+    if "readConcern" in body:
+        check_read_concern(name, body)

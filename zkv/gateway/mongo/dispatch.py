@@ -1,7 +1,7 @@
 """Runs one command: checks its fields, calls its handler, and turns errors into replies."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
@@ -24,12 +24,14 @@ from zkv.gateway.mongo.commands import (  # noqa: F401 - each module declares it
     users,
     writes,
 )
+from zkv.gateway.mongo.commands.snapshots import run_on_snapshot
 from zkv.gateway.mongo.commands.transactions import run_in_transaction
 from zkv.gateway.mongo.declarations import COMMANDS as COMMANDS
 from zkv.gateway.mongo.declarations import find_command
 from zkv.gateway.mongo.error_replies import Repetition, error_reply
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
+from zkv.gateway.mongo.read_concern import wants_snapshot
 from zkv.gateway.mongo.reports import handler_of
 from zkv.gateway.mongo.splicing import RawDocument
 from zkv.gateway.mongo.write_concern import concern_error
@@ -78,7 +80,7 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         call = Call(gateway, peer, request, command)
         gateway.running[call] = None
         try:
-            reply = await (run_in_transaction(call) if _is_in_transaction(request) else handler_of(call)(call))
+            reply = await _handle(call)
         finally:
             del gateway.running[call]
         if gateway.access.has_users and call.is_read:  # a write that has taken effect is reported as such
@@ -90,6 +92,13 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     if call is not None:
         gateway.activity.add(call, reply)
     return reply
+
+
+def _handle(call: Call) -> Awaitable[Reply]:
+    if _is_in_transaction(call.request):
+        return run_in_transaction(call)
+    handler = handler_of(call)
+    return run_on_snapshot(call, handler) if wants_snapshot(call.command) else handler(call)
 
 
 def _is_in_transaction(request: Request) -> bool:

@@ -92,7 +92,7 @@ def unknown_field(path: str, name: str) -> DocumentError:
 
 SESSION: Final = document_of(id=BYTES)
 CURSOR: Final = document_of(batchSize=INTEGER)
-# Fields that each command has. They advise, or zkv meets them in any case: reads are linearizable.
+# Fields that each command has. They advise, or zkv meets them in any case, or see `read_concern` and `write_concern`.
 GENERIC_FIELDS: Final[Fields] = {
     **dict.fromkeys(("$db", "apiVersion"), TEXT),
     **dict.fromkeys(("lsid", "$clusterTime", "$readPreference", "readConcern", "writeConcern"), DOCUMENT),

@@ -21,7 +21,7 @@ CURSORS_MAX = 20_000
 # Memory of all open cursors and transactions of one gateway. Above it, the command fails with ExceededMemoryLimit, and
 # its cursor or transaction ends.
 OPEN_BYTES_MAX = 384 * 1024 * 1024
-# The part that one user, or one address without a login, may have of the cursors, the transactions and their memory
+# The part that one user, or one address without a login, may have of the cursors, transactions, snapshots and memory
 # that the others have left. Above it, its command fails with ExceededMemoryLimit.
 SHARE_PERCENT_MAX = 75
 CURSOR_IDLE_S = 600.0
@@ -56,3 +56,8 @@ HELLO_STREAM_S = 0.5  # the least time between two replies of a streamed `hello`
 # Open transactions of one gateway. Above it, a new one fails with ExceededMemoryLimit.
 TRANSACTIONS_MAX = 2_000
 TRANSACTION_IDLE_S: Final = 60.0
+
+# Snapshots of `readConcern: snapshot` that one gateway keeps. Above it, the user's least recently used one without a
+# cursor ends. If there is none, the read fails with ExceededMemoryLimit.
+SNAPSHOTS_MAX = 32
+SNAPSHOT_IDLE_S: Final = 60.0  # with an open cursor, a snapshot stays for CURSOR_IDLE_S

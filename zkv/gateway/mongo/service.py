@@ -101,11 +101,13 @@ async def keep_tidy(gateway: Gateway) -> None:
 
 
 async def _end_idle(gateway: Gateway) -> None:
-    """Free the memory of expired cursors and transactions. Each gateway has its own."""
+    """Free the memory of expired cursors, transactions and snapshots. Each gateway has its own."""
     while True:
         await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
         gateway.cursors.delete_idle()
         gateway.transactions.abort_idle()
+        for expired in gateway.snapshots.delete_idle():
+            await run_steps(gateway.client, expired.documents.close(), Allowance())
 
 
 async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:

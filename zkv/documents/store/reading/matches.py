@@ -143,7 +143,7 @@ class Matches:
             self._query = self._query._replace(collation=collation)
             self._filter, self._sort_key = None, self._query.compile_sort()
         query = self._query
-        if query.sample and not self._state.is_in_transaction:
+        if query.sample and not self._state.is_at_one_moment:
             plan = Plan(Sampler(self._state, query.sample), is_exact=True, needs_filter=False)
         else:
             plan = make_plan(collection, query.filter, query.sort, query.hint, query.collation)

@@ -58,7 +58,7 @@ def at_one_moment(
     `kinds`: of the rows that it reads beside index rows and the entries of `opened.indexes`; None: only a small read
     is checked, and none takes a snapshot. Then, and above a snapshot's limits, the result can be of several moments.
     """
-    if state.is_in_transaction:
+    if state.is_at_one_moment:
         return (yield from read())
     record = _Record(state, opened, {})
     for left in reversed(range(limits.MOMENT_ATTEMPTS)):

@@ -34,6 +34,24 @@ def cost_of(rows: int, size: int) -> int:
     return rows + size // _BYTES_PER_ROW
 
 
+def shard_of(window: ScanWindow, starts: Sequence[bytes]) -> int:
+    """The place of the shard that has the page of a scan. `starts`: the first keys of all shards."""
+    low, high = bounds(window, Partitioner.RANGE)
+    return (bisect_left(starts, high) if window.reverse else bisect_right(starts, low)) - 1
+
+
+def position_after(window: ScanWindow, key: bytes) -> bytes:
+    """Where a scan continues after the row with this key."""
+    return key if window.reverse else key + b"\0"
+
+
+def border_after(window: ScanWindow, starts: Sequence[bytes]) -> bytes | None:
+    """Where a scan continues after its last row in a shard. None: the window ends in that shard."""
+    low, high = bounds(window, Partitioner.RANGE)
+    place = shard_of(window, starts) + (not window.reverse)
+    return starts[place] if place < len(starts) and low < starts[place] < high else None
+
+
 class _Shard:
     """The rows that were kept of one shard. `last`: the last key that it has sent."""
 
@@ -84,8 +102,7 @@ class SnapshotRows:
     def scan(self, window: ScanWindow) -> Steps[ScanPage]:
         """See `requests.scan_page`."""
         low, high = bounds(window, Partitioner.RANGE)
-        number = (bisect_left(self._starts, high) if window.reverse else bisect_right(self._starts, low)) - 1
-        shard = self._shards[number]
+        shard = self._shards[shard_of(window, self._starts)]
         if window.position is not None and not window.reverse and kind_of(window.start) == DOCUMENT:
             self._forget(shard, shard.places(group_of(window.start) + SLASH + DOCUMENT, low))
         while not shard.has_reached(high) and (window.reverse or not shard.places(low, high)):
@@ -93,11 +110,7 @@ class SnapshotRows:
         inside = shard.places(low, high)
         keys = [shard.keys[place] for place in (inside[::-1] if window.reverse else inside)[: window.limit]]
         is_last = len(keys) == len(inside) and shard.has_reached(high)
-        if is_last:  # the next page begins at a border of the shard, if that is in the window
-            borders = self._starts[number : number + 1] if window.reverse else self._starts[number + 1 : number + 2]
-            position = next((border for border in borders if low < border < high), None)
-        else:
-            position = keys[-1] if window.reverse else keys[-1] + b"\0"
+        position = border_after(window, self._starts) if is_last else position_after(window, keys[-1])
         return ScanPage(tuple([(key, *shard.rows[key]) for key in keys]), position, Partitioner.RANGE)
 
     def _load(self, shard: _Shard) -> Steps[None]:

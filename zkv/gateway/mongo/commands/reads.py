@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Final, TypeGuard
 
 from zkv.documents.errors import Code, DocumentError
@@ -12,13 +13,16 @@ from zkv.documents.store.reading.bounds import hint_of
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.requests import Steps
+from zkv.documents.store.sessions import RetryId
 from zkv.errors import NoSuchTable
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.commands.snapshots import on_snapshot
 from zkv.gateway.mongo.cursors import OpenCursor
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import ANY, DOCUMENT, FLAG, GENERIC_FIELDS, HINT, INTEGER, TEXT, Fields, array_of
 from zkv.gateway.mongo.footprints import with_growth
+from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
 from zkv.gateway.mongo.splicing import cursor_reply
 from zkv.gateway.read_cache import ask_cached
 
@@ -33,6 +37,10 @@ _FIND_FIELDS: Final[Fields] = {
     **dict.fromkeys(_FIND_UNSUPPORTED, FLAG),
     "hint": HINT,
 }
+# MongoDB's codes for a `getMore` whose cursor is of no transaction, of one that the command lacks, or of another one.
+_NOT_OF_TRANSACTION: Final = 50739
+_NOT_IN_TRANSACTION: Final = 50740
+_OTHER_TRANSACTION: Final = 50741
 _BY_ID_FIELDS: Final = frozenset(("find", "filter", "limit", "singleBatch", *GENERIC_FIELDS))
 _COUNT_FIELDS: Final[Fields] = {
     **dict.fromkeys(("query", "collation"), DOCUMENT),
@@ -46,7 +54,8 @@ _COUNT_FIELDS: Final[Fields] = {
 async def find(call: Call) -> Reply:
     """Return the first documents that match, and a cursor for the rest."""
     body = call.command
-    if call.transaction is None and body.keys() <= _BY_ID_FIELDS and (reply := await _find_by_id(call)):
+    is_alone = call.transaction is None and call.snapshot is None
+    if is_alone and body.keys() <= _BY_ID_FIELDS and (reply := await _find_by_id(call)):
         return reply
     call.refuse(*_FIND_UNSUPPORTED)
     namespace = call.namespace
@@ -73,6 +82,8 @@ def _tail(call: Call) -> Steps[Cursor]:
         raise DocumentError("cannot use tailable option with singleBatch, min or max")
     if call.transaction is not None:
         raise DocumentError("a transaction cannot open a tailable cursor", Code.OperationNotSupportedInTransaction)
+    if call.snapshot is not None:
+        raise no_snapshot("a tailable cursor")
     skip, limit = call.number("skip", 0), call.number("limit", 0)
     query = Query(call.document("filter"), call.document("sort"), skip, limit, body.get("hint"), call.document("let"))
     return call.store.tail(call.namespace, query, call.document("projection"), awaits=bool(body.get("awaitData")))
@@ -99,11 +110,13 @@ async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, An
     if wanted is not None and wanted < 0:
         raise DocumentError(f"the field '{call.name}.batchSize' must be at least 0", Code.BadValue)
     cursor, batch = await call.run(_begin(found, limits.FIRST_BATCH if wanted is None else int(wanted)))
-    namespace = str(source)
+    namespace, time = str(source), call.snapshot.time if call.snapshot is not None else None
     if cursor.is_exhausted or options.get("singleBatch"):
-        return cursor_reply(namespace, 0, batch)
+        return cursor_reply(namespace, 0, batch, fields=_snapshot_time(call))
     never_expires = bool(options.get("noCursorTimeout"))
-    opened = OpenCursor(cursor, namespace, call.owner, call.session, call.rights, never_expires)
+    opened = OpenCursor(
+        cursor, namespace, call.owner, call.session, call.rights, never_expires, _transaction_of(call), time
+    )
     if not isinstance(cursor, ChangeStream | TailCursor):  # it waits most of the time
         opened.left_s = call.allowance.left_s
     cursors = call.gateway.cursors
@@ -114,7 +127,7 @@ async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, An
     except BaseException:
         cursors.delete(cursor_id)
         raise
-    return cursor_reply(namespace, cursor_id, batch, fields=_position(cursor))
+    return cursor_reply(namespace, cursor_id, batch, fields=_position(call, cursor))
 
 
 def _begin(found: Steps[Cursor], count: int) -> Steps[tuple[Cursor, list[bytes]]]:
@@ -134,9 +147,37 @@ def _awaits_data(cursor: object) -> TypeGuard[ChangeStream | TailCursor]:
     return isinstance(cursor, ChangeStream) or (isinstance(cursor, TailCursor) and cursor.awaits)
 
 
-def _position(cursor: Cursor) -> Mapping[str, Any]:
-    """Where a change stream continues, also if there were no events."""
-    return {"postBatchResumeToken": cursor.resume_token.encode()} if isinstance(cursor, ChangeStream) else {}
+def _position(call: Call, cursor: Cursor) -> Mapping[str, Any]:
+    """Where a change stream continues, also if there were no events; or the time of a snapshot."""
+    if isinstance(cursor, ChangeStream):
+        return {"postBatchResumeToken": cursor.resume_token.encode()}
+    return _snapshot_time(call)
+
+
+def _snapshot_time(call: Call) -> Mapping[str, Any]:
+    return {"atClusterTime": call.snapshot.time} if call.snapshot is not None else {}
+
+
+def _transaction_of(call: Call) -> RetryId | None:
+    return call.retry_id if call.transaction is not None else None
+
+
+def _moment_of(call: Call, opened: OpenCursor[Cursor]) -> AbstractAsyncContextManager[None]:
+    """The block in which a cursor continues. Raises DocumentError if the command asks for another moment."""
+    if opened.transaction != _transaction_of(call):
+        if opened.transaction is None:
+            raise DocumentError(
+                "the cursor was not opened in a transaction, so it cannot join one", _NOT_OF_TRANSACTION
+            )
+        code = _NOT_IN_TRANSACTION if call.transaction is None else _OTHER_TRANSACTION
+        raise DocumentError("the cursor continues only in the transaction that has opened it", code)
+    if call.transaction is None and wants_snapshot(call.command):
+        wanted = call.document("readConcern").get("atClusterTime", opened.snapshot)
+        if wanted is None or wanted != opened.snapshot:
+            raise no_snapshot("a cursor that was opened without this snapshot")
+    if opened.snapshot is None:
+        return nullcontext()
+    return on_snapshot(call, call.gateway.snapshots.find(opened.snapshot, call.owner))
 
 
 @command(
@@ -159,7 +200,8 @@ async def get_more(call: Call) -> Reply:
     call.cursor_id, call.rights = cursor_id, opened.rights or call.rights
     call.deadline = asyncio.get_running_loop().time() + opened.left_s
     try:
-        batch, growth = await call.run(with_growth(_next_batch(cursor, count, wait_ms)))
+        async with _moment_of(call, opened):
+            batch, growth = await call.run(with_growth(_next_batch(cursor, count, wait_ms)))
         opened.growth += growth
         if not cursor.is_exhausted:
             opened.left_s = call.allowance.left_s
@@ -168,10 +210,15 @@ async def get_more(call: Call) -> Reply:
     finally:
         if not is_kept:
             cursors.delete(cursor_id)
-    return cursor_reply(namespace, cursor_id if is_kept else 0, batch, is_first=False, fields=_position(cursor))
+    return cursor_reply(namespace, cursor_id if is_kept else 0, batch, is_first=False, fields=_position(call, cursor))
 
 
-@command("killCursors", right=Needs.LOGIN, fields={"cursors": array_of(INTEGER)}, is_in_transactions=True)
+@command(
+    "killCursors",
+    right=Needs.LOGIN,
+    fields={"cursors": array_of(INTEGER)},
+    is_in_transactions=True,
+)
 async def kill_cursors(call: Call) -> Reply:
     """Close cursors of the user."""
     cursors, owner = call.gateway.cursors, call.owner

@@ -1,0 +1,111 @@
+"""The snapshots of reads with `readConcern: snapshot`, by the time that the gateway has reported as `atClusterTime`.
+
+Such a time only names a snapshot. The cluster keeps no other past, so any other time is refused.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from bson import Timestamp
+
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.reading.document_snapshot import DocumentSnapshot, too_old
+from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.cursors import Cursors
+from zkv.gateway.mongo.owners import Owner, Shares
+from zkv.net import machine
+
+_FIRST_INCREMENT: Final = 2  # the `operationTime` of replies has 1
+_INCREMENTS: Final = 2**31 - _FIRST_INCREMENT  # one is chosen at random, so that the times of two gateways differ
+
+
+@dataclass(slots=True)
+class KeptSnapshot:
+    """`used`: when the last command ended. `commands`: those that hold `running` or wait for it."""
+
+    time: Timestamp
+    owner: Owner
+    documents: DocumentSnapshot
+    used: float
+    running: asyncio.Lock = field(default_factory=asyncio.Lock)
+    commands: int = 0
+    cursors: list[int] = field(default_factory=list)
+
+
+class Snapshots:
+    """The snapshots of all connections. No driver says when it has finished with one, so they expire or make room."""
+
+    def __init__(self, cursors: Cursors[Any], clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
+        self._cursors = cursors
+        self._clock = clock
+        self._slots = Shares(lambda: limits.SNAPSHOTS_MAX, "open snapshots")
+        self._open: dict[Timestamp, KeptSnapshot] = {}
+
+    def make_room(self, owner: Owner) -> KeptSnapshot | None:
+        """If the owner can have no more, forget its least recently used snapshot without a command or a cursor.
+
+        The caller closes it.
+        """
+        if self._slots.left(owner.account) > 0:
+            return None
+        own = [kept for kept in self._open.values() if kept.owner.account == owner.account]
+        unused = [kept for kept in own if not kept.commands and not self._has_cursor(kept)]
+        oldest = min(unused, key=lambda kept: kept.used, default=None)
+        if oldest is not None:
+            self._remove(oldest)
+        return oldest
+
+    def begin(self, owner: Owner, store: DocumentStore) -> KeptSnapshot:
+        """A new snapshot, which its first read takes. Raises DocumentError."""
+        self._slots.add(owner.account, 1)
+        time = _new_time()
+        while time in self._open:
+            time = _new_time()
+        kept = self._open[time] = KeptSnapshot(time, owner, store.begin_snapshot(), self._clock())
+        return kept
+
+    def find(self, time: Timestamp, owner: Owner) -> KeptSnapshot:
+        """The owner's snapshot of this time. Raises DocumentError."""
+        kept = self._open.get(time)
+        if kept is None or kept.owner.id != owner.id:
+            raise too_old(f"this gateway has none of {time}; it has expired, or is of another gateway")
+        return kept
+
+    async def enter(self, kept: KeptSnapshot) -> None:
+        """Begin a command, after the one in progress."""
+        kept.commands += 1
+        try:
+            await kept.running.acquire()
+        except BaseException:
+            kept.commands -= 1
+            raise
+
+    def leave(self, kept: KeptSnapshot) -> None:
+        """The command has ended."""
+        kept.running.release()
+        kept.commands -= 1
+        kept.used = self._clock()
+
+    def delete_idle(self) -> list[KeptSnapshot]:
+        """Forget the snapshots that have expired. The caller closes them."""
+        now, expired = self._clock(), []
+        for kept in list(self._open.values()):
+            idle_s = limits.CURSOR_IDLE_S if self._has_cursor(kept) else limits.SNAPSHOT_IDLE_S
+            if not kept.commands and kept.used + idle_s <= now:
+                self._remove(kept)
+                expired.append(kept)
+        return expired
+
+    def _has_cursor(self, kept: KeptSnapshot) -> bool:
+        kept.cursors = [cursor_id for cursor_id in kept.cursors if self._cursors.find(cursor_id, kept.owner)]
+        return bool(kept.cursors)
+
+    def _remove(self, kept: KeptSnapshot) -> None:
+        del self._open[kept.time]
+        self._slots.add(kept.owner.account, -1)
+
+
+def _new_time() -> Timestamp:
+    return Timestamp(int(machine.wall_s()), _FIRST_INCREMENT + machine.random_id() % _INCREMENTS)

@@ -38,6 +38,7 @@ from zkv.documents.store.collection import (
     index_row_keys,
     with_indexes,
 )
+from zkv.documents.store.forgotten_collections import outdate_forgotten
 from zkv.documents.store.indexes.libraries import id_index
 from zkv.documents.store.keys import (
     CATALOGUE_DROPPED,
@@ -202,7 +203,7 @@ class Catalogue:
             *_head_marks(sharded),
             *index_rows(sharded),
         ]
-        return (yield from self._change(collection, operations))
+        return (yield from self._change(collection, operations, losers=[collection]))
 
     def add_heads(self, collection: Collection) -> Steps[bool]:
         """Store the shard key, and give each bucket a head unless it has one. See `change_indexes`.
@@ -221,7 +222,7 @@ class Catalogue:
             *index_rows(new._replace(versions=(0,) * len(new.heads))),
             *[Put(prefix + COUNT, b"0") for prefix in new.heads],
         ]
-        return (yield from self._change(collection, operations, renames=True))
+        return (yield from self._change(collection, operations, renames=True, losers=[collection]))
 
     def drop(self, namespace: Namespace) -> Steps[Collection | None]:
         """Remove the collection from the catalogue. Its rows become garbage. The result: what was dropped, or None."""
@@ -234,7 +235,7 @@ class Catalogue:
         """Drop the collection as it was read. See `change_indexes`."""
         # The versions of the index rows show that the collection still has this name.
         operations = [Delete(name_key(*collection.namespace)), *_removal(collection), *also]
-        return (yield from self._change(collection, operations))
+        return (yield from self._change(collection, operations, losers=[collection]))
 
     def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:
         """Give the collection another name. `replaces`: a collection that has the name is dropped and returned."""
@@ -263,7 +264,8 @@ class Catalogue:
                 Put(collection.heads[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
                 *(_removal(other) if other is not None else ()),
             ]
-            if (yield from self._change(collection, operations, renames=True)):
+            losers = [collection] if other is None else [collection, other]
+            if (yield from self._change(collection, operations, renames=True, losers=losers)):
                 self.forget(target)
                 return other
 
@@ -326,12 +328,22 @@ class Catalogue:
         return (yield from self.write([put, *_head_marks(collection), *index_rows(collection)]))
 
     def _change(
-        self, collection: Collection, operations: Sequence[AtomicOperation], *, renames: bool = False
+        self,
+        collection: Collection,
+        operations: Sequence[AtomicOperation],
+        *,
+        renames: bool = False,
+        losers: Sequence[Collection] = (),
     ) -> Steps[bool]:
-        """Write a change of the collection and of all its index rows. The result: whether its conditions held."""
+        """Write a change of the collection and of all its index rows. The result: whether its conditions held.
+
+        `losers`: the collections for which `operations` has a `_loss_of_name`.
+        """
         namespace = collection.namespace
         self.authority.require(Right.WRITE, namespace)
         try:
+            for loser in losers:
+                yield from outdate_forgotten(loser)
             outcome = yield from requests.written([*operations, *name_rows(collection, renames=renames)])
         except NoSuchTable:
             return False

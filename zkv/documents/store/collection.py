@@ -7,6 +7,7 @@ from bson.binary import UUID_SUBTYPE, Binary
 
 from zkv.documents.collation import Collation
 from zkv.documents.collation.options import stored_collation
+from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document, decode, encode
 from zkv.documents.store.keys import HEAD, INDEXES, bucket_of, bucket_prefixes, index_prefix
 from zkv.documents.values.order import OBJECT, STRING
@@ -14,7 +15,6 @@ from zkv.documents.values.order import OBJECT, STRING
 ID_INDEX = "_id_"
 HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
 _EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
-_FORMER_MAX = 100  # a retryable write survives so many drops or replacements between two of its attempts
 
 
 class Namespace(NamedTuple):
@@ -209,8 +209,17 @@ def decode_name_row(namespace: Namespace, value: bytes, version: int) -> Collect
 
 def encode_former(collection: Collection) -> bytes:
     """The former collections of the name, after this one has lost it. A `*` follows the id of a sharded one."""
+    return b" ".join(_all_former(collection)[: limits.FORMER_COLLECTIONS_MAX])
+
+
+def forgotten_prefixes(collection: Collection) -> list[bytes]:
+    """The `heads` of the former collections that `encode_former` leaves out."""
+    return former_prefixes(b" ".join(_all_former(collection)[limits.FORMER_COLLECTIONS_MAX :]))
+
+
+def _all_former(collection: Collection) -> list[bytes]:
     own = collection.id + (HEAD if collection.has_heads else b"") + (b"*" if collection.is_sharded else b"")
-    return b" ".join([own, *(one for one in (collection.former or b"").split() if one != own)][:_FORMER_MAX])
+    return [own, *(former for former in (collection.former or b"").split() if former != own)]
 
 
 def former_prefixes(former: bytes) -> list[bytes]:

@@ -8,10 +8,11 @@ from collections.abc import Mapping, Sequence
 
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.key_layout import Row
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
 from zkv.documents.store.catalogue import read_rows
 from zkv.documents.store.collection import Collection, Namespace, former_prefixes
-from zkv.documents.store.keys import SESSION_TTL_MS, former_key, name_key
+from zkv.documents.store.keys import SESSION_TTL_MS, former_key, name_key, sessions_of_name
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, SessionRow, session_row
 from zkv.documents.store.state import StoreState
@@ -56,9 +57,21 @@ def without_collection(
     return {statement: answers[statement] if found is None else found for statement, found in known.items()}
 
 
+def require_first_attempt(namespace: Namespace, retry: RetryableWrite | None) -> Steps[None]:
+    """A write has met a view. Raise DocumentError if an attempt can have taken effect before the view got the name."""
+    if retry is None:
+        return
+    key = former_key(*namespace)
+    _, former = (yield from read_rows([key]))[key] or (0, b"")
+    rows = yield from _session_rows((yield from _read_all(_session_keys(namespace, former, retry))), retry)
+    if any(row.number >= retry.id.number for row in rows.values()):
+        what = f"{namespace} has become a view since an earlier attempt of this write, which can have taken effect"
+        raise DocumentError(what, Code.IncompleteTransactionHistory, effect="unknown")
+
+
 def _session_keys(namespace: Namespace, former: bytes, retry: RetryableWrite) -> list[bytes]:
     """The first one is for the times without a collection."""
-    return [retry.key(prefix) for prefix in (former_key(*namespace) + b"\0", *former_prefixes(former))]
+    return [retry.key(prefix) for prefix in (sessions_of_name(*namespace), *former_prefixes(former))]
 
 
 def _read_all(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:

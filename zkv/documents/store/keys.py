@@ -28,7 +28,7 @@ are in one shard, and an atomic batch on them costs one log entry:
     catalogue/ g ID                        a dropped collection or index with rows that must still be deleted
     catalogue/ l NAME                      the lease on a build or on a temporary collection; it expires
     catalogue/ p DATABASE NUL COLLECTION   the collections that had this name before; it expires
-    catalogue/ p DATABASE NUL COLLECTION NUL s SESSION    the answers of a session while the name had no collection
+    catalogue/ p DATABASE NUL COLLECTION NUL s SESSION    a session while the name had no collection, or a forgotten one
     catalogue/ w ID BUCKET / o NAME        since when these pieces have no TTL and wait for their commit
     catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
 
@@ -78,6 +78,8 @@ HEAD: Final = b"!"
 
 
 SESSION_TTL_MS: Final = 1_800_000  # drivers end a session that was not used for this time
+# Of the outcome of a transaction. An application can repeat a commit by itself, also after the end of its session.
+OUTCOME_TTL_MS: Final = 86_400_000
 KEEP_CHANGES_S: Final = 86_400.0  # so long, a change stream can continue after an interruption
 
 
@@ -89,6 +91,11 @@ def name_key(database: str, collection: str) -> bytes:
 def former_key(database: str, collection: str) -> bytes:
     """The catalogue's row with the collections that had this name."""
     return CATALOGUE_FORMER + f"{database}\0{collection}".encode()
+
+
+def sessions_of_name(database: str, collection: str) -> bytes:
+    """What stands in place of a bucket's prefix in the rows of sessions that belong to a name without a collection."""
+    return former_key(database, collection) + b"\0"
 
 
 def transaction_key(session: bytes) -> bytes:

@@ -31,6 +31,10 @@ DATABASE_BYTES_MAX = 63
 # The names of a database and a collection together, with the dot. Above it, the error is InvalidNamespace.
 NAMESPACE_BYTES_MAX = 255
 
+# The collections that have lost one name, in which the repetition of a retryable write still finds its first answer.
+# Above it, the repetition gets TransactionTooOld.
+FORMER_COLLECTIONS_MAX = 100
+
 # Reading
 PAGE_ROWS = limits.SCAN_PAGE_ROWS_MAX  # of one page of a scan or of a pipeline
 FIRST_PAGE_ROWS = 100  # while it is unknown how many documents match, or how large they are

@@ -28,6 +28,7 @@ Answer = Mapping[str, Any]
 Outcome = Answer | DocumentError  # of a statement
 
 _ERROR_BYTES_MAX: Final = 8 * 1024  # of a stored error; a larger one loses its details
+_NUMBER_MAX: Final = 2**63 - 1
 
 # Frequent answers have one byte, so that the answers to 1,000 statements stay small.
 _NO_ANSWER: Final = 0
@@ -273,6 +274,23 @@ def session_row(key: bytes, row: Row | None, write: RetryableWrite) -> Steps[tup
     codes, version = bytes(content.get("c", b"")), row.version if row is not None else 0
     found = found._replace(number=newest, codes=codes, version=version, parts=tuple(parts))
     return found._replace(answers=content.get("a", {}), errors=content.get("e", {})), size
+
+
+def numbers_in(key: bytes, value: bytes) -> Steps[dict[str, int]]:
+    """The last number of each user in the row of a session. A part of such a row has none."""
+    whole, _ = yield from _content(key, Row(0, value))
+    by_owner = {**whole.get("x", {}), whole.get("o", ""): whole}
+    return {owner: content["n"] for owner, content in by_owner.items() if "c" in content}
+
+
+def outdating(key: bytes, row: Row | None, numbers: Mapping[str, int]) -> Steps[PutWithTtl | None]:
+    """The next write that takes the row of a session beyond these numbers of its users. None: it is beyond all."""
+    whole, _ = yield from _content(key, row)
+    for owner, number in numbers.items():
+        content, found = _of_owner(whole, owner)
+        if content.get("n", -1) <= number < _NUMBER_MAX:
+            return found._replace(number=number + 1, version=row.version if row is not None else 0).put(key)
+    return None
 
 
 def _of_owner(whole: Document, owner: str) -> tuple[Document, SessionRow]:

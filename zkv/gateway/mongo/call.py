@@ -43,6 +43,7 @@ from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.rights import Opened, Rights
 from zkv.gateway.mongo.snapshots import KeptSnapshot, Snapshots
+from zkv.gateway.mongo.stalls import Stalls
 from zkv.gateway.mongo.steps import Allowance, run_steps
 from zkv.gateway.mongo.transactions import Transactions
 from zkv.net import machine
@@ -92,6 +93,7 @@ class Gateway:
     running: dict["Call", None] = field(init=False, default_factory=dict)
     peers: dict[int, "Peer"] = field(init=False, default_factory=dict)
     activity: Activity = field(init=False, default_factory=Activity)
+    stalls: Stalls = field(init=False, default_factory=Stalls)
 
     def __post_init__(self) -> None:
         self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
@@ -130,6 +132,7 @@ class Peer:
     closed_s: float | None = None
     is_mongos: bool = False
     awaits_data: bool = False  # the present command waits for new documents, so it is not slow
+    stalls: int = 0  # those of the gateway before the connection was made
 
     @property
     def host(self) -> str:
@@ -211,10 +214,17 @@ class Call:
         self.confirm()
         if self.gateway.is_stopped:
             return "the gateway is shutting down"
+        if self._is_attempt and machine.monotonic_s() >= self.began_s + limits.ATTEMPT_S_MAX:
+            return f"one attempt of a retryable write or a commit has {limits.ATTEMPT_S_MAX:g} s"
         closed_s = self.peer.closed_s
         if closed_s is None or (not self.is_read and machine.monotonic_s() < closed_s + limits.ORPHANED_WRITE_S):
             return ""
         return "its connection has closed"
+
+    @property
+    def _is_attempt(self) -> bool:
+        """Whether the command stores an outcome for its repetitions."""
+        return "txnNumber" in self.command and self.transaction is None
 
     @property
     def is_read(self) -> bool:

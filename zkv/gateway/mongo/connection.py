@@ -69,6 +69,7 @@ class Connection(AnyConnection):
         counters.connections_created += 1
         self._peer.id = counters.connections_created
         self._peer.remote = f"{self.host}:{self.port}"
+        self._peer.stalls = self._gateway.stalls.count
         self._gateway.peers[self._peer.id] = self._peer
 
     def _input_ended(self) -> None:

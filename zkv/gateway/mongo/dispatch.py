@@ -42,11 +42,13 @@ _SIGNATURE: Final = {"hash": bytes(20), "keyId": Int64(0)}
 
 
 class CloseConnection(Exception):
-    """A fail point ends the connection without a reply."""
+    """The connection ends without a reply: because of a fail point, or see `stalls`."""
 
 
 async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     """Run the command. Errors of the command are replies too. Raises CloseConnection."""
+    if "txnNumber" in request.body and peer.stalls != gateway.stalls.count:
+        raise CloseConnection
     failure = await _planned_failure(gateway.fail_points, peer, request) if gateway.fail_points else _NO_FAILURE
     if "errorCode" in failure:
         reply = _failed_reply(failure, _repetition(request))

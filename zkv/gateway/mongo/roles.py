@@ -58,7 +58,7 @@ def name_of(given: object, database: str) -> str:
 
 def named(given: object, field: str, database: str) -> tuple[str, str]:
     """The name and database of a user or role: NAME or {`field`: NAME, db: DATABASE}. Raises DocumentError."""
-    if isinstance(given, str):
+    if type(given) is str:  # JavaScript is a subclass
         return given, database
     if isinstance(given, Mapping) and given.keys() == {field, "db"} and {type(one) for one in given.values()} == {str}:
         return given[field], given["db"]

@@ -103,6 +103,7 @@ async def keep_tidy(gateway: Gateway) -> None:
 async def _end_idle(gateway: Gateway) -> None:
     """Free the memory of expired cursors, transactions and snapshots. Each gateway has its own."""
     while True:
+        gateway.stalls.beat()
         await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
         gateway.cursors.delete_idle()
         gateway.transactions.abort_idle()

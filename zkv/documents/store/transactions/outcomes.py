@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store import requests
-from zkv.documents.store.keys import SESSION_TTL_MS, SLASH, transaction_key
+from zkv.documents.store.keys import OUTCOME_TTL_MS, SLASH, transaction_key
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import OutdatedNumber, RetryId
 
@@ -42,7 +42,7 @@ class StoredOutcome(NamedTuple):
 
     def operations(self, outcome: bytes) -> list[AtomicOperation]:
         """Store the outcome, on condition that there is no later one."""
-        return [PutWithTtl(self.key, self._value(outcome), SESSION_TTL_MS, _version(self.row)), *self.of_owner]
+        return [PutWithTtl(self.key, self._value(outcome), OUTCOME_TTL_MS, _version(self.row)), *self.of_owner]
 
     def _value(self, outcome: bytes) -> bytes:
         return b"%d %b" % (self.retry.number, outcome)
@@ -56,7 +56,7 @@ def read_outcome(retry: RetryId) -> Steps[StoredOutcome]:
     if not owner:
         found = StoredOutcome(retry, first, rows[first])
     elif rows[second] is None and ((name := rows[named]) is None or name.value == owner):
-        naming = PutWithTtl(named, owner, SESSION_TTL_MS, _version(name))
+        naming = PutWithTtl(named, owner, OUTCOME_TTL_MS, _version(name))
         found = StoredOutcome(retry, first, rows[first], (naming, CheckVersion(second, 0)))
     else:
         found = StoredOutcome(retry, second, rows[second], (CheckVersion(named, _version(rows[named])),))

@@ -16,10 +16,12 @@ from zkv.documents.meter import tick
 from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import decode, encode_exactly
 from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.former_collections import require_first_attempt
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, RetryId
 from zkv.documents.store.state import StoreState
 from zkv.documents.store.stored_documents import NewDocument, encoded_id, new_document
+from zkv.documents.store.views.view import IsView
 from zkv.documents.store.writing.changes import Change, change_of, duplicate
 from zkv.documents.store.writing.commits import (
     Interfered,
@@ -48,9 +50,13 @@ def insert(
     """Insert documents. The result: the number of inserted documents, and the errors."""
     write = RetryableWrite(state.sessions, retry) if retry is not None else None
     while True:
-        collection = yield from state.catalogue.find_or_create(namespace)
-        with suppress(_OtherBuckets):
-            return (yield from _insert(state, collection, documents, write, ordered=ordered))
+        try:
+            collection = yield from state.catalogue.find_or_create(namespace)
+            with suppress(_OtherBuckets):
+                return (yield from _insert(state, collection, documents, write, ordered=ordered))
+        except IsView:
+            yield from require_first_attempt(namespace, write)
+            raise
 
 
 class _OtherBuckets(Exception):

@@ -14,10 +14,12 @@ from zkv.documents.store import limits
 from zkv.documents.store.bson_codec import Document
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.exact_bson import Inexact, decode_exactly, without_bytes
+from zkv.documents.store.former_collections import require_first_attempt
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import Answer, OutdatedNumber, RetryableWrite, RetryId
 from zkv.documents.store.state import StoreState
+from zkv.documents.store.views.view import IsView
 from zkv.documents.store.writing.all_matches import modify_all
 from zkv.documents.store.writing.by_id import Job, JobGroup
 from zkv.documents.store.writing.effects import ComparingUpdate, Effect, InexactUpdate, Modification, Updating
@@ -76,6 +78,8 @@ def run_statements(
             errors[place] = error.with_traceback(None)  # its frames can have large values
             if ordered:
                 break
+    if any(isinstance(error, IsView) for error in errors.values()):
+        yield from require_first_attempt(namespace, retry)
     return answers, errors
 
 
@@ -204,7 +208,11 @@ def find_and_modify(
     answer = partial(_found_answer, project, is_new=bool(command.get("new")))
     modification = Modification(query, changed, answer, bool(command.get("upsert")))
     retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
-    return (yield from modify(state, namespace, modification, retry))
+    try:
+        return (yield from modify(state, namespace, modification, retry))
+    except IsView:
+        yield from require_first_attempt(namespace, retry)
+        raise
 
 
 def _update_answer(effect: Effect) -> Answer:

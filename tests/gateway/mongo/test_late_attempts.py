@@ -1,0 +1,115 @@
+"""An attempt that a slow gateway still has does not take effect after the outcome of a later attempt has expired."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from bson import Int64
+
+from tests.gateway.access.policies import login_of
+from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
+from zkv.core.client.request import READ, KeyRequest, Request
+from zkv.documents.store.collection import Namespace
+from zkv.documents.store.keys import SESSION_TTL_MS
+from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.transactions.transaction import commit_again
+from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.call import Peer
+from zkv.gateway.mongo.dispatch import CloseConnection, reply_to
+from zkv.gateway.mongo.frames import parse_request
+from zkv.gateway.mongo.owners import owner_of
+from zkv.net import machine
+
+NUMBER = {"lsid": SESSION, "txnNumber": Int64(1)}
+PEOPLE = Namespace("shop", "people")
+PAY: Document = {"update": "people", "updates": [{"q": {"_id": 1}, "u": {"$inc": {"money": 1}}}], **NUMBER}
+
+
+class Clock:
+    def __init__(self) -> None:
+        self.now_s = 1_000.0
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    clock = Clock()
+    monkeypatch.setattr(machine, "monotonic_s", lambda: clock.now_s)
+    return clock
+
+
+def retry_id(secured: Secured) -> RetryId:
+    return RetryId(bytes(SESSION["id"]), 1, owner_of(login_of("admin", secured.access.rules), "client").id)
+
+
+def money(secured: Secured) -> int:
+    return int(secured.documents("shop.people")[0]["money"])
+
+
+def expire_rows(secured: Secured, clock: Clock) -> None:
+    clock.now_s += max(secured.memory.ttls.values()) / 1_000
+    for key in secured.memory.ttls:
+        secured.memory.store(key, None)
+
+
+def with_pause(secured: Secured, command: Document, meanwhile: Callable[[], None]) -> Document:
+    """The reply of the first gateway, which stands still at its first read."""
+
+    def pause(request: Request[Any]) -> None:
+        assert isinstance(request, KeyRequest)
+        assert request.kind == READ
+        secured.memory.before = lambda request: None
+        meanwhile()
+
+    secured.memory.before = pause
+    return secured.run("admin", command)
+
+
+def test_limits_end_before_the_rows_of_sessions() -> None:
+    assert limits.STALL_S + limits.ATTEMPT_S_MAX + 2 * limits.REQUEST_S < SESSION_TTL_MS / 1_000
+
+
+def test_write_that_was_paused_is_not_applied_again(secured: Secured, clock: Clock) -> None:
+    secured.ok("admin", {"insert": "people", "documents": [{"_id": 1, "money": 0}]}, gateway=1)
+    other = secured.gateways[1].store_without_users
+
+    def repeat_elsewhere() -> None:
+        secured.memory.run(other.update(PEOPLE, PAY["updates"], retry=retry_id(secured)))
+        expire_rows(secured, clock)
+
+    reply = with_pause(secured, PAY, repeat_elsewhere)
+    assert (money(secured), reply["errorLabels"]) == (1, ["RetryableWriteError"])
+
+
+def test_commit_that_was_paused_does_not_follow_its_abort(secured: Secured, clock: Clock) -> None:
+    secured.insert("shop.people", {"_id": 1, "money": 0})
+    secured.ok("admin", {**PAY, "autocommit": False, "startTransaction": True})
+
+    def abort_elsewhere() -> None:
+        assert not secured.memory.run(commit_again(retry_id(secured)))
+        expire_rows(secured, clock)
+
+    reply = with_pause(
+        secured, {"commitTransaction": 1, **NUMBER, "autocommit": False, "$db": "admin"}, abort_elsewhere
+    )
+    assert (money(secured), reply["ok"]) == (0, 0)
+
+
+def test_write_that_has_waited_in_a_connection_is_not_applied_again(secured: Secured, clock: Clock) -> None:
+    secured.insert("shop.people", {"_id": 1, "money": 0})
+    gateway, login = secured.gateways[0], login_of("admin", secured.access.rules)
+
+    def send(peer: Peer, command: Document) -> Document:
+        request = parse_request(frame({**command, "$db": "shop"}))
+        return secured.loop.run_until_complete(reply_to(gateway, peer, request))
+
+    gateway.stalls.beat()
+    earlier = Peer(1, "a:1", "client:1", login=login, stalls=gateway.stalls.count)
+    secured.ok("admin", PAY, gateway=1)
+    expire_rows(secured, clock)
+    for _ in range(2):  # before and after the next round of housekeeping
+        with pytest.raises(CloseConnection):
+            send(earlier, PAY)
+        gateway.stalls.beat()
+    assert money(secured) == 1
+    later = Peer(2, "a:1", "client:2", login=login, stalls=gateway.stalls.count)
+    assert send(later, {**PAY, "txnNumber": Int64(2)})["nModified"] == 1

@@ -12,6 +12,7 @@ from tests.documents.store.stepping import all_of
 from zkv.core.client.request import CommitRequest
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store import limits
+from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.transactions import reads
@@ -120,3 +121,22 @@ def test_more_gaps_than_one_batch_has_are_checked_at_one_moment(monkeypatch: pyt
             keep_only(1 if next(checks) else 2)
         reader.advance()
     assert reader.result.code == Code.WriteConflict
+
+
+def test_absent_collection_that_comes_and_goes_is_a_conflict() -> None:
+    """The document is in one of two collections at each moment. The second one exists only while it has it."""
+    shop, orders = Shop(), Namespace("shop", "orders")
+    shop.insert({"_id": 1})
+
+    def move(*operations: Read) -> None:
+        shop.run(results_of(shop.client.begin_transaction(), list(operations)))
+
+    transaction = shop.client.begin_transaction()
+    assert shop.run(transaction.within(transaction.store.count(orders))) == 0
+    move(lambda store: store.delete(USERS, [{"q": {}, "limit": 1}]), lambda store: store.insert(orders, [{"_id": 1}]))
+    reader = Paused(shop, results_of(transaction, [number_of({"_id": 1})]))
+    while not isinstance(reader.request, CommitRequest):
+        reader.advance()
+    reader.advance()
+    move(lambda store: store.drop_collection(orders), lambda store: store.insert(USERS, [{"_id": 1}]))
+    assert reader.finish().code == Code.WriteConflict

@@ -495,9 +495,12 @@ def _has_index_row(collection: Collection) -> Steps[bool]:
 
 
 def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
-    """Read the name, the index rows and the name again: after a rename, the index rows belong to another name."""
+    """Read the name, the index rows and the name again: after a rename, the index rows belong to another name.
+
+    A transaction needs the row of the former collections also for an absent name: it shows one that has come and gone.
+    """
     key = name_key(*namespace)
-    name_row = yield from _read_row(key)
+    name_row = (yield from read_rows([key, former_key(*namespace)]))[key]
     for _ in range(limits.ATTEMPTS_MAX):
         if name_row is None:
             return None

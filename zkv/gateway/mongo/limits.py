@@ -49,7 +49,7 @@ ORPHANED_WRITE_S = 600.0  # how long a command that writes goes on after its con
 HOUSEKEEPING_S = 10.0  # between two rounds of expiry, of index builds and of garbage collection
 
 SESSION_MINUTES: Final = 30
-# The seconds of one attempt of a retryable write or a commit. Above it, the attempt ends with HostUnreachable, because
+# The time of one attempt of a retryable write or a commit. Above it, the attempt ends with HostUnreachable, because
 # the stored outcome of another attempt could expire. A repetition continues the write.
 ATTEMPT_S_MAX = 1_200.0
 STALL_S: Final = 300.0  # see `stalls`; with ATTEMPT_S_MAX it is below SESSION_MINUTES

@@ -96,7 +96,8 @@ class KeptRows:
         return bisect_left(shard.last_keys, key)
 
     def _block(self, place: Place) -> list[ScanRow]:
-        block = self._recent[place] = self._recent.pop(place, None) or self._file.read(place)
+        block: list[ScanRow] = self._recent.pop(place) if place in self._recent else self._file.read(place)
+        self._recent[place] = block
         if len(self._recent) > _RECENT_BLOCKS:
             del self._recent[next(iter(self._recent))]
         return block

@@ -12,16 +12,23 @@ import re
 from collections import Counter
 from collections.abc import Generator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.suites import durations, selection
 from tests.suites.machine_lock import machine_lock
 
+_FILES_OF_SUITE = {
+    "quick": selection.files_of_quick_tests,
+    "promises": selection.files_of_promises,
+    "full": selection.all_files,
+}
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("suites")
-    group.addoption("--suite", choices=("quick", "promises", "full"), default="quick", help="the suite to run")
+    group.addoption("--suite", choices=_FILES_OF_SUITE, default="quick", help="the suite to run")
     group.addoption("--part", type=_part, default=(1, 1), metavar="K/N", help="run part K of N parts of the suite")
     group.addoption("--record-durations", action="store_true", help="record the durations that balance the parts")
 
@@ -44,6 +51,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.option.suite == "full":
         config.pluginmanager.register(RequiredPrograms())
     if hasattr(config, "workerinput"):
+        config.pluginmanager.register(StaggeredCollection(config.workerinput))
         config.pluginmanager.register(TimingTestsAlone(Path(config.option.basetemp).parent))
     elif config.option.record_durations:
         if config.option.suite != "full" or config.option.keyword or config.option.markexpr:
@@ -61,8 +69,7 @@ class Suite:
     def __init__(self, config: pytest.Config) -> None:
         self._name = config.option.suite
         self._root = config.rootpath
-        files = selection.files_of_promises(self._root) if self._name == "promises" else selection.all_files(self._root)
-        self._seconds = durations.seconds_of(files)
+        self._seconds = durations.seconds_of(_FILES_OF_SUITE[self._name](self._root))
         number, count = config.option.part
         self._paths = {self._root / file for file in selection.divided(self._seconds, count)[number - 1]}
 
@@ -72,6 +79,7 @@ class Suite:
     def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
         config.hook.pytest_deselected(items=[item for item in items if not self._has(item)])
         items[:] = [item for item in items if self._has(item)]
+        items.sort(key=lambda item: item.path)  # each worker has collected the files in another order
         if self._name != "quick":
             self._sort(items)
 
@@ -83,6 +91,27 @@ class Suite:
         """Begin with the files whose tests run alone, while no long test is in their way. Then take the longest."""
         with_timing = {item.path for item in items if item.get_closest_marker("timing")}
         items.sort(key=lambda item: (item.path not in with_timing, -self._seconds.get(_file_of(item.nodeid), 0)))
+
+
+class StaggeredCollection:
+    """Makes each worker begin its collection at another folder.
+
+    Every worker imports every file. In a new checkout, most of that time goes into compiling the files. Workers that
+    begin at different places use each other's bytecode, where otherwise all would compile the same file at once.
+    """
+
+    def __init__(self, worker: dict[str, Any]) -> None:
+        self._share = int(worker["workerid"].removeprefix("gw")) / worker["workercount"]
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_make_collect_report(
+        self, collector: pytest.Collector
+    ) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+        report = yield
+        if isinstance(collector, pytest.Directory):
+            first = int(len(report.result) * self._share)
+            report.result = report.result[first:] + report.result[:first]
+        return report
 
 
 class TimingTestsAlone:

@@ -7,6 +7,8 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 
 _NEVER_QUICK = frozenset({"slow", "timing", "release"})
+_MARKERS_OF_FILE = re.compile(r"^pytestmark = .*", re.MULTILINE)
+_MARKER = re.compile(r"\bmark\.(\w+)")
 _PAGES_OF_PROMISES = ("README.md", "docs/internals/invariants.md")
 _CITED_PATH = re.compile(r"\btests/[\w/]*\w(?:\.\w+)?")
 _RUNS_SCENARIOS = "tests/scenarios/test_scenarios.py"
@@ -32,6 +34,16 @@ def is_quick(markers: Collection[str]) -> bool:
 def all_files(root: Path = ROOT) -> list[str]:
     """Return the files of tests, relative to the root of the project."""
     return sorted(path.relative_to(root).as_posix() for path in (root / "tests").rglob("test_*.py"))
+
+
+def files_of_quick_tests(root: Path = ROOT) -> list[str]:
+    """Return the files that can have a quick test. It reads only their text, because an import takes much longer."""
+    return [file for file in all_files(root) if _can_have_quick_test((root / file).read_text())]
+
+
+def _can_have_quick_test(source: str) -> bool:
+    markers_of_file = _MARKER.findall(" ".join(_MARKERS_OF_FILE.findall(source)))
+    return is_quick(markers_of_file) or "mark.smoke" in source
 
 
 def cited_paths(root: Path = ROOT) -> set[str]:

@@ -98,6 +98,19 @@ def test_timing_test_runs_alone(project: Path) -> None:
     assert all(part.count("(") == part.count(")") for part in between_timing_tests), log
 
 
+def test_quick_suite_imports_no_file_whose_marker_excludes_all_its_tests(project: Path) -> None:
+    texts = {
+        "plain": "",
+        "mixed": "@pytest.mark.release\ndef test_long(): pass",
+        "cluster": "pytestmark = pytest.mark.cluster",
+        "smoke": "pytestmark = pytest.mark.cluster\n@pytest.mark.smoke\ndef test_write(): pass",
+    }
+    for name, text in texts.items():
+        (project / f"tests/test_{name}.py").write_text(text)
+    expected = ["tests/test_mixed.py", "tests/test_plain.py", "tests/test_smoke.py"]
+    assert selection.files_of_quick_tests(project) == expected
+
+
 def test_parts_have_about_equal_durations() -> None:
     seconds = {"a": 9, "b": 5, "c": 4, "d": 1, "e": 1}
     assert selection.divided(seconds, 2) == [["a", "d"], ["b", "c", "e"]]

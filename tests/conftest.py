@@ -1,5 +1,6 @@
 """Fixtures of all tests. The fixture `zkv_cluster`, a cluster of real processes, is in `zkv.testing.fixtures`."""
 
+import logging
 import re
 from collections.abc import Generator, Iterator
 from pathlib import Path
@@ -59,6 +60,15 @@ def _skipped_if_compiled() -> Generator[None, None, None]:
 def protocol_4(monkeypatch: pytest.MonkeyPatch) -> None:
     """The processes in memory speak protocol 4, so they accept peers of protocol 3."""
     monkeypatch.setattr(versions, "PROTOCOL_VERSION", 4)
+
+
+@pytest.fixture(autouse=True)
+def _level_of_the_log() -> Iterator[None]:
+    """Restore the level of the log: a command that runs inside a test would change what later tests capture."""
+    level = logging.root.level
+    yield
+    if logging.root.level != level:
+        logging.root.setLevel(level)
 
 
 @pytest.fixture

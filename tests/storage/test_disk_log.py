@@ -290,8 +290,8 @@ def test_macos_flushes_the_cache_of_the_drive(tmp_path: Path, monkeypatch: pytes
 OUT_OF_FILES = """
 import os, resource, sys
 from tests.storage.disk_logs import SEGMENT
-from tests.storage.disk_logs import Log
-from tests.storage.disk_logs import Path
+from zkv.storage.log import Log
+from pathlib import Path
 from tests.storage.disk_logs import batch
 from zkv.storage.errors import OutOfFiles
 log, _ = Log.open(Path(sys.argv[1]), segment_bytes=SEGMENT)
@@ -319,10 +319,10 @@ def test_log_without_free_descriptor_can_retry(tmp_path: Path) -> None:
 
 FULL = """
 import resource, sys
-from tests.storage.disk_logs import DiskFull
+from zkv.storage.errors import DiskFull
 from tests.storage.disk_logs import batch
 from tests.storage.disk_logs import create_log
-from tests.storage.disk_logs import Path
+from pathlib import Path
 log = create_log(Path(sys.argv[1]))
 resource.setrlimit(resource.RLIMIT_FSIZE, (8192, 8192))
 try:

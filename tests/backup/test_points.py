@@ -41,6 +41,7 @@ def test_point_has_only_the_changed_rows_across_a_split_and_a_merge(backup: Back
     assert backup.values(second) == backup.values(third) == expected
 
 
+@pytest.mark.slow
 def test_rows_have_the_ttl_that_was_left_at_the_point(backup: Backup) -> None:
     backup.do(put("a", ttl_s=100), put("b", ttl_s=100), put("c", ttl_s=100), put("d"), put("e", ttl_s=2))
     backup.point()
@@ -122,6 +123,7 @@ def test_long_interruption_leads_to_a_new_full_backup_after_a_gap(backup: Backup
     assert [one.first_ms for one in Timeline(backup.files.content).ranges()] == [first.base_ms, second.base_ms]
 
 
+@pytest.mark.slow
 def test_point_has_the_parts_of_a_transaction_that_are_not_applied_yet(backup: Backup) -> None:
     backup.point()
     backup.begin()

@@ -77,6 +77,7 @@ def test_ceiling_shape_matches_plan() -> None:
     assert goals.shape_of(plan) == ceiling.Shape(outstanding=64, seconds=3.0, keys=10_000, value_bytes=100)
 
 
+@pytest.mark.slow
 def test_bench_help_lists_subcommands(capfd: pytest.CaptureFixture[str]) -> None:
     assert run(["bench", "--help"]) == 0
     output = capfd.readouterr().out

@@ -94,6 +94,7 @@ def test_half_unpacked_wheel_is_not_used(tree):
     assert Builds(tree).current() is None
 
 
+@pytest.mark.slow
 @needs_compiler
 def test_two_starts_compile_once_and_the_next_start_uses_the_result(tree):
     wheel = wheel_of(tree)

@@ -174,6 +174,7 @@ def test_stopping_leader_transfers_leadership() -> None:
     assert group.has_leader(leader), "an election would take twice as long"
 
 
+@pytest.mark.slow
 def test_leader_with_stalled_disk_is_replaced() -> None:
     group = GroupCluster()
     leader = group.leader

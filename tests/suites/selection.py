@@ -54,7 +54,8 @@ def cited_paths(root: Path = ROOT) -> set[str]:
 def files_of_promises(root: Path = ROOT) -> set[str]:
     """Return the files of tests that guard a promise to users."""
     cited = {_RUNS_SCENARIOS if path.endswith(".txt") else path for path in cited_paths(root)}
-    files = {file for file in all_files(root) if any(Path(file).is_relative_to(path) for path in cited)}
+    folders = tuple(f"{path}/" for path in cited)
+    files = {file for file in all_files(root) if file in cited or file.startswith(folders)}
     return files | {path.relative_to(root).as_posix() for pattern in _UNCITED_PROMISES for path in root.glob(pattern)}
 
 

@@ -243,6 +243,7 @@ def test_reused_request_is_rejected(cluster: FakeCluster) -> None:
     assert len(cluster.effects) == 1
 
 
+@pytest.mark.slow
 def test_unsent_writes_end_by_deadline_without_effect(cluster: FakeCluster) -> None:
     cluster.result(ops.get("warm"))
     cluster.silent |= {"n1:1", "n2:1", "n3:1"}

@@ -61,6 +61,7 @@ def test_range_table_scan_equals_sorted_list(
     assert rows(cluster, scan) == inside[:limit]
 
 
+@pytest.mark.slow
 @given(start=bound, end=bound, prefix=prefix, limit=st.sampled_from([1, 7, 500]), reverse=st.booleans())
 @settings(max_examples=50, deadline=None)
 def test_hash_table_scan_returns_each_matching_row_once(

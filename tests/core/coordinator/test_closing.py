@@ -119,6 +119,7 @@ def test_a_report_does_not_count_for_keys_that_a_merge_adds() -> None:
     cluster.run_until(lambda: not cluster.shards_of("staging"))
 
 
+@pytest.mark.slow
 def test_only_an_operator_ends_the_wait_for_a_shard_without_a_majority() -> None:
     cluster = with_tables()
     force = ForceDrop(0, "staging", cluster.shards_of("staging")[0].table)

@@ -146,6 +146,7 @@ def test_new_replica_missing_in_late_register_is_kept() -> None:
         assert (len(members.voters), members.learners) == (3, ())
 
 
+@pytest.mark.slow
 def test_learner_beside_healthy_voter_replaces_no_other() -> None:
     """A voter was considered lost, and its replacement was started on the same node.
 

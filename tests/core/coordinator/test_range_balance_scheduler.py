@@ -35,6 +35,7 @@ def test_one_huge_shard_stays_and_small_ones_move() -> None:
     assert moved[large] <= 1
 
 
+@pytest.mark.slow
 def test_concurrent_moves_to_node_are_limited() -> None:
     cluster = with_new_node()
     most = 0
@@ -44,6 +45,7 @@ def test_concurrent_moves_to_node_are_limited() -> None:
     assert most == cluster.state.map.tuning.moves_per_node
 
 
+@pytest.mark.slow
 def test_disabled_balancing_moves_nothing() -> None:
     cluster = with_new_node()
     cluster.ask(m.ChangeSettings(70, balance=False))
@@ -54,6 +56,7 @@ def test_disabled_balancing_moves_nothing() -> None:
     assert cluster.plans != []
 
 
+@pytest.mark.slow
 def test_drain_or_outage_pauses_balancing() -> None:
     cluster = with_new_node()
     cluster.kill("n3")
@@ -77,6 +80,7 @@ def test_new_leader_waits_for_statistics() -> None:
     assert cluster.now_ms - began_ms >= FIRST_MS
 
 
+@pytest.mark.slow
 def test_cancelled_move_excludes_its_shard() -> None:
     cluster = with_new_node()
     cluster.on_order = lambda node, order: (
@@ -111,6 +115,7 @@ def test_leaders_follow_requests() -> None:
     assert len(cluster.orders_to("n1", m.TransferLeader)) == asked
 
 
+@pytest.mark.slow
 def test_idle_leaders_are_balanced_by_count() -> None:
     cluster = RangeCluster("n1", "n2", "n3")
     cluster.asked = 0

@@ -463,6 +463,7 @@ def test_repair_or_unknown_operator_cannot_be_cancelled() -> None:
     assert second.what == "there is no operator 999"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stop_after", range(0, 60, 3))
 def test_drain_survives_coordinator_restart_at_any_time(stop_after: int) -> None:
     cluster = serving_cluster(*FOUR)

@@ -159,6 +159,7 @@ def test_busy_shard_is_refused() -> None:
     assert expected in refusal(lead(cluster, info, second))
 
 
+@pytest.mark.slow
 def test_balancer_restores_fair_shares_with_other_shards() -> None:
     cluster = settled_cluster()
     info = cluster.shards_of("default")[0]  # 12 shards: each node has its fair share of 9 replicas

@@ -224,6 +224,7 @@ def test_partial_snapshot_of_removed_member_is_deleted(broken: Broken, by: str) 
     assert host.lifecycle.partial_snapshots.space_of(strange) is None
 
 
+@pytest.mark.slow
 def test_unused_partial_snapshot_is_deleted_after_ten_minutes(broken: Broken) -> None:
     for other in broken.others(broken.receiver):
         broken.cut(broken.receiver, other)

@@ -83,6 +83,7 @@ def lines_for_puts(waiters):
     return lines
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 def test_ten_thousand_waiters_cost_a_put_as_much_as_two():
     assert lines_for_puts(10_000) == lines_for_puts(2) > 0

@@ -169,6 +169,7 @@ def test_timeout_applies_to_each_piece() -> None:
     assert trio.now_ms - began_ms > 2 * 2 * 100
 
 
+@pytest.mark.slow
 def test_read_begins_again_if_its_value_is_deleted_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPLACED_PIECES_MS", 0)
     trio = Connected()

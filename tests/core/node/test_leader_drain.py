@@ -77,6 +77,7 @@ def test_leadership_that_returns_to_full_disk_is_transferred() -> None:
     trio.run(lambda: trio.leader() != full, ms_max=30_000)
 
 
+@pytest.mark.slow
 def test_leadership_with_all_disks_full_stays() -> None:
     trio = Trio()
     trio.leader()

@@ -70,6 +70,7 @@ def new_shop() -> Shop:
     return shop
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Timeout, OverflowError])
 @pytest.mark.parametrize("name", WRITES)
 def test_error_in_any_step_does_not_deny_a_write(name: str, kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:

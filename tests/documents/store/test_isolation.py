@@ -85,6 +85,7 @@ def test_transaction_without_writes_commits_after_a_change() -> None:
     assert shop.run(commit_again(RETRY))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_document_that_moves_between_collections_is_seen_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """It can come and go between any two requests of the reader."""

@@ -83,6 +83,7 @@ def test_search_for_an_id_in_the_default_collation_agrees_with_the_count() -> No
     assert outcomes(with_default_collation, operations, lambda shop: shop.insert(BARBARA)) == {(0, 0), (1, 1)}
 
 
+@pytest.mark.slow
 def test_first_scan_of_a_bucket_keeps_the_markers_that_cover_its_count() -> None:
     operations: list[Read] = [lambda store: store.count(USERS), number_of({})]
     assert outcomes(with_default_collation, operations, lambda shop: shop.insert(BARBARA)) == {(0, 0), (1, 1)}

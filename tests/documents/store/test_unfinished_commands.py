@@ -124,6 +124,7 @@ def test_a_build_continues_where_it_was() -> None:
         assert len(documents) == 6 * len(checked_content(shop)["users"][0])
 
 
+@pytest.mark.slow
 def test_a_paused_builder_does_not_bring_back_a_dropped_index() -> None:
     for shop, running in at_each_step(filled, partial(build, GOOD)):
         if Running(shop, shop.client.drop_indexes(USERS, "name_1")).finish() == Code.IndexNotFound:

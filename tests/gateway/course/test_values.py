@@ -13,6 +13,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(JSON | st.text('"{}[]0123456789.eEtrufalsn \\', max_size=6))
 def test_values_are_returned_as_they_were_stored(value: object) -> None:
     returned = from_bytes(to_bytes(value))

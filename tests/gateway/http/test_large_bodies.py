@@ -45,6 +45,7 @@ def outcomes(text: bytes) -> list[object]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slice_bytes", [2, 7, 1_000])
 def test_slices_give_the_result_of_one_call(slice_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(large_bodies, "SLICE_BYTES", slice_bytes)

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.http.memory_gateway import MemoryCluster, MemoryGateway
 from tests.gateway.http.recorded_rights import RECORDED, USERS, filled
@@ -11,6 +13,7 @@ from zkv.gateway.course.nodes import CourseNode
 from zkv.gateway.http import service
 
 
+@pytest.mark.slow
 def test_routes_serve_the_recorded_users() -> None:
     access = access_of(rules_of(**USERS))
 

@@ -18,6 +18,7 @@ def fail_twice():
     return len(TRIES)
 
 
+@pytest.mark.slow
 def test_rq(port):
     pytest.importorskip("rq")
     from redis import Redis

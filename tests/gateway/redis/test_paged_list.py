@@ -143,6 +143,7 @@ def test_a_collection_equals_its_model(redis, remote, rows, loop, monkeypatch, c
     assert max(depths) >= 3
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("tiny")
 @pytest.mark.parametrize("seed", range(3))
 def test_a_scan_returns_each_member_that_stays(redis, remote, seed):

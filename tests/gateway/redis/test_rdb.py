@@ -97,6 +97,7 @@ def test_the_data_of_modules_is_named():
     ]
 
 
+@pytest.mark.slow
 def test_the_reader_raises_only_its_error_and_trusts_no_length():
     random = Random(54)
     lengths = [encode_length(one) for one in (2**31, 2**40, 2**64 - 1)] + [b"\xf0\xff\xff\xff\x7f", b"\xc3\x01\x80\x7f"]

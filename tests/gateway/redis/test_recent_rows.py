@@ -3,6 +3,7 @@
 import asyncio
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import example, given, settings
 
 from tests.gateway.redis.conftest import RedisClient
@@ -42,6 +43,7 @@ def send(client, command):
     return client("EVAL", SCRIPT, 1, "l") if command == "EVAL" else client(*command.split())
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, derandomize=True)
 @given(st.lists(st.tuples(st.booleans(), st.sampled_from(COMMANDS)), max_size=40))
 @example(

@@ -112,6 +112,7 @@ def test_an_endless_script_is_killed_and_writes_nothing(ada, monkeypatch, script
     assert ada("GET", "k") is None
 
 
+@pytest.mark.slow
 def test_an_endless_library_is_not_stored(ada, monkeypatch):
     monkeypatch.setattr(limits, "SCRIPT_S_MAX", 0.05)
     assert "ran for too long" in ada("FUNCTION", "LOAD", f"#!lua name=endless\n{ENDLESS}")

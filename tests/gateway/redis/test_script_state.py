@@ -113,6 +113,7 @@ def test_the_variables_of_a_library_belong_to_the_caller(users):
     assert [users[name]("FCALL_RO", "count", 0) for name in ("reader", "reader", "app", "reader")] == [1, 2, 1, 3]
 
 
+@pytest.mark.slow
 def test_the_least_recently_used_state_is_dropped(users, monkeypatch):
     monkeypatch.setattr(limits, "LUA_STATES", 2)
     users["app"]("FUNCTION", "LOAD", COUNTER)

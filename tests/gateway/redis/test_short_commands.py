@@ -104,6 +104,7 @@ COMMANDS = (
 )
 
 
+@pytest.mark.slow
 def test_short_commands_of_two_gateways_reply_as_executions_do(rows, loop, clock):
     rng, gateways, model_rows = Random(1), [Gateway(rows, loop) for _ in range(2)], MemoryRows()
     model = RedisServer(model_rows, lambda *_: None, 6379, Channels())

@@ -118,7 +118,7 @@ class Evictor:
         return is_proposed
 
     def _has_dependents(self, prefix: bytes) -> bool:
-        """Whether this shard has some, and would have the row that says who has got them by a rename."""
+        """Whether this shard has some, and would have the owner row that a rename writes for them."""
         own = self._machine.descriptor
         is_own = bool(prefix) and own.start <= prefix and not b"" < own.end <= prefix
         return is_own and bool(self._dependents(prefix, 1)[0])

@@ -112,3 +112,16 @@ def test_commands_list_verify_and_prune(tmp_path: Path, capsys: pytest.CaptureFi
     assert left(tmp_path) == {*names, "key"}
     assert backups("prune", tmp_path, "--keep", 2, *key).split()[0] == names[0]
     assert left(tmp_path) == {*names[1:], "key"}
+
+
+def test_slow_backup_whose_file_was_deleted_fails(tmp_path: Path) -> None:
+    location = open_location(str(tmp_path))
+
+    def write_slowly() -> None:
+        with location.writing(backup_name(DAY_S)) as file:
+            file.write(saved())
+            prune(location, Policy(keep=1), time.time() + 2 * DAY_S)
+
+    with pytest.raises(FileNotFoundError):
+        write_slowly()
+    assert left(tmp_path) == set()

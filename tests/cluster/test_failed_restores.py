@@ -90,6 +90,14 @@ def test_quota_that_outlasts_the_drop_is_refused(
         client.ask(admin.set_quota(["redis-1"], 0, WhenFull.REFUSE)).result()
 
 
+def test_coordinator_that_is_slow_to_name_the_quotas_stops_the_restore(
+    cluster: Cluster, client: zkv.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(admin, "quotas", Mock(side_effect=zkv.Timeout("no coordinator replies", effect="none")))
+    assert run(restore_words(tmp_path, cluster.address)) != 0
+    assert contents(client) == [OLD, OLD]
+
+
 def test_disk_that_is_full_before_or_after_the_drop(
     small_disk: SmallDisk, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,13 +11,18 @@ from zkv.errors import Timeout, Unavailable
 _TIMEOUT_S = 5.0  # rows can be saved without a coordinator
 
 
+def present_quotas(client: zkv.Client, timeout_s: float) -> list[Quota]:
+    """All quotas of the cluster. Raises ZkvError."""
+    return [quota for quota, _ in client.ask(admin.quotas(), timeout_s=timeout_s).result().tables]
+
+
 def archived_quotas(client: zkv.Client, tables: Container[str]) -> tuple[Quota, ...] | None:
     """The quotas of these tables, and of the Redis databases. None: no coordinator replies."""
     try:
-        found = client.ask(admin.quotas(), timeout_s=_TIMEOUT_S).result().tables
+        found = present_quotas(client, _TIMEOUT_S)
     except (Timeout, Unavailable):
         return None
-    return tuple([quota for quota, _ in found if quota.name in tables or is_redis_database(quota.name)])
+    return tuple([quota for quota in found if quota.name in tables or is_redis_database(quota.name)])
 
 
 def restorable_quotas(client: zkv.Client, quotas: Iterable[Quota], restored: Container[str]) -> list[Quota]:

@@ -14,7 +14,7 @@ from zkv.backup.collection_writer import CollectionWriter, namespace_of
 from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, Content, Header, LargePart, Rows, rows_in
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
-from zkv.backup.quotas import archived_quotas, restorable_quotas, restore_quotas
+from zkv.backup.quotas import present_quotas, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
 from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
@@ -99,8 +99,8 @@ class Restore:
         client, sizes = self._client, self._checked.sizes
         lifted = {quota.name for quota in self._quotas}
         kept = {name for name in sizes if name not in lifted and (name in self._usable or is_redis_database(name))}
-        quotas = archived_quotas(client, kept) if kept else None
-        obstacles.require_quotas([quota for quota in quotas or () if quota.name in kept], sizes)
+        quotas = present_quotas(client, self._timeout_s) if kept else []
+        obstacles.require_quotas([quota for quota in quotas if quota.name in kept], sizes)
         if not self._dropped:
             return
         answers, shard_map = client.status(), client.shard_map()

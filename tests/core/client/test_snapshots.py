@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 
+import pytest
+
 from tests.core.client.fake_cluster import FakeCluster
 from tests.core.client.fake_shards import REQUEST_LOST
 from zkv.core.client.admin import create_table, drop_table
@@ -22,7 +24,7 @@ from zkv.core.shard.read_views.messages import (
     WritesResumed,
 )
 from zkv.core.shard.transactions.records import TransactionId
-from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Unavailable
+from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable
 from zkv.ids import NodeId, TableId
 
 
@@ -178,3 +180,29 @@ def test_a_missing_right_ends_the_request_at_once() -> None:
 
 def test_missing_table_is_an_error() -> None:
     assert isinstance(SnapshotCluster().result(SnapshotRequest(["missing"])), NoSuchTable)
+
+
+def test_missing_commit_table_does_not_count_as_an_abort() -> None:
+    cluster = SnapshotCluster()
+    prepared = ((TransactionId(b"c" * 16, 5), TableId(99)),)
+    cluster.answers = lambda group: (
+        WritesPaused(group.id, NodeId("n1"), 7, prepared, ()) if isinstance(group, PauseWrites) else None
+    )
+    error = cluster.result(SnapshotRequest(["default"]))
+    assert isinstance(error, Timeout)
+    assert not cluster.sent_of(ResumeWrites)
+
+
+@pytest.mark.parametrize("names", [(), ("default", "other")])
+def test_table_that_is_dropped_after_the_moment_stays_in_the_snapshot(names: tuple[str, ...]) -> None:
+    """Otherwise a row that was moved out of it after the moment would be in no table of the snapshot."""
+    cluster = SnapshotCluster()
+    cluster.result(create_table("other", 5, shards=1))
+    cluster.answers = lambda group: REQUEST_LOST if isinstance(group, ResumeWrites) else None
+    call = cluster.ask(SnapshotRequest(names))
+    cluster.run(for_ms=50)
+    assert cluster.sent_of(ResumeWrites)
+    cluster.result(drop_table("other"))
+    cluster.answers = lambda group: None
+    cluster.run(call)
+    assert set(call.outcome.tables) == {"default", "other"}

@@ -1,10 +1,13 @@
 """The end of a restore, beside clients that write."""
 
+import pytest
 from bson import ObjectId
 
-from tests.documents.store.shop import Shop
+from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import restore
 from zkv.documents.environment import Environment
+from zkv.documents.errors import DocumentError
+from zkv.documents.store.collection_restores import SavedCatalogue
 from zkv.documents.store.keys import TABLE
 from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
 
@@ -21,3 +24,18 @@ def test_collection_that_was_created_during_a_restore_is_replaced_for_all_client
     assert shop.find() == [{"_id": "later"}, {"_id": "saved"}]
     shop.client = shop.new_client()
     assert shop.find() == [{"_id": "later"}, {"_id": "saved"}]
+
+
+def test_slow_restore_whose_temporary_collection_is_gone_replaces_nothing() -> None:
+    shop = Shop()
+    shop.insert({"_id": "present"})
+    catalogue = SavedCatalogue()
+    catalogue.add((key, value) for key, (_, value) in shop.memory.rows.items())
+    slow = shop.new_client().restore_of(catalogue.find(USERS), USERS)
+    shop.run(slow.begin())
+    shop.run(slow.lease.renew())
+    shop.run(slow.lease.release())  # as if it had expired
+    shop.run(shop.client.collect_garbage())
+    with pytest.raises(DocumentError, match="silent for too long"):
+        shop.run(slow.finish(replaces=True))
+    assert shop.find() == [{"_id": "present"}]

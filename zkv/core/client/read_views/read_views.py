@@ -51,11 +51,12 @@ _RETRY_MS_MAX: Final = 500
 class _Attempt:
     """One attempt to pause the writes of all shards at the same time."""
 
-    __slots__ = ("calls", "number", "paused", "shards", "tables", "unfinished")
+    __slots__ = ("calls", "infos", "number", "paused", "shards", "tables", "unfinished")
 
-    def __init__(self, number: int, shards: dict[ShardId, ShardDescriptor], tables: set[TableId]) -> None:
+    def __init__(self, number: int, shards: dict[ShardId, ShardDescriptor], infos: list[TableInfo]) -> None:
         self.number = number
-        self.tables = tables  # those of the request
+        self.infos = infos  # the tables of the snapshot; the map can lose one before the last reply
+        self.tables = {info.table for info in infos}
         self.shards = shards
         self.paused: dict[ShardId, WritesPaused] = {}
         self.calls: list[ShardCall] = []
@@ -166,14 +167,14 @@ class ReadViews:
         tables = self._tables(opening, now_ms)
         if tables is None:
             return
-        shards = self._shards([*tables, *self._existing(opening.commit_tables)])
+        shards = self._shards([*[info.table for info in tables], *self._existing(opening.commit_tables)])
         if shards is None:
             opening.detail = "the shards of a table are changing"
             return
         opening.next_ms = opening.request.deadline_ms
-        attempt = opening.attempt = _Attempt(self._rng.randrange(1, 2**62), shards, set(tables))
+        attempt = opening.attempt = _Attempt(self._rng.randrange(1, 2**62), shards, tables)
         if not shards:
-            self._complete(opening, self._opened(opening, attempt))
+            self._complete(opening, _opened(attempt))
             return
         attempt.unfinished = len(shards)
         opening.failed = opening.failed if opening.failed in shards else None
@@ -186,17 +187,17 @@ class ReadViews:
             make = partial(_pause, info, attempt.number, opening.request, attempt.tables)
             self._call(attempt, ShardCall(info, NodeId(""), make, done, deadline_ms))
 
-    def _tables(self, opening: _Opening, now_ms: int) -> list[TableId] | None:
+    def _tables(self, opening: _Opening, now_ms: int) -> list[TableInfo] | None:
         """The tables of the request. None: the map does not have them yet, or the request has ended."""
         shard_map = self._map_cache.map
         if shard_map is None:
             return None
         if not opening.request.tables:
             dropping = {info.table for info in shard_map.shards.values() if info.state is ShardState.DROPPING}
-            return [table for table in shard_map.tables if table not in dropping]
+            return [info for info in shard_map.tables.values() if info.table not in dropping]
         missing = [name for name in opening.request.tables if name not in shard_map.tables_by_name]
         if not missing:
-            return [shard_map.tables_by_name[name].table for name in opening.request.tables]
+            return [info for info in shard_map.tables.values() if info.name in opening.request.tables]
         if not opening.map_request:
             opening.map_request = self._map_cache.request_refresh(now_ms)
         elif self._map_cache.answered >= opening.map_request:
@@ -204,7 +205,7 @@ class ReadViews:
         return None
 
     def _existing(self, tables: Iterable[TableId]) -> list[TableId]:
-        """The transactions of a dropped table are aborted, so a later attempt needs it no more."""
+        """Without those that the map lacks. While a prepared write names such a table, no attempt succeeds."""
         shard_map = self._map_cache.map
         return [table for table in tables if shard_map is not None and table in shard_map.tables]
 
@@ -256,30 +257,10 @@ class ReadViews:
         if attempt.unfinished:
             return
         nodes = {attempt.paused[shard].node: info for shard, info in attempt.shards.items()}
-        snapshot = self._opened(opening, attempt)
+        snapshot = _opened(attempt)
         self._kept[attempt.number] = _Kept(snapshot, nodes, opening.submitted_ms + RENEW_MS)
         attempt.calls.clear()  # they refer to the request, which has the snapshot as its result
         self._complete(opening, snapshot)
-
-    def _opened(self, opening: _Opening, attempt: _Attempt) -> OpenSnapshot:
-        shard_map = self._map_cache.map
-        assert shard_map is not None
-        pins: dict[TableId, list[ShardPin]] = {}
-        positions: dict[TableId, list[ShardPosition]] = {}
-        for shard, info in attempt.shards.items():
-            reply = attempt.paused[shard]
-            pins.setdefault(info.table, []).append(ShardPin(info, reply.node))
-            if isinstance(reply, ChangesPinned):
-                positions.setdefault(info.table, []).append(position_of_pin(info, reply))
-        names = opening.request.tables
-        wanted = [
-            info for info in shard_map.tables.values() if info.table in pins and (not names or info.name in names)
-        ]
-        tables: dict[str, tuple[TableInfo, tuple[ShardPin, ...]]] = {
-            info.name: (info, tuple(pins[info.table])) for info in wanted
-        }
-        newest = max((paused.counter for paused in attempt.paused.values()), default=0) + 1
-        return OpenSnapshot(attempt.number, tables, newest, {table: tuple(own) for table, own in positions.items()})
 
     def _retry(self, opening: _Opening, detail: str | AccessDeniedError) -> None:
         """Resume the writes, and try again after a random pause, unless the user has no right."""
@@ -334,6 +315,19 @@ class ReadViews:
                 self._reads_in_pieces.append((request, request.deadline_ms - now_ms))
 
         self._calls.start(ShardCall(info, node, make, done, request.deadline_ms), now_ms)
+
+
+def _opened(attempt: _Attempt) -> OpenSnapshot:
+    pins: dict[TableId, list[ShardPin]] = {}
+    positions: dict[TableId, list[ShardPosition]] = {}
+    for shard, info in attempt.shards.items():
+        reply = attempt.paused[shard]
+        pins.setdefault(info.table, []).append(ShardPin(info, reply.node))
+        if isinstance(reply, ChangesPinned):
+            positions.setdefault(info.table, []).append(position_of_pin(info, reply))
+    tables = {info.name: (info, tuple(pins[info.table])) for info in attempt.infos}
+    newest = max((paused.counter for paused in attempt.paused.values()), default=0) + 1
+    return OpenSnapshot(attempt.number, tables, newest, {table: tuple(own) for table, own in positions.items()})
 
 
 def _page_of(reply: CallResult, node: NodeId) -> EntryPage | ZkvError:

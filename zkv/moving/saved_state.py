@@ -1,14 +1,25 @@
-"""The progress of imports, in the table `imports`. So any machine can continue one."""
+"""The progress of imports, in the table `imports`. So any machine can continue one.
+
+An import holds a lock, which expires if its process is paused. Another import can then take over, so the first one must
+write nothing more (rule 62).
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
 from hashlib import blake2b
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeVar
 
 from zkv.client.client import Client
+from zkv.client.future import ResultFuture
 from zkv.client.locks import Lock
-from zkv.errors import NoSuchTable, NotPossible, Timeout
+from zkv.core.client.durations import Duration
+from zkv.core.client.request import Request
+from zkv.core.client.transactions.transaction import commit_request
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.commands import Delete, Put
+from zkv.errors import Conflict, NoSuchTable, NotPossible, Timeout
 
+T = TypeVar("T")
 TABLE: Final = "imports"
 _LOCK_TTL_S: Final = 10
 
@@ -33,6 +44,7 @@ class StateRows:
         self.name = blake2b(identity.encode(), digest_size=16).hexdigest()
         self._prefix = f"{self.name}/".encode()
         self._lock: Lock | None = None
+        self._token = 0
 
     @contextmanager
     def locked(self) -> Iterator[None]:
@@ -41,7 +53,8 @@ class StateRows:
         lock = self._client.lock(self.name, ttl_s=_LOCK_TTL_S, wait_s=2 * _LOCK_TTL_S, table=TABLE)
         try:
             with lock:
-                self._lock = lock
+                assert lock.token is not None
+                self._lock, self._token = lock, lock.token
                 yield
         except Timeout:
             if self._lock is not None:
@@ -58,9 +71,29 @@ class StateRows:
 
     def save(self, name: bytes, value: bytes | None) -> None:
         """See SavedState. Raises NotPossible if another import can have taken over."""
-        if self._lock is None or not (self._lock.remaining_s or self._lock.owned()):
-            raise NotPossible("the import has lost its lock", advice="run the command again to continue")
-        if value is None:
-            self._client.delete(self._prefix + name, table=TABLE)
-        else:
-            self._client.put(self._prefix + name, value, table=TABLE)
+        if self._lock is None:
+            raise _lost_lock()
+        key = self._prefix + name
+        write = Delete(key) if value is None else Put(key, value)
+        try:
+            self._client.ask(commit_request(self.lock_checks(), [(TABLE, write)])).result()
+        except Conflict:
+            raise _lost_lock() from None
+
+    def lock_checks(self) -> list[tuple[str, AtomicOperation]]:
+        """The conditions of a commit that this import still has its lock. A run without a lock has none."""
+        return [] if self._lock is None else [(TABLE, CheckVersion(self._lock.name, self._token))]
+
+    def require_lock(self) -> None:
+        """Raise NotPossible if this import has lost its lock. It sends a request only if the lock can have expired."""
+        if self._lock is not None and not (self._lock.remaining_s or self._lock.owned()):
+            raise _lost_lock()
+
+    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]:
+        """As `Client.ask`, after `require_lock`."""
+        self.require_lock()
+        return self._client.ask(request, timeout_s=timeout_s)
+
+
+def _lost_lock() -> NotPossible:
+    return NotPossible("the import has lost its lock", advice="run the command again to continue")

@@ -34,7 +34,7 @@ def opened_rdb(path: str, client: Client, address: str, run: Run, timeout_s: flo
     with (
         closing(RdbFile(path)) as file,
         _state(client, file.identity, run) as state,
-        closing(Target(client, address, timeout_s, state.name)) as target,
+        closing(Target(client, address, timeout_s, state)) as target,
     ):
         yield FileMove(file, target, state, run)
 
@@ -48,7 +48,7 @@ def _redis(uri: str, password: str | None, client: Client, address: str, run: Ru
     with (
         closing(Source(uri, password, timeout_s)) as source,
         _state(client, source.identity, run) as state,
-        closing(Target(client, address, timeout_s, state.name)) as target,
+        closing(Target(client, address, timeout_s, state)) as target,
     ):
         yield ServerMove(source, target, state, run)
 
@@ -61,7 +61,7 @@ def _mongo(uri: str, password: str | None, client: Client, run: Run, timeout_s: 
     from zkv.moving.mongo.target import Target
 
     with closing(Server(uri, password, timeout_s)) as server, _state(client, server.identity, run) as state:
-        yield MongoMove(server, Target(documents.new_store(), partial(documents.run, client.ask)), state, run)
+        yield MongoMove(server, Target(documents.new_store(), partial(documents.run, state.ask)), state, run)
 
 
 @contextmanager

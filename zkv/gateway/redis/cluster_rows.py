@@ -122,11 +122,12 @@ class _LimitedReader(RowReader):
 class ClusterRows:
     """Reads and writes rows through a client. A table is created with the first write to its database.
 
-    `to_sweep`: what `sweep_at` has got. The sweeper removes from it.
+    `to_sweep`: what `sweep_at` has got. The sweeper removes from it. `conditions`: of each commit that writes.
     """
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(self, client: AsyncClient, conditions: Sequence[tuple[str, AtomicOperation]] = ()) -> None:
         self._client = client
+        self._conditions = conditions
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
         self.allows_trees = False
         self.events = EventSetting(lambda: self.allows_trees)
@@ -364,12 +365,13 @@ class ClusterRows:
         self, before: Sequence[Placed], writes: Sequence[Placed], *, unused: Sequence[int] = (), in_parts: bool = False
     ) -> Sequence[int]:
         """Raises Conflict if one of the operations `before` fails, or a database of `unused` can have a table."""
-        if not before and not unused and len(writes) == 1:
+        if not before and not unused and not self._conditions and len(writes) == 1:
             database, write = writes[0]
             if isinstance(write, Put):  # shares a batch with the writes of other clients
                 put = ops.put(write.key, write.value, table=table_name(database))
                 return [await self._client.ask(put, timeout_s=limits.REQUEST_S)]
         checks = unused_checks(unused)
+        checks += self._conditions if writes else ()
         first = len(checks) + len(before)  # the place of the first write
         count = first + len(writes)
         if count > BATCH_OPERATIONS_MAX:

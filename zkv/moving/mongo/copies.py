@@ -83,6 +83,12 @@ class Copies:
         while self._lost:
             self._state.save(_ROW + self._lost.pop(), None)
 
+    def take_over(self) -> None:
+        """Exclude the last write of an earlier import, which may only be paused (rule 62)."""
+        for copy in self.by_key.values():
+            if copy.own_key and copy.applied.kind != VIEW:
+                self._target.void_earlier_writes(copy.namespace)
+
     def drop(self, copy: Copy) -> None:
         """Drop a copy. If its original exists, `follow` creates it again."""
         copy.own_key = b""

@@ -68,6 +68,7 @@ class MongoMove:
     def begin(self) -> None:
         """See Move."""
         self._copies.forget_lost()
+        self._copies.take_over()
         if self._continues:
             self._run.display.say("continuing the earlier import")
         else:

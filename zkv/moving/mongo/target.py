@@ -59,6 +59,13 @@ class Target:
         """Drop a collection or view, if there is one."""
         self.run(self.store.drop_collection(namespace))
 
+    def void_earlier_writes(self, namespace: Namespace) -> None:
+        """Let each write to the collection fail that was built before this call, and has not arrived yet.
+
+        A write requires the version of the collection's definition, which a `collMod` without changes raises.
+        """
+        self.run(self.store.modify_collection(namespace, {}))
+
     def drop_index(self, namespace: Namespace, name: str) -> None:
         """Drop an index, if there is one."""
         try:

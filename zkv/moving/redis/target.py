@@ -25,7 +25,7 @@ from zkv.gateway.redis.data.large_elements import with_large_elements
 from zkv.gateway.redis.data.large_strings import stored_string
 from zkv.gateway.redis.data.pages import item_bytes
 from zkv.gateway.redis.data.recent_rows import NewKeys, RecentRows
-from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.data.store import Placed, RowAddress, Versions
 from zkv.gateway.redis.data.used_rows import UsedRows
 from zkv.gateway.redis.data.view import NO_FIELD_TTLS, View
 from zkv.gateway.redis.pubsub import Channels
@@ -39,10 +39,11 @@ from zkv.gateway.redis.sweeper import Sweeper
 from zkv.gateway.redis.tables import scan_pages, table_name
 from zkv.moving.redis.comparison import library_name
 from zkv.moving.redis.stored import read_records
+from zkv.moving.saved_state import StateRows
 
 T = TypeVar("T")
 COMMIT_BYTES = 2 * 1024 * 1024  # a larger collection is built under another name, and then renamed
-_COMMIT_KEYS: Final = 500  # each has a check and a write, and together they fit one batch
+_COMMIT_KEYS: Final = 499  # each has a check and a write, and with the check of the lock they fit one batch
 _COMMITS_MAX: Final = 4  # at the same time
 _UNFINISHED_MS: Final = 600_000  # the TTL of such a collection after each commit
 _FEW_ITEMS: Final = 100  # encoding them is the quickest way to their size
@@ -51,14 +52,32 @@ _PAUSE_S: Final = 0.2  # before a repetition
 _VALUES_AT: Final = {ListValue: 0, HashValue: 1, StreamValue: 2}  # the last part of an item, which can be large
 
 
-class Target:
-    """`name`: that of the import. The methods raise ZkvError."""
+class _LockedRows(ClusterRows):
+    """Each commit requires the lock of the import, so one that is delayed changes nothing (rule 62)."""
 
-    def __init__(self, client: Client, address: str, timeout_s: float, name: str = "") -> None:
-        self._client, self._timeout_s, self._name = client, timeout_s, name.encode()
+    def __init__(self, client: AsyncClient, state: StateRows) -> None:
+        super().__init__(client, state.lock_checks())
+        self._state = state
+
+    async def commit(
+        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = (), in_parts: bool = False
+    ) -> Sequence[int] | None:
+        """See Rows.commit. Raises NotPossible if the lock is lost."""
+        versions = await super().commit(required, writes, flushed, in_parts)
+        if versions is None:
+            self._state.require_lock()
+        return versions
+
+
+class Target:
+    """`state`: that of the import; None: the keys are only read. The methods raise ZkvError."""
+
+    def __init__(self, client: Client, address: str, timeout_s: float, state: StateRows | None = None) -> None:
+        self._client, self._timeout_s = client, timeout_s
+        self._name = b"" if state is None else state.name.encode()
         self._loop = asyncio.new_event_loop()
         self._async: AsyncClient = self._wait(connect_async(address, timeout_s=timeout_s))
-        self._rows = ClusterRows(self._async)
+        self._rows = ClusterRows(self._async) if state is None else _LockedRows(self._async, state)
         self._rows.allows_trees = client.ask(admin.spreading()).result().is_on
         self._sweeper = Sweeper(self._async, self._rows)
         self._server = RedisServer(self._rows, lambda *_: None, 0, Channels(), new_worker=WorkerProcess)

@@ -81,6 +81,11 @@ def drop_table(name: str) -> AdminRequest[None]:
     return AdminRequest(m.DropTable(0, _table_name(name)))
 
 
+def drop_table_by_id(name: str, table: TableId) -> AdminRequest[None]:
+    """As `drop_table`, but it spares a later table of that name. The result is then NoSuchTable."""
+    return AdminRequest(m.DropTableById(0, _table_name(name), table))
+
+
 def split_table(name: str, at: Bytes) -> AdminRequest[None]:
     """Split the shard that owns the key `at`. The new shard begins there; in a hash table, at the key's slot.
 

@@ -178,7 +178,7 @@ class AdminCalls:
             effect = "none"
         if kind is NoSuchTable and call.maybe_applied and isinstance(call.request.command, m.DropTable):
             self._await_removal(call, now_ms)  # an earlier attempt has dropped the table
-        elif kind is NoSuchTable and call.table:
+        elif kind is NoSuchTable and call.table and not isinstance(call.request.command, m.DropTableById):
             self._continue_drop(call, TableId(0), now_ms)  # another client was faster, and may have created a table
         elif kind is Unavailable and effect != "done":
             call.maybe_applied = call.maybe_applied or effect == "unknown"
@@ -315,6 +315,8 @@ class AdminCalls:
 
     def _drop_command(self, call: _Call, command: m.DropTable, coordinator: Endpoint, now_ms: int) -> m.DropTable:
         """The next attempt of a drop. It names the table by its id, unless the coordinator is too old for that."""
+        if isinstance(command, m.DropTableById):  # the caller has named the id
+            call.table = command.table_id
         is_first_step = not call.table and not call.maybe_applied
         if coordinator.protocol < versions.DROP_BY_ID_SINCE or not (call.table or is_first_step):
             if call.finds_table:

@@ -2,7 +2,8 @@
 
 The cluster finishes the drop of one table, whatever happens to the gateway. Before a drop of several, the gateway
 writes a row that names them. If that row stays, another gateway claims it and drops the tables that are left. The first
-gateway reports success only if no other has claimed the row, so no table is dropped after that report.
+gateway reports success only if no other has claimed the row, so no table is dropped after that report. Each
+drop names the id of its table, so a gateway that was paused spares the next table of the database.
 """
 
 import asyncio
@@ -13,10 +14,12 @@ from typing import Final, NamedTuple
 import msgspec
 
 from zkv.client.aio import AsyncClient
+from zkv.core.client import admin
 from zkv.core.shard.descriptor import ShardState
 from zkv.errors import ConditionFailed, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.gateway.redis import limits
 from zkv.gateway.redis.tables import SYSTEM_DATABASE, create_table, has_table, scan_pages, table_name
+from zkv.ids import TableId
 from zkv.net import machine
 
 _TABLE: Final = table_name(SYSTEM_DATABASE)
@@ -31,7 +34,7 @@ class _Table(NamedTuple):
 
     name: str
     cluster: int
-    table: int
+    table: TableId
 
 
 class TableDrops:
@@ -107,7 +110,7 @@ class TableDrops:
 
     async def _drop(self, table: _Table) -> None:
         try:
-            await self._client.drop_table(table.name, timeout_s=limits.REQUEST_S)
+            await self._client.ask(admin.drop_table_by_id(table.name, table.table), timeout_s=limits.REQUEST_S)
         except NoSuchTable:
             return
         except Timeout as error:

@@ -84,6 +84,23 @@ def test_no_cluster_begins_with_fewer_new_nodes_than_expected() -> None:
     cluster.run_until(lambda: cluster.map.version > 0)
 
 
+def test_silence_of_a_node_with_data_founds_no_cluster() -> None:
+    """The node has registered once, so there is a cluster. Then it is paused, and only an empty node registers."""
+    cluster = serving_cluster()
+    name = cluster.map.cluster
+    lose_map(cluster)
+    cluster.wipe("n2")
+    cluster.wipe("n3")
+    cluster.run(1_000)
+    cluster.kill("n1")
+    cluster.run(10_000)
+    assert cluster.map.version == 0
+    assert any(f"node n1 has data of cluster {name:x}" in event for event in cluster.events)
+    cluster.wipe("n1")
+    cluster.run_until(lambda: cluster.map.version > 0)
+    assert cluster.map.cluster != name
+
+
 def test_split_without_plan_is_completed_after_recovery() -> None:
     """The entry was in the shard's log when the coordinator lost its plan."""
     cluster = serving_cluster()

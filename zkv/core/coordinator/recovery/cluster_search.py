@@ -133,7 +133,7 @@ class ClusterSearch:
         if now_ms - self._since_ms < SEARCH_MS:
             return None
         present = len({one.register.node for one in self._present(now_ms)})
-        if not clusters and present >= self.expected_nodes:
+        if not clusters and not self._nodes_with_data() and present >= self.expected_nodes:
             return self._found()
         problems = {cluster: self.problems(cluster, now_ms) for cluster in sorted(clusters)}
         for cluster, found in problems.items():
@@ -212,6 +212,12 @@ class ClusterSearch:
         """Return the nodes that still register: each does so every limits.REGISTER_MS."""
         return [one for one in self._survivors.values() if now_ms - one.heard_ms <= limits.NODE_DOWN_MS]
 
+    def _nodes_with_data(self) -> list[m.Register]:
+        """Return the nodes that have named a cluster when they last registered. A silent one may only be paused."""
+        in_order = sorted(self._survivors.values(), key=lambda survivor: survivor.heard_ms)
+        latest = {survivor.register.node: survivor.register for survivor in in_order}
+        return [register for register in latest.values() if register.cluster]
+
     def _clusters(self, now_ms: int) -> set[int]:
         return {one.register.cluster for one in self._present(now_ms)} - {0}
 
@@ -251,6 +257,9 @@ class ClusterSearch:
         line = "no node has registered yet: the cluster begins when one does, or at once with --new-cluster"
         if self.expected_nodes > 1:
             line = f"{present} of {self.expected_nodes} nodes have registered (--expect-nodes): start the others"
+        if known := self._nodes_with_data():
+            what = f"node {known[0].node} has data of cluster {known[0].cluster:x}, and no longer registers"
+            line = warning(f"the map is lost, and {what}: start it, or begin again with --new-cluster")
         if problems:
             line = "; ".join(f"cluster {cluster:x}: {', '.join(found)}" for cluster, found in problems.items())
             line = warning(

@@ -123,7 +123,8 @@ def test_more_keys_than_one_request_takes(imported, tmp_path):
 @pytest.mark.release
 def test_the_gateway_uses_imported_keys_and_renamed_ones_are_exported(cluster, imported, tmp_path):
     jobs = Items(ListValue, [[b"%0100d" % one for one in range(30_000)]])
-    too_large = Record(4, b"large", Items(ListValue, [[b"a", bytes(8_000_001)]]))
+    member = bytes(8_000_001)
+    too_large = Record(4, b"large", Items(SortedSet, [[(1.0, member)], [(member, 1.0)]]))
     path = saved(tmp_path / "dump.rdb", [Record(4, b"a", jobs), Record(4, b"b", jobs), too_large], [LIBRARY])
     code, report = imported(path, "--skip-unsupported")
     assert (code, report["copied"], len(report["unsupported"])) == (0, 2, 1), report

@@ -109,7 +109,7 @@ def series_of(case: Case) -> list[dict[str, str]]:
 
 
 @pytest.mark.release
-@pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool on PATH, as from Debian's prometheus")
+@pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool")
 def test_each_alert_fires_for_its_fault_and_for_no_other(tmp_path: Path) -> None:
     tests = []
     for case in CASES:

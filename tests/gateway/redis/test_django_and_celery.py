@@ -19,7 +19,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.release, pytest.mark.filterwarnin
 SHOP = "tests.gateway.redis.queues.django_shop"
 CUSTOMERS = 5
 ORDERS = 20  # of each customer
-WITHIN_S = 60.0
+REDELIVERY = ("--redeliver", "celery*")  # otherwise a job is lost if its gateway is killed during the pop
+WITHIN_S = 120.0  # a gateway returns such a job after up to 50 s
 
 
 @contextmanager
@@ -49,10 +50,11 @@ def test_no_session_and_no_job_is_lost(zkv_cluster: Cluster, tmp_path: Path, mon
             ",".join(zkv_cluster.addresses()),
             "--redis",
             f"127.0.0.1:{other_port}",
+            *REDELIVERY,
         ]
         worker = ["celery", "-A", SHOP, "worker", "-c", "2"]
         with (
-            running_gateway(zkv_cluster, "--redis", f"127.0.0.1:{port}"),
+            running_gateway(zkv_cluster, "--redis", f"127.0.0.1:{port}", *REDELIVERY),
             running(tmp_path / "gateway.log", other_port, *gateway) as other_gateway,
             running(tmp_path / "worker.log", port, *worker, "-n", "one"),
             running(tmp_path / "other_worker.log", other_port, *worker, "-n", "other"),

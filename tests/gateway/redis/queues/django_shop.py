@@ -29,7 +29,9 @@ settings.configure(
 django.setup()
 
 celery = Celery("shop", broker=f"redis://127.0.0.1:{PORT}/0", backend=f"redis://127.0.0.1:{PORT}/1")
-celery.conf.update(broker_transport_options={"visibility_timeout": 5}, task_acks_late=True)
+# By default, a worker looks only every 100 s for the jobs that another worker has taken and not acknowledged.
+RESTORING = {"visibility_timeout": 5, "unacked_restore_interval": 2, "unacked_restore_throttle": 1}
+celery.conf.update(broker_transport_options=RESTORING, task_acks_late=True)
 
 
 @celery.task(name="ship")

@@ -60,6 +60,19 @@ def test_only_the_quota_of_a_redis_database_outlasts_its_table(name: str, is_kep
     assert is_kept is bool(cluster.state.quotas.tables)
 
 
+def test_a_node_of_another_cluster_gets_no_quotas_and_its_sizes_do_not_count() -> None:
+    cluster = with_table()
+    set_quota(cluster, "shop", 5_000, WhenFull.EVICT)
+    info = cluster.shards_of("shop")[0]
+    uses = (ShardUse(info.shard, info.range_version, 9_000, True),)
+    cluster.answers.clear()
+    for version in (0, cluster.state.quotas.version):
+        cluster.ask(UseReport(1, version, uses))  # on a connection without a registration
+    assert (cluster.answers, cluster.coordinator.table_sizes.quotas()[0][1]) == ([], 0)
+    cluster.ask(UseReport(1, cluster.state.quotas.version, uses), cluster.nodes["n1"].source)
+    assert cluster.coordinator.table_sizes.quotas()[0][1] == 9_000
+
+
 def test_what_cannot_have_a_quota_is_refused() -> None:
     cluster = with_table("documents")
     assert set_quota(cluster, "absent", 5).error == "NoSuchTable"

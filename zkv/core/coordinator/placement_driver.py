@@ -319,6 +319,8 @@ class PlacementDriver:
             case SpreadRequest():
                 sizes = self.split_scheduler.sizes_of(message.name, self.state)
                 self._outbox.append((source, SpreadAnswer(message.id, self.state.spreads, sizes)))
+            case UseReport() | ClosedShards() if not self.liveness.is_registered(source):
+                pass  # these lead to deletions, and the shards of another cluster have the same ids; nodes repeat them
             case UseReport():
                 self._outbox += [(source, self.table_sizes.record(source, message))] if self._leading else []
             case CpuReport():

@@ -73,6 +73,10 @@ class Liveness:
         connection = self.connections.get(node)
         return connection is not None and self.now_ms - connection.last_heard_ms <= limits.NODE_DOWN_MS
 
+    def is_registered(self, source: bytes) -> bool:
+        """Whether this is the connection of a node of this cluster. A refused node can keep running, and reporting."""
+        return any(connection.source == source for connection in self.connections.values())
+
     def protocol_of(self, node: NodeId, recorded: int) -> int:
         """The protocol that the node has stated to this leader, or else the `recorded` one of the cluster."""
         connection = self.connections.get(node)

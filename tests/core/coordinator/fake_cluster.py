@@ -250,13 +250,13 @@ class FakeCluster:
             else:
                 messages.append(m.VersionedDeletion(name, shard, replica, node.highest_version))
         node.deleted.clear()
-        closed = tuple([self._closed_shard(report.info.shard) for report in reports if self._leads_closed(report)])
+        closed = tuple([self.closed_shard(report.info.shard) for report in reports if self._leads_closed(report)])
         return [*messages, ClosedShards(closed)] if closed else messages
 
     def _leads_closed(self, report: m.ShardReport) -> bool:
         return report.is_leader and self.groups[report.info.shard].is_closed
 
-    def _closed_shard(self, shard: ShardId) -> ClosedShard:
+    def closed_shard(self, shard: ShardId) -> ClosedShard:
         info, awaited = self.groups[shard].info, self.groups[shard].awaited
         return ClosedShard(shard, info.table, info.start, info.end, info.membership.version, len(awaited), awaited)
 

@@ -11,7 +11,7 @@ from zkv.core.coordinator.admin.table_options import stated_protocols
 from zkv.core.coordinator.state.state import encode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.drops import ClosedShards, ForceDrop
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.transactions.records import Participant
 from zkv.ids import NodeId
@@ -133,6 +133,50 @@ def test_only_an_operator_ends_the_wait_for_a_shard_without_a_majority() -> None
     assert isinstance(reply(cluster, force), m.AdminOk)
     cluster.run_until(lambda: not cluster.shards_of("staging"))
     assert isinstance(reply(cluster, force), m.AdminOk), "a repeated request"
+
+
+def test_a_forced_drop_must_name_its_table_because_the_audit_log_shows_the_name() -> None:
+    cluster = with_tables()
+    commit(cluster)
+    drop(cluster)
+    refused = reply(cluster, ForceDrop(0, "final", cluster.shards_of("staging")[0].table))
+    assert (refused.error, refused.effect, deletions(cluster)) == ("NotPossible", EFFECT_NONE, set())
+
+
+def test_the_drop_does_not_wait_for_a_table_that_is_dropped() -> None:
+    """A leader that has started after the drop of the newest table cannot tell it from one that its map lacks yet."""
+    cluster = with_tables()
+    group = commit(cluster)
+    group.awaited += (Participant(cluster.shards_of("default")[0].table, b"", b""),)
+    drop(cluster)
+    assert isinstance(reply(cluster, m.DropTable(0, "final")), m.AdminOk)
+    cluster.run(2_000)
+    assert status_of(cluster)["waiting_drops"]["staging"].count(" table") == 1, "it names only the remaining table"
+    assert isinstance(reply(cluster, m.DropTable(0, "default")), m.AdminOk)
+    cluster.run_until(lambda: not cluster.shards_of("staging"))
+
+
+def test_a_node_of_another_cluster_does_not_drop_a_table_with_the_same_ids() -> None:
+    """A node keeps running if a new cluster has taken the address of its coordinator."""
+    old, new = with_tables(), with_tables()
+    group = commit(old)
+    drop(old)
+    new.ask(ClosedShards((old.closed_shard(group.info.shard),)), b"node of the old cluster")
+    new.run(2_000)
+    assert (new.serves("staging"), new.state.closed_tables) == (True, ())
+
+
+def test_the_refusal_to_remove_the_only_node_of_a_closing_shard_names_the_way_out() -> None:
+    cluster = with_tables(replicas=1)
+    info = cluster.shards_of("staging")[0]
+    removal = m.ChangeNode(0, info.membership.voters[0].node, "remove")
+    cluster.kill(removal.node)
+    cluster.run(2_000)
+    drop(cluster)
+    assert "`zkv recover drop staging`" in reply(cluster, removal).what
+    reply(cluster, ForceDrop(0, "staging", info.table))
+    assert isinstance(reply(cluster, removal), m.AdminOk)
+    cluster.run_until(lambda: not cluster.shards_of("staging"))
 
 
 def test_shards_without_any_disk_have_nothing_to_wait_for() -> None:

@@ -83,5 +83,6 @@ def _machine_of_leader(hosted: LocalReplica[ShardStateMachine] | None) -> ShardS
 def _report(machine: ShardStateMachine) -> ClosedShard:
     own, commits = machine.descriptor, machine.transactions.commits
     participants = dict.fromkeys(chain.from_iterable([record.participants for record in commits.values()]))
-    awaited = tuple(islice(participants, AWAITED_MAX))
+    one_of_each_table = {participant.table: participant for participant in participants}
+    awaited = tuple(dict.fromkeys([*islice(participants, AWAITED_MAX), *one_of_each_table.values()]))
     return ClosedShard(own.shard, own.table, own.start, own.end, own.membership.version, len(commits), awaited)

@@ -10,14 +10,14 @@ from zkv.core.shard.transactions.records import Participant
 from zkv.core.shardmap.messages import Name
 from zkv.ids import ShardId, TableId
 
-AWAITED_MAX: Final = 8  # participants in one ClosedShard
+AWAITED_MAX: Final = 8  # participants in one ClosedShard, besides one for each further table
 
 
 class ClosedShard(Message, frozen=True, gc=False):
     """The applied state of a shard that accepts no writes any more.
 
-    `commits` is the number of its commit records, and `awaited` has some of the participants that they wait for. Once
-    the keys [start, end) have no commit record, they never get one again, so such a report cannot become outdated.
+    `commits` is the number of its commit records, and `awaited` has some of the participants that they wait for, at
+    least one of each table. The keys [start, end) get no further commit record, so a report never names too few tables.
     """
 
     shard: ShardId

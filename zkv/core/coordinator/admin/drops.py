@@ -150,9 +150,13 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         return None
 
     def _forced_result(self, pending: _Pending, request: ForceDrop) -> AdminReply | None:
+        table = self._state.map.tables.get(request.table_id)
+        if table is not None and table.name != request.name:  # the audit log shows only the name
+            what = f"the table with id {table.table} is {table.name}, not {request.name}"
+            return AdminError(request.id, "NotPossible", what, EFFECT_NONE)
         if request.table_id in self._closings.tables():
             pending.plan = request.table_id
             return None
-        if request.table_id in self._state.map.tables and not is_being_dropped(self._state, request.table_id):
+        if table is not None and not is_being_dropped(self._state, request.table_id):
             return AdminError(request.id, "NotPossible", f"table {request.name} is not being dropped", EFFECT_NONE)
         return AdminOk(request.id, self._state.map.version)

@@ -267,12 +267,18 @@ class NodeRequests(PendingRequests[Change]):
     def _removal_reject_reason(self, node: NodeInfo) -> str | None:
         """Return an error if a shard would lose its majority, and with it its rows."""
         for shard in self._shards_on(node.node):
-            if self._state.map.shards[shard].state == ShardState.DROPPING:
+            info = self._state.map.shards[shard]
+            if info.state == ShardState.DROPPING:
                 continue  # the drop may wait for this removal (rule 38)
-            voters = self._state.map.shards[shard].membership.voters
+            voters = info.membership.voters
             live = [voter for voter in voters if voter.node != node.node and is_live(self._state.map, voter)]
-            if len(live) < majority(len(voters)):
-                return f"shard {shard} has no live majority without {node.node}: its rows would be lost"
+            if len(live) >= majority(len(voters)):
+                continue
+            reason = f"shard {shard} has no live majority without {node.node}"
+            if info.table not in self._state.closed_tables:
+                return f"{reason}: its rows would be lost"
+            name = self._state.map.tables[info.table].name
+            return f"{reason}, and the drop of its table waits for it: see `zkv recover drop {name}`"
         return None
 
     def _shards_on(self, node: NodeId) -> list[ShardId]:

@@ -11,10 +11,12 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from msgspec import structs
+
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.operators.recovery import is_lost, needs_recovery
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol.drops import ClosedShard, ClosedShards
+from zkv.core.protocol.drops import AWAITED_MAX, ClosedShard, ClosedShards
 from zkv.core.protocol.versions import CLOSED_SHARDS_SINCE
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.transactions.records import Participant
@@ -127,7 +129,14 @@ class TableClosings:
         report = self._reports.get(info.table, {}).get(info.shard)
         if report is None or (report.start, report.end) != (info.start, info.end):
             return None
-        return report if report.member_version >= info.membership.version else None
+        return self._without_dropped_tables(report) if report.member_version >= info.membership.version else None
+
+    def _without_dropped_tables(self, report: ClosedShard) -> ClosedShard:
+        """No commit record is needed for these. A node cannot always tell them from tables that its map lacks yet."""
+        awaited = tuple([participant for participant in report.awaited if participant.table in self._state.map.tables])
+        if len(awaited) == len(report.awaited):
+            return report
+        return structs.replace(report, commits=report.commits if awaited else 0, awaited=awaited)
 
     def _protocols(self, info: ShardDescriptor) -> dict[NodeId, int]:
         """The protocol of each node that may have a replica of the shard. 0: it is unknown."""
@@ -138,19 +147,16 @@ class TableClosings:
         report = self._report_of(info)
         if report is not None:
             count = "1 committed transaction" if report.commits == 1 else f"{report.commits} committed transactions"
-            places = dict.fromkeys([self._place_of(participant) for participant in report.awaited])
+            places = dict.fromkeys([self._place_of(participant) for participant in report.awaited[:AWAITED_MAX]])
             return f"shard {info.shard} has {count} with writes that are not yet applied in {' and '.join(places)}"
         unknown = sorted(node for node, protocol in self._protocols(info).items() if not protocol)
         cause = f" (the version of {', '.join(unknown)} is unknown)" if unknown else self._outage(info)
         return f"shard {info.shard}{cause} has not reported whether it has committed transactions"
 
     def _place_of(self, participant: Participant) -> str:
-        shard_map = self._state.map
-        table = shard_map.tables.get(participant.table)
-        info = shard_map.locate(participant.table, participant.start) if table is not None else None
-        if table is None or info is None:
-            return "a dropped table"
-        return f"shard {info.shard} of table {table.name}{self._outage(info)}"
+        name = self._state.map.tables[participant.table].name
+        info = self._state.map.locate(participant.table, participant.start)
+        return f"shard {info.shard} of table {name}{self._outage(info)}" if info is not None else f"table {name}"
 
     def _outage(self, info: ShardDescriptor) -> str:
         if needs_recovery(self._state.map, info):

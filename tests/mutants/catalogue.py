@@ -4,6 +4,7 @@ from tests.mutants import (
     backup_faults,
     changefeed_faults,
     cluster_faults,
+    crossed_faults,
     disk_faults,
     expiry_faults,
     gateway_faults,
@@ -43,4 +44,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *readiness_faults.FAULTS,
     *backup_faults.FAULTS,
     *point_faults.FAULTS,
+    *crossed_faults.FAULTS,
 )

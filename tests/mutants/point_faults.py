@@ -44,9 +44,9 @@ FAULTS = (
                 "earlier.point.time_ms, later.point.time_ms",
             ),
         ),
-        seeds=0,
+        seeds=300,
         tests=("tests/backup/test_point_ttls.py",),
-        why="the TTLs of the backup load last for days",
+        include=("crossed",),
     ),
     Mutant(
         "point compares the clocks of two shards",

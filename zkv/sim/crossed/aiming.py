@@ -17,7 +17,7 @@ from zkv.sim.plan import Plan
 from zkv.sim.processes.node import SimNode
 from zkv.sim.processes.operation import SimOperation
 
-_SHOTS: Final = (2, 3, 4)  # of a burst
+_SHOTS: Final = (2, 2, 3)  # of a burst
 _PAUSES_MS: Final = (50, 150, 400)  # before a shot is armed
 _PATIENCE_US: Final = 400 * MS  # if its moment does not come by then, a shot is fired at any time
 _OVERLAPS: Final = 0.3  # of the shots do not wait for the end of the earlier events
@@ -26,6 +26,7 @@ _FAILED_DROPS: Final = 0.2  # of the shots let a shard fail, and drop the table 
 _FAILURES: Final = (matrix.LEADER_CHANGE, matrix.MAJORITY_OUTAGE)
 _CAUSES: Final = {Moment.FROZEN: matrix.MERGE, Moment.DROPPING: matrix.DROP}  # without these, a moment does not come
 _MOMENTS: Final = (*Moment, Moment.ANY, Moment.ACKNOWLEDGED, Moment.COMMITTED)
+_OWN_MOMENTS: Final = {matrix.LARGE_VALUES: Moment.BETWEEN_PIECES, matrix.LARGE_TRANSACTIONS: Moment.BETWEEN_PARTS}
 _REFUSALS: Final = (Timeout, Unavailable, Overloaded, NotPossible, NoSuchTable, InvalidRequest)
 _POLL_US: Final = 50 * MS
 
@@ -42,12 +43,13 @@ class Shot(NamedTuple):
 class Aiming:
     """Fires the shots of one burst after another. `fired`: their names. `counts`: the events and their moments."""
 
-    def __init__(self, scene: Scene, events: Mapping[str, Event], plan: Plan) -> None:
+    def __init__(self, scene: Scene, uses: Sequence[str], events: Mapping[str, Event], plan: Plan) -> None:
         self.fired: list[str] = []
         self.counts: dict[str, int] = {}
         self._scene = scene
         self._world = scene.world
         self._events = {name: event for name, event in events.items() if name not in plan.without}
+        self._moments = [*_MOMENTS, *[_OWN_MOMENTS[use] for use in uses if use in _OWN_MOMENTS]]
         self._plan = plan
         self._drawn = 0
         self._left = 0
@@ -85,7 +87,7 @@ class Aiming:
             moment = rng.choice([Moment.ACKNOWLEDGED, Moment.COMMITTED])
             return Shot(name, moment, ((rng.choice(failures), rng.choice([0, -1])), (matrix.DROP, 0)), rng)
         events = [(rng.choice(names), rng.choice([0, -1])) for _ in range(2 if draw > 1 - _PAIRS else 1)]
-        return Shot(name, rng.choice(_MOMENTS), tuple(events), rng)
+        return Shot(name, rng.choice(self._moments), tuple(events), rng)
 
     def _arm_soon(self, shot: Shot, *, waits: bool) -> None:
         if waits and (self._is_busy() or not self._scene.testbed.all_led()):
@@ -101,7 +103,8 @@ class Aiming:
         cause = _CAUSES.get(shot.moment)
         if cause in self._events and (shards := self._busy_shards(shot.rng)):
             self._begin(shot, cause, Moment.ANY, shards, 0)
-        self._world.after(0 if shot.moment is Moment.ANY else _PATIENCE_US, partial(self._fire_at_any_time, shot))
+        patience_us = 0 if shot.moment is Moment.ANY else _PATIENCE_US * (1 if cause is None else 3)
+        self._world.after(patience_us, partial(self._fire_at_any_time, shot))
 
     def _fire_at_any_time(self, shot: Shot) -> None:
         if self._armed is shot:

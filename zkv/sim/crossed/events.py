@@ -20,8 +20,8 @@ from zkv.sim.processes.node import SimNode
 _SHARDS_MAX: Final = 4  # of a table
 _DOWN_S: Final = (0.05, 0.3, 1.0)
 _LONG_DOWN_S: Final = 7.0  # longer than the time-outs of transactions, leases and requests
-_LONG_SHARE: Final = 0.3  # of the outages
-_EFFECT_S: Final = 2.0  # an event that has not taken effect by then does not count
+_LONG_SHARE: Final = 0.25  # of the outages
+_EFFECT_S: Final = 1.5  # an event that has not taken effect by then does not count
 _LAST_EVICTIONS_S: Final = 0.2
 
 
@@ -110,7 +110,7 @@ def fill_disks(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 def drop(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
     """Drop the table of the shard, and create it again."""
     name = shard.table
-    if any(loss.table == name and loss.cause is Cause.DROP and loss.ended_ns > scene.now_ns() for loss in scene.losses):
+    if scene.is_dropped(name, scene.now_ns()):
         return
     with scene.coverage.occurring(matrix.DROP, scene.shards(Place(name))) as occurrence:
         loss = scene.begin_loss(name, Cause.DROP)

@@ -22,8 +22,8 @@ class LoadKind(NamedTuple):
 
 
 KINDS: Final = (
-    LoadKind(matrix.NATIVE_USES, 4, 0.75, native_limits, NativeLoad),
-    LoadKind(matrix.GATEWAY_USES, 1, 0.25, gateway_limits, GatewayLoad),
+    LoadKind(matrix.NATIVE_USES, 4, 0.85, native_limits, NativeLoad),
+    LoadKind(matrix.GATEWAY_USES, 1, 0.15, gateway_limits, GatewayLoad),
 )
 
 

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from zkv.core.raft.replica import Role
-from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import TableId
@@ -19,17 +18,17 @@ def _own(machine: ShardStateMachine) -> PartitionKey:
     return machine.descriptor.table, machine.descriptor.start
 
 
-def _prepared(machine: ShardStateMachine, shard_map: ShardMap) -> list[PartitionKey]:
+def _prepared(machine: ShardStateMachine) -> list[PartitionKey]:
     held = next(iter(machine.transactions.prepared.values()), None)
     return [] if held is None else [(held.table, held.key), _own(machine)]
 
 
-def _committed(machine: ShardStateMachine, shard_map: ShardMap) -> list[PartitionKey]:
+def _committed(machine: ShardStateMachine) -> list[PartitionKey]:
     record = next(iter(machine.transactions.commits.values()), None)
     return [] if record is None else [_own(machine), *[(other.table, other.start) for other in record.participants]]
 
 
-def _between_parts(machine: ShardStateMachine, shard_map: ShardMap) -> list[PartitionKey]:
+def _between_parts(machine: ShardStateMachine) -> list[PartitionKey]:
     table = machine.transactions
     for transaction, held in table.prepared.items():
         if table.decided.get(transaction) or len(table.parts_of(transaction)) > 1:
@@ -37,19 +36,18 @@ def _between_parts(machine: ShardStateMachine, shard_map: ShardMap) -> list[Part
     return []
 
 
-def _frozen(machine: ShardStateMachine, shard_map: ShardMap) -> list[PartitionKey]:
+def _frozen(machine: ShardStateMachine) -> list[PartitionKey]:
     return [] if machine.merging.state.frozen is None else [_own(machine)]
 
 
-def _dropping(machine: ShardStateMachine, shard_map: ShardMap) -> list[PartitionKey]:
-    info = shard_map.shards.get(machine.descriptor.shard)
-    if info is None or info.state is not ShardState.DROPPING:
+def _dropping(machine: ShardStateMachine) -> list[PartitionKey]:
+    if not machine.is_closed:
         return []
-    return _committed(machine, shard_map) or _prepared(machine, shard_map) or [_own(machine)]
+    return _committed(machine) or _prepared(machine) or [_own(machine)]
 
 
 # Each returns the keys that take part, that of a commit shard first; none if the shard is not at that step.
-STEPS: Final[dict[Moment, Callable[[ShardStateMachine, ShardMap], list[PartitionKey]]]] = {
+STEPS: Final[dict[Moment, Callable[[ShardStateMachine], list[PartitionKey]]]] = {
     Moment.PREPARED: _prepared,
     Moment.COMMITTED: _committed,
     Moment.BETWEEN_PARTS: _between_parts,
@@ -62,7 +60,7 @@ def shards_at(moment: Moment, node: SimNode, shard_map: ShardMap) -> list[Shard]
     """The shards that take part, if a shard that the node leads is at this step."""
     for hosted in node.node.host.hosted.values():
         is_led = hosted.replica.role is Role.LEADER
-        if is_led and hosted.machine is not None and (keys := STEPS[moment](hosted.machine, shard_map)):
+        if is_led and hosted.machine is not None and (keys := STEPS[moment](hosted.machine)):
             return _located(keys, shard_map)
     return []
 

@@ -86,8 +86,10 @@ class Points:
             found, row = restored.get((table, key)), later[table, key]
             if found is None or found.value != row.value:
                 raise InvariantViolation(f"a restore has {found} for {key!r} of {table}, but the shard had {row}")
-            is_compared = has_steady_clocks and row.ttl_ms > _COMPARED_TTL_MS and table != _RENEWED_TABLE
-            if is_compared and not -_ROUNDING_MS <= found.ttl_ms - row.ttl_ms <= elapsed_ms + _ROUNDING_MS:
+            is_compared = row.ttl_ms > _COMPARED_TTL_MS and table != _RENEWED_TABLE
+            is_short = found.ttl_ms < row.ttl_ms - _ROUNDING_MS
+            is_long = has_steady_clocks and found.ttl_ms > row.ttl_ms + elapsed_ms + _ROUNDING_MS
+            if is_compared and (is_short or is_long):
                 raise InvariantViolation(
                     f"a restore gives {key!r} of {table} a TTL of {found.ttl_ms} ms, "
                     f"but at most {elapsed_ms} ms after the point it had {row.ttl_ms} ms"

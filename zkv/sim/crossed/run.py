@@ -25,6 +25,7 @@ from zkv.sim.testbed import Testbed
 _NODES: Final = 4  # so a replica can move, and one shard can lose its majority while another keeps it
 _FURTHER_KINDS: Final = ("pause", "isolate", "slow link", "slow disk", "coordinator", "doubles", "reorder", "doze")
 _FURTHER_EVERY_US: Final = 4 * SECOND
+_TIMER_SLACKS_MS: Final = (20, 40, 40)  # a node looks at a blocked transaction every 5 ms, which costs most time
 _LAST_US: Final = 150 * MS  # the uses go on after the last event
 
 
@@ -56,7 +57,7 @@ class CrossedRun:
         self._start_cluster()
         self._load = load = self._kind.create(scene, self._uses)
         load.prepare()
-        self._aiming = aiming = Aiming(scene, EVENTS | dict(load.events), self._plan)
+        self._aiming = aiming = Aiming(scene, self._uses, EVENTS | dict(load.events), self._plan)
         load.start()
         for _ in range(self._plan.bursts):
             self._burst(aiming)
@@ -71,6 +72,9 @@ class CrossedRun:
     def _start_cluster(self) -> None:
         """The default table only costs time. It gets one shard, and is dropped."""
         scene, testbed = self._scene, self._testbed
+        slack_us = self.world.rng("timer slack").choice(_TIMER_SLACKS_MS) * MS
+        for node in testbed.cluster.nodes:
+            node.timer_slack_us = slack_us
         testbed.cluster.start()
         for coordinator in testbed.cluster.coordinators:
             coordinator.core.driver.default_table.shards = 1

@@ -139,6 +139,12 @@ class Scene:
             loss.table == table and loss.began_ns <= until_ns and since_ns <= loss.ended_ns for loss in self.losses
         )
 
+    def is_dropped(self, table: str, since_ns: int) -> bool:
+        """Whether a drop of the table has been in progress at some time since then."""
+        return any(
+            loss.table == table and loss.cause is Cause.DROP and since_ns <= loss.ended_ns for loss in self.losses
+        )
+
     def create_table(self, name: str, rng: Random) -> Steps[None]:
         """Create a table of `tables`, unless it exists or its users create it."""
         if (creation := self.tables[name].creation) is not None:

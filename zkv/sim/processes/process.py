@@ -47,6 +47,7 @@ class Process:
         self.paused = False
         self.starts = 0
         self.turns = 0
+        self.timer_slack_us = 0  # after a turn without a message, the next timer is due no sooner; it saves turns
         self.read_us = 0  # simulated time of the last turn's clock reading
         self.drained_us = 0  # simulated time at which the last turn received its messages
         self._rng = world.rng(f"process {name}")
@@ -185,6 +186,7 @@ class Process:
 
     def _turn(self) -> None:
         self.turns += 1
+        slack_us = 0 if self._inbox or self._needs_turn else self.timer_slack_us
         self._needs_turn = False
         duration_us = self._draw_bits(_TURN_BITS)
         while duration_us >= _TURN_US[1] - _TURN_US[0]:  # same values as `randrange`, but faster
@@ -195,7 +197,7 @@ class Process:
         if self.alive:
             self._idle_until_ms = self.next_ms()
             wait_us = self.clock.until_us(self._idle_until_ms)
-            self._wake(wait_us if wait_us > 0 else 0)
+            self._wake(wait_us if wait_us > slack_us else slack_us)
             self._idle_until_us = self._wake_us
 
 

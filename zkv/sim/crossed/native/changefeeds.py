@@ -14,7 +14,7 @@ from zkv.sim.crossed.coverage import Place
 from zkv.sim.crossed.native.model import Found, Model, Operation
 from zkv.sim.crossed.native.queues import QUEUE_ROW
 from zkv.sim.crossed.native.worker import Worker
-from zkv.sim.crossed.scene import Cause, Scene
+from zkv.sim.crossed.scene import Scene
 from zkv.sim.environment.world import InvariantViolation
 
 _KEEP_S: Final = 3_600
@@ -57,7 +57,7 @@ class Consumer:
         except ZkvError as error:
             if is_temporary(error):
                 return
-            if not self._may_be_dropped(reading):
+            if not self._scene.is_dropped(self._table, reading.asked_ns):
                 raise InvariantViolation(f"a changefeed of {self._table} has ended without a drop: {error}") from error
             self._reading = None
             return
@@ -79,10 +79,6 @@ class Consumer:
         operation = self._model.add("change", 0)  # a change may be read at any later time
         operation.reads[row] = Found(value, change.version)
         operation.ended_ns, operation.effect = self._scene.now_ns(), "done"
-
-    def _may_be_dropped(self, reading: _Reading) -> bool:
-        drops = [loss for loss in self._scene.losses if loss.table == self._table and loss.cause is Cause.DROP]
-        return any(loss.ended_ns > reading.asked_ns for loss in drops)
 
     def read_rest(self) -> Steps[None]:
         """Read until the feed has all writes that have taken effect. Raises InvariantViolation if one is missing."""

@@ -47,7 +47,7 @@ class NativeLoad:
         self._consumers = [Consumer(scene, model, table) for table in rng.sample(TABLES, 2)]
         self.events: dict[str, Event] = {matrix.BACKUP_POINT: self._points.take}
         rounds: dict[str, Sequence[Round]] = {  # one for each worker
-            matrix.PLAIN_WRITES: [rows.write_plainly],
+            matrix.PLAIN_WRITES: [rows.write_plainly] * 2,
             matrix.TRANSACTIONS: [transactions.transact] * 2,
             matrix.LARGE_TRANSACTIONS: [transactions.transact_in_parts],
             matrix.LARGE_VALUES: [rows.write_large_value],
@@ -113,8 +113,16 @@ class NativeLoad:
         """See `Load`."""
 
     def _add_state(self, name: str, state: State, began_ns: int, ended_ns: int) -> None:
-        """Add a read of all rows at one moment. The rows of the queue have a model of their own."""
+        """Add a read of all rows at one moment. The rows of the queue have a model of their own.
+
+        A snapshot omits a table during its drop, while other reads may still find the rows. Its versions are not
+        always those that the rows have or get.
+        """
         operation = self._model.add(name, began_ns)
         operation.ended_ns, operation.effect = ended_ns, "done"
-        operation.reads = dict.fromkeys(self._model.rows())
-        operation.reads |= {row: Found(*found) for row, found in state.items() if not row[1].startswith(QUEUE_ROW[1])}
+        operation.reads = {row: None for row in self._model.rows() if not self._scene.is_dropped(row[0], began_ns)}
+        operation.reads |= {
+            row: Found(found.value, None, found.ttl_ms)
+            for row, found in state.items()
+            if not row[1].startswith(QUEUE_ROW[1])
+        }

@@ -20,10 +20,10 @@ _NAME_END: Final = b";"
 
 
 class Found(NamedTuple):
-    """A row that was read. `ttl_ms` 0: it has no TTL; None: the read does not show that."""
+    """A row that was read. `ttl_ms` 0: it has no TTL. None: the read does not show that number."""
 
     value: bytes
-    version: int
+    version: int | None
     ttl_ms: int | None = None
 
 
@@ -115,7 +115,19 @@ class Model:
                 if why := self._read_failure(row, reader, current):
                     failures.append(f"{why}: {row[1]!r} of {row[0]}, read by {reader}; {_history(changes)}")
                     break
-        return failures or violations([_as_transaction(operation) for operation in self.operations])
+        return failures or violations(list(self._transactions()))
+
+    def _transactions(self) -> Iterator[Transaction]:
+        """The checker of serializability knows no deletions, so it gets only rows with a known version."""
+        reads = [item for operation in self.operations for item in operation.reads.items()]
+        versions = {(row, found.value): found.version for row, found in reads if found and found.version}
+        for operation in self.operations:
+            transaction = Transaction(operation.name, operation.began_ns, operation.ended_ns, operation.effect)
+            transaction.writes = {row: value for row, value in operation.writes.items() if value is not None}
+            for row, found in operation.reads.items():
+                if found is not None and (version := found.version or versions.get((row, found.value))):
+                    transaction.reads[row] = ReadRow(version, found.value)
+            yield transaction
 
     def _writers_seen(self, reader: Operation) -> Iterator[Operation]:
         for found in reader.reads.values():
@@ -203,13 +215,6 @@ def _history(changes: Sequence[_Change]) -> str:
     return f"its last changes: {', '.join(words) or 'none'}"
 
 
-def _as_transaction(operation: Operation) -> Transaction:
-    """The checker of serializability knows no deletions, so it gets only the rows that exist."""
-    return Transaction(
-        operation.name,
-        operation.began_ns,
-        operation.ended_ns,
-        operation.effect,
-        reads={row: ReadRow(found.version, found.value) for row, found in operation.reads.items() if found is not None},
-        writes={row: value for row, value in operation.writes.items() if value is not None},
-    )
+def version_of(found: Found | None) -> int:
+    """The version that a condition needs for a row that a get has returned; 0: there was no row."""
+    return (found and found.version) or 0

@@ -104,6 +104,8 @@ class Queues:
         if draw < 0.5 and (self._is_delaying or self._is_full):
             with _despite_quota("the end of a failed job"):
                 yield from held.leave(RuntimeError("the job has failed"))
+                if held.failure is not None:
+                    raise held.failure
             return
         with self._acknowledging(attempt):
             if draw < 0.75:

@@ -8,6 +8,7 @@ from zkv.core.client.large_values.uploads import PIECES_AT_ONCE, Upload, put_ope
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.large_values.messages import StoredValue
+from zkv.sim.crossed.native.model import version_of
 from zkv.sim.crossed.native.tables import TABLES
 from zkv.sim.crossed.native.worker import Worker
 from zkv.sim.crossed.scene import Moment
@@ -29,9 +30,7 @@ def write_plainly(worker: Worker) -> Steps[None]:
         elif draw < 0.8:
             found = operation.reads[row] = yield from worker.read(row)
             value = operation.writes[row] = operation.value()
-            yield from worker.write(
-                operation, op.put(key, value, table=table, if_version=found.version if found else 0)
-            )
+            yield from worker.write(operation, op.put(key, value, table=table, if_version=version_of(found)))
         else:
             operation.writes[row] = None
             yield from worker.write(operation, op.delete(key, table=table))

@@ -11,7 +11,7 @@ from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import ConditionFailed, Conflict
-from zkv.sim.crossed.native.model import Found, Operation
+from zkv.sim.crossed.native.model import Found, Operation, version_of
 from zkv.sim.crossed.native.tables import TABLES
 from zkv.sim.crossed.native.worker import Worker
 from zkv.sim.crossed.scene import Scene
@@ -51,9 +51,7 @@ def transact_in_parts(worker: Worker) -> Steps[None]:
 
 def commit(worker: Worker, operation: Operation) -> Steps[None]:
     """Commit the writes of the operation, if its reads are unchanged."""
-    checks = [
-        (table, CheckVersion(key, found.version if found else 0)) for (table, key), found in operation.reads.items()
-    ]
+    checks = [(table, CheckVersion(key, version_of(found))) for (table, key), found in operation.reads.items()]
     writes = [(table, _write_of(key, value)) for (table, key), value in operation.writes.items()]
     yield from worker.write(operation, commit_request(checks, writes), [*operation.reads, *operation.writes])
 

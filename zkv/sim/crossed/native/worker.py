@@ -20,8 +20,9 @@ from zkv.sim.processes.operation import SimOperation
 
 T = TypeVar("T")
 _DEADLINES_MS: Final = (30, 300, 300, 1_000, 1_000, 1_000)
-_PAUSE_S: Final = 0.06  # between two rounds, on average
-_ERROR_PAUSE_S: Final = 0.1
+_PAUSE_S: Final = 0.12  # between two rounds, on average
+_ERROR_PAUSE_S: Final = 0.2
+_OUTAGE_PAUSES: Final = 10
 
 
 class Worker:
@@ -58,6 +59,11 @@ class Worker:
                 outcome, pause_s = f"failed ({error.effect})", pause_s + _ERROR_PAUSE_S
             outcomes[f"{self._use} {outcome}"] = outcomes.get(f"{self._use} {outcome}", 0) + 1
             yield Pause(pause_s)
+            for _ in range(
+                _OUTAGE_PAUSES if outcome != "done" else 0
+            ):  # retries in an outage cost much and show little
+                if not self.scene.testbed.all_led():
+                    yield Pause(_ERROR_PAUSE_S)
 
     def is_expected(self, error: ZkvError) -> bool:
         """Whether an event or another worker can cause the error."""

@@ -1,0 +1,55 @@
+"""Faults that show only where two mechanisms meet. The seeds are those of `zkv sim --crossed`, with no further plan."""
+
+from tests.mutants.mutant import Edit, Mutant
+
+_CROSSED = ("crossed",)
+
+FAULTS = (
+    Mutant(
+        "drop does not close the shards",
+        "38",
+        "a drop undoes an acknowledged transaction in another table",
+        (
+            Edit(
+                "zkv/core/coordinator/admin/drops.py",
+                "        if any(0 < protocol < CLOSED_SHARDS_SINCE for protocol in protocols):",
+                "        if True:",
+            ),
+        ),
+        seeds=300,
+        include=_CROSSED,
+    ),
+    Mutant(
+        "drop does not wait for commit records",
+        "38",
+        "a drop undoes an acknowledged transaction whose participant is down",
+        (
+            Edit(
+                "zkv/core/coordinator/operators/closing.py",
+                "if report is not None and not report.commits:",
+                "if report is not None:",
+            ),
+        ),
+        seeds=300,
+        include=_CROSSED,
+    ),
+    Mutant(
+        "full table refuses the clock of a queue",
+        "53",
+        "a failed job ends the worker that could empty the queue",
+        (
+            Edit(
+                "zkv/core/shardmap/known_tables.py",
+                'return _QueueLayout() if delimiter == b"/" else Layout()',
+                "return Layout()",
+            ),
+            Edit(
+                "zkv/core/client/queues/held_job.py",
+                "isinstance(failure, LeaseLost | QuotaExceeded)",
+                "isinstance(failure, LeaseLost)",
+            ),
+        ),
+        seeds=300,
+        include=_CROSSED,
+    ),
+)

@@ -1,0 +1,71 @@
+"""The crossed load: its seeds pass and replay, and each event hits each use."""
+
+import json
+
+import pytest
+
+from tests.sim.traces import traces_in_another_process
+from zkv.cli.main import run
+from zkv.sim.crossed import matrix
+from zkv.sim.crossed.loads import KINDS
+from zkv.sim.crossed.matrix import EVENTS, REASONS, USES, Matrix
+from zkv.sim.plan import Plan
+from zkv.sim.run import simulate
+
+_SEEDS_MAX = 30  # to fill the cells of one event
+
+
+@pytest.mark.parametrize("uses", [matrix.NATIVE_USES[:5], matrix.NATIVE_USES[5:]], ids=["rows", "services"])
+def test_uses_pass_under_events(uses: tuple[str, ...]) -> None:
+    report = simulate(4, Plan(crossed=True, include=(*uses, matrix.SPLIT, matrix.MOVE, matrix.QUOTA)))
+    assert (report.result, report.failures) == ("passed", [])
+    assert [use for use in uses if f"{use} done" not in report.outcomes] == []
+    assert report.coverage
+
+
+def test_each_use_belongs_to_one_kind_of_load() -> None:
+    assert sorted(use for kind in KINDS for use in kind.uses) == sorted(USES)
+
+
+@pytest.mark.release
+def test_seed_replays_and_a_plan_skips_a_shot() -> None:
+    plan = Plan(crossed=True, include=matrix.NATIVE_USES)
+    report = simulate(4, plan)
+    assert traces_in_another_process("4711", range(4, 5), plan) == [report.trace]
+    assert "shot 1" in report.strikes
+    assert "shot 1" not in simulate(4, Plan(crossed=True, include=matrix.NATIVE_USES, skip=("shot 1",))).strikes
+
+
+@pytest.mark.release
+def test_command_prints_the_sum_of_parallel_runs(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["sim", "--runs", "2", "--jobs", "2", "--coverage", "--json"]) == 0
+    *reports, last = map(json.loads, capsys.readouterr().out.splitlines())
+    expected = Matrix()
+    for report in reports:
+        expected.add(report["coverage"])
+    assert expected.hits
+    assert last == {"coverage": expected.as_dict()}
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("event", EVENTS)
+def test_event_hits_each_use_unless_a_reason_is_stated(event: str) -> None:
+    found = Matrix()
+
+    def missed() -> list[str]:
+        return [use for use, own_event in found.empty_cells() if own_event == event]
+
+    for seed in range(1, _SEEDS_MAX + 1):
+        if missed():
+            report = simulate(seed, Plan(crossed=True, include=(event, *missed())))
+            assert (seed, report.failures) == (seed, [])
+            found.add(report.coverage)
+    assert missed() == []
+    assert [cell for cell in REASONS if found.hits[cell]] == []
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("seed", range(1, 41))
+def test_seed_passes(seed: int) -> None:
+    report = simulate(seed, Plan(crossed=True, coordinators=3 if seed % 10 == 0 else 1))
+    assert (report.result, report.failures) == ("passed", [])

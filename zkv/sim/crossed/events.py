@@ -122,8 +122,14 @@ def drop(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def refuse_writes(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Put the table of the shard above a quota that refuses writes, for a while."""
-    return _limit(scene, shard.table, matrix.QUOTA, WhenFull.REFUSE, rng)
+    """Put the table of the shard, or all tables, above a quota that refuses writes, for a while."""
+    others = [
+        name for name, table in scene.tables.items() if name != shard.table and matrix.QUOTA not in table.excluded
+    ]
+    names = [shard.table, *rng.choice([[], others])]
+    limits = [scene.start(_limit(scene, name, matrix.QUOTA, WhenFull.REFUSE, rng)) for name in names]
+    while any(limit.is_running for limit in limits):
+        yield Pause(_DOWN_S[0])
 
 
 def evict(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
@@ -145,7 +151,7 @@ def _limit(scene: Scene, name: str, event: str, when_full: WhenFull, rng: Random
         yield from persist(partial(admin.set_quota, [name], rng.choice(scene.tables[name].quota_bytes), when_full))
         if (yield from scene.until(is_above, _EFFECT_S)):
             with scene.coverage.occurring(event, scene.shards(Place(name))) as occurrence:
-                yield Pause(rng.choice([0.3, 0.8]))
+                yield Pause(rng.choice([0.4, 1.0]))
                 occurrence.took_effect = True
         yield from persist(partial(admin.set_quota, [name], 0, WhenFull.REFUSE))
     yield from scene.until(lambda: not any(_has_quota(node, name) for node in scene.cluster.alive()), _EFFECT_S)

@@ -30,7 +30,7 @@ _BACKLOG: Final = 4  # jobs that workers leave in the queue, so that an event fi
 
 
 class Queues:
-    """The jobs of one run. In half of the runs no job is delayed, and jobs fail only once a put has met a quota.
+    """The jobs of one run. In most runs no job is delayed, and jobs fail only while puts meet a quota.
 
     Then a full table has to create the rows that only a retry needs.
     """
@@ -41,8 +41,8 @@ class Queues:
         self._puts: dict[str, Operation] = {}
         self._acks: list[tuple[JobHistory, Attempt, Operation]] = []  # those of transactions
         self._queues: dict[str, WorkQueue[str]] = {}
-        self._is_delaying = scene.world.rng("queue").random() < 0.5
-        self._is_full = False
+        self._is_delaying = scene.world.rng("queue").random() < 0.3
+        self._is_full = False  # the last put has met a quota
         self._waiting = 0
 
     def _queue(self, client: SimClient) -> WorkQueue[str]:
@@ -55,7 +55,8 @@ class Queues:
     def use(self, worker: Worker) -> Steps[None]:
         """One round: put a job, or work on one."""
         with worker.using([QUEUE_ROW]):
-            if self._waiting < _BACKLOG or worker.rng.random() < 0.4:
+            share = 0.2 if self._is_full else 1 if self._waiting < _BACKLOG else 0.4
+            if worker.rng.random() < share:
                 yield from self._put(worker)
             else:
                 yield from self._work(worker)
@@ -75,9 +76,9 @@ class Queues:
                 yield from self._commit(worker, operation, transaction)
         except ZkvError as error:
             job.put = error.effect
-            self._is_full = self._is_full or isinstance(error, QuotaExceeded)
+            self._is_full = isinstance(error, QuotaExceeded)
             raise
-        job.put, self._waiting = "done", self._waiting + 1
+        job.put, self._waiting, self._is_full = "done", self._waiting + 1, False
 
     def _commit(self, worker: Worker, operation: Operation, transaction: TransactionBuffer) -> Steps[None]:
         """Commit with a row of another table, which shows later whether the transaction has taken effect."""
@@ -101,14 +102,14 @@ class Queues:
         if draw < 0.05:  # the worker dies
             return
         attempt.exclusive_ns = min(attempt.exclusive_ns, self._scene.now_ns())
-        if draw < 0.5 and (self._is_delaying or self._is_full):
+        if draw < (0.7 if self._is_full else 0.4 if self._is_delaying else 0):
             with _despite_quota("the end of a failed job"):
                 yield from held.leave(RuntimeError("the job has failed"))
                 if held.failure is not None:
                     raise held.failure
             return
         with self._acknowledging(attempt):
-            if draw < 0.75:
+            if rng.random() < 0.5:
                 with _despite_quota("an acknowledgement"):
                     yield from held.ack()
             else:

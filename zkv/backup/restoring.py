@@ -20,6 +20,7 @@ from zkv.backup.selection import Selection
 from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
 from zkv.backup.users import restore_access
 from zkv.client import documents
+from zkv.core.client.queues import rows as queues
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shardmap.known_tables import is_redis_database
 from zkv.documents.store.collection import Namespace
@@ -38,7 +39,7 @@ Report = Callable[[int], None]  # gets the number of rows so far
 class Checked(NamedTuple):
     """What is selected of a backup that was read whole. `tables`: by their places in the header, with new names.
 
-    `sizes`: of these tables. `source`: the name of the backup.
+    `sizes`: of these tables. `source`: the name of the backup. `clocks`: the clock rows of the queues, by table.
     """
 
     header: Header
@@ -48,6 +49,7 @@ class Checked(NamedTuple):
     access: ArchivedAccess
     sizes: dict[str, TableSize]
     source: str
+    clocks: dict[str, list[ArchivedRow]]
 
 
 def check(archive: Archive, selection: Selection, report: Report, *, users: bool) -> Checked:
@@ -57,17 +59,25 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     header, pieces = archive.read()
     tables, catalogue, rows = selection.tables_of(header), SavedCatalogue(), 0
     sizes, passed = {table.name: TableSize() for table in tables.values()}, archive.tell()
+    clocks: dict[str, list[ArchivedRow]] = {name: [] for name in sizes}
     for piece in pieces:
         before, passed = passed, archive.tell()
         if piece.table in tables:
             sizes[tables[piece.table].name].add(piece, passed - before)
+            clocks[tables[piece.table].name] += _queue_clocks(tables[piece.table], piece)
         if names and isinstance(piece, Rows) and header.tables[piece.table].name == DOCUMENTS:
             catalogue.add((row.key, row.value) for row in piece.rows)
         rows += rows_in(piece)
         report(rows)
     collections = {new: catalogue.find(old) for new, old in names.items()}
     access = header.access if users else ArchivedAccess()
-    return Checked(header, tables, collections, selection.quotas_of(header), access, sizes, archive.name)
+    return Checked(header, tables, collections, selection.quotas_of(header), access, sizes, archive.name, clocks)
+
+
+def _queue_clocks(table: ArchivedTable, piece: Content) -> list[ArchivedRow]:
+    if table.delimiter != queues.DELIMITER or not isinstance(piece, Rows):
+        return []
+    return [row for row in piece.rows if row.ttl_ms and not row.value and queues.is_clock(row.key)]
 
 
 class Restore:
@@ -125,10 +135,13 @@ class Restore:
             for table in self._checked.tables.values():
                 if table.name not in self._dropped and table.name not in self._usable:
                     self._create(table)  # first, so that a refusal loses no rows
+                if table.name not in self._dropped:
+                    self._start_queue_clocks(table)
             restore_quotas(self._client, self._quotas, with_limits=False)  # likewise
             for table in replaced:
                 self._drop(table)
                 self._create(table)
+                self._start_queue_clocks(table)
             for table in self._checked.tables.values():
                 raise_versions(self._client, table.name, floor, self._timeout_s)
 
@@ -223,6 +236,12 @@ class Restore:
             else:
                 return
             self._drop(table)
+
+    def _start_queue_clocks(self, table: ArchivedTable) -> None:
+        """A queue without its clock begins at time 0. The saved clock would then make newly delayed jobs due early."""
+        for row in self._checked.clocks[table.name]:
+            self._has_written = True
+            self._client.put(row.key, row.value, table=table.name, ttl_s=row.ttl_ms / 1_000)
 
     def _drop(self, table: ArchivedTable) -> None:
         before, self._lost = self._lost, self._lost | {table.name: None}

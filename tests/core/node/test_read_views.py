@@ -14,7 +14,10 @@ from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
+    ChangesAndClockPinned,
+    ChangesPinned,
     PauseWrites,
+    PinChangesAndClock,
     RenewSnapshot,
     ResumeWrites,
     SnapshotPage,
@@ -201,3 +204,16 @@ def test_follower_refuses_a_pause(trio: Trio) -> None:
     (reply,) = trio.answers[other]
     assert isinstance(reply, Rejected)
     assert reply.reason is Reason.NOT_LEADER
+
+
+@pytest.mark.parametrize(("protocol", "kind"), [(4, ChangesPinned), (5, ChangesAndClockPinned)])
+def test_forwarded_point_asks_for_the_clock_only_if_the_leader_knows_that(
+    trio: Trio, protocol: int, kind: type[ChangesPinned]
+) -> None:
+    leader = trio.leader()
+    trio.machines[leader].protocol = protocol
+    request = PinChangesAndClock(800, SHARD, 1, 5_000, SNAPSHOT, 60_000, (), False)
+    trio.answer(leader, request.without_clock())  # the shard begins to keep its changes
+    trio.pass_ms(1_000)
+    (reply,) = trio.answer(trio.others(leader)[0], request)
+    assert type(reply) is kind

@@ -36,6 +36,7 @@ from zkv.errors import CodecError, ConditionFailed, InvalidRequest
 
 DELIMITER: Final = b"/"
 LEASE: Final = b"/lease"
+_CLOCK: Final = b"clock"
 _CLOCK_MS: Final = limits.TTL_MS_MAX
 _TIME_BYTES: Final = 8
 
@@ -77,7 +78,7 @@ class QueueRows:
         self._prefix = ops.key_bytes(name) + DELIMITER
         self.dead, self.held, self.ready, self.timed = map(self._span, (b"dead/", b"held/", b"ready/", b"timed/"))
         self.waiters = self._prefix + b"waiters"
-        self._clock = self._prefix + b"clock"
+        self._clock = self._prefix + _CLOCK
 
     def body_key(self, job_id: str) -> bytes:
         """The key of a job's value."""
@@ -167,6 +168,11 @@ class QueueRows:
 
     def _span(self, kind: bytes) -> Span:
         return Span(self._prefix + kind, after_prefix(self._prefix + kind))
+
+
+def is_clock(key: bytes) -> bool:
+    """Whether this is the key of the clock of a queue."""
+    return key.partition(DELIMITER)[2] == _CLOCK
 
 
 def _results(results: Sequence[object], reply: ReplyInfo) -> Sequence[object] | None:

@@ -128,18 +128,17 @@ def _contents(reading: Reading, chain: Sequence[PointName], tables: dict[TableId
     for name in chain:
         with _opened(reading, name.file) as file:
             point, header, contents = read_segment(file, name)
-            for table, shards in point.tables:
-                if table in tables:
-                    tables[table].ages.visit(name, shards)
+            known = [(tables[table], shards) for table, shards in point.tables if table in tables]
+            for table, shards in known:
+                table.ages.visit(name, shards)
             yield from _counting(point, contents, tables)
         if name.parent == NO_PARENT:
             with _opened(reading, name.base) as file:
                 base, contents = read_archive(file)
                 check_base(base, header)
                 yield from _counting(point, contents, tables)
-        for table, shards in point.tables:
-            if table in tables:
-                tables[table].hide(shards)
+        for table, shards in known:
+            table.hide(shards)
 
 
 def _counting(point: Point, contents: Iterator[Content], tables: dict[TableId, _Table]) -> Iterator[Content]:

@@ -74,7 +74,7 @@ class Documents(Use, MongoLoad):
             return
         self._indexed_ns = self.scene.now_ns()
         try:
-            with self._using(_SHARDED, _PLAIN), _passing("unknown", Code.NamespaceNotFound):
+            with self._using(_SHARDED, _PLAIN), _passing("unknown"):
                 await self._shard()
                 for collection in (_SHARDED, _PLAIN):
                     await self._create_index(collection)
@@ -204,7 +204,7 @@ class Documents(Use, MongoLoad):
             with ExitStack() as stack:
                 for operation in operations:
                     stack.enter_context(self.recorded(operation))
-                with _passing("unknown", Code.NamespaceNotFound):
+                with _passing("unknown"):
                     yield
         finally:
             self._indexed_ns = None
@@ -276,11 +276,13 @@ def _deletion(collection: str, user: User) -> tuple[Document, Change]:
 
 
 @contextmanager
-def _passing(effect: Effect, *codes: int) -> Iterator[None]:
-    """Turn the errors that events may cause, and those with `codes`, into Unanswered with this effect."""
+def _passing(effect: Effect) -> Iterator[None]:
+    """Turn the errors that events may cause into Unanswered. `effect`: of a command that one of them refuses."""
     try:
         yield
     except Refused as error:
-        if error.code in (Code.OutOfDiskSpace, Code.QueryPlanKilled, Code.IndexBuildAborted, *codes):
+        if error.code in (Code.OutOfDiskSpace, Code.QueryPlanKilled, Code.IndexBuildAborted):
             raise Unanswered(str(error), effect) from error
+        if error.code == Code.NamespaceNotFound:  # the table was dropped, perhaps after other clients saw the write
+            raise Unanswered(str(error)) from error
         raise

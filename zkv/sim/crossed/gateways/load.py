@@ -29,8 +29,8 @@ _USES: Final[dict[str, tuple[str, type[Use]]]] = {
     matrix.DOCUMENTS: ("mongo", Documents),
 }
 _GATEWAYS: Final = 2
-_SCALE: Final = Scale(pause_s=0.16, padding=20, key_uses=0)
-_TINY_SHARE: Final = 0.15  # of the limits that only some seeds lower; each makes commands more expensive
+_SCALE: Final = Scale(pause_s=0.28, padding=20, key_uses=0)
+_TINY_SHARE: Final = 0.1  # of the limits that only some seeds lower; each makes commands more expensive
 _CUT_SHARE: Final = 0.4  # of the splits
 _KILLED_SHARE: Final = 0.2  # of the flushes and renames meet the kill of a gateway
 _KILL_AFTER_S: Final = (0.002, 0.01, 0.05)

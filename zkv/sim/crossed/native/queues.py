@@ -139,17 +139,20 @@ class Queues:
         queue = self._queue(self._scene.testbed.admin_client())
         while True:
             try:
-                while (held := (yield from queue.claim(0))) is not None:
-                    _, attempt = self._claimed(queue, held)
-                    attempt.exclusive_ns = 0
-                    with self._acknowledging(attempt):
-                        yield from held.ack()
+                yield from self._acknowledge_ready(queue)
                 if not sum((yield from queue.counts())):
                     return
             except ZkvError as error:
                 if not is_temporary(error) and not isinstance(error, LeaseLost):
                     raise
             yield Pause(0.2)
+
+    def _acknowledge_ready(self, queue: WorkQueue[str]) -> Steps[None]:
+        while (held := (yield from queue.claim(0))) is not None:
+            _, attempt = self._claimed(queue, held)
+            attempt.exclusive_ns = 0
+            with self._acknowledging(attempt):
+                yield from held.ack()
 
     def failures(self, state: State) -> Iterator[str]:
         """What is wrong in the jobs. `state`: all rows, after the queue was emptied."""

@@ -5,15 +5,17 @@ from pathlib import Path
 import pytest
 
 from zkv import limits
+from zkv.backup.format import ArchivedTable
 from zkv.backup.restoring import Restore
 from zkv.cli.main import run
 from zkv.client.runners import run as run_steps
-from zkv.core.client.queues.rows import QueueRows
+from zkv.core.client.queues.rows import QueueRows, Record
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
 
-AGE_MS = 86_400_000
+HOUR_MS = 3_600_000
+AGE_MS = 24 * HOUR_MS
 
 
 def test_delay_that_begins_before_the_rows_arrive_counts_from_the_saved_time(
@@ -33,3 +35,35 @@ def test_delay_that_begins_before_the_rows_arrive_counts_from_the_saved_time(
         monkeypatch.setattr(Restore, "prepare_tables", prepare_and_read_the_time)
         assert run(["restore", path, "--replace", *address]) == 0
         assert times_ms[0] >= AGE_MS
+
+
+@pytest.mark.release
+def test_job_that_is_delayed_right_after_the_creation_of_its_table_keeps_its_delay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rows = QueueRows("work", "mail")
+    with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client:
+
+        def delay(job_id: str, delay_ms: int) -> None:
+            put = run_steps(client.ask, rows.enqueue_by_key(Record(job_id), delay_ms), 30)
+            client.put(put.key, put.value, table="work")
+
+        client.create_table("work", "range", delimiter="/")
+        client.put("mail/clock", b"", table="work", ttl_s=(limits.TTL_MS_MAX - AGE_MS) / 1_000)
+        client.put(rows.timed_key(1, "overdue"), Record("overdue").encode(), table="work")
+        delay("saved", 2 * HOUR_MS)
+        path, address = str(tmp_path / "work.zkv"), ["--address", cluster.address]
+        assert run(["backup", path, "--table", "work", *address]) == 0
+        client.drop_table("work")
+        create = Restore._create
+
+        def create_and_delay(restore: Restore, table: ArchivedTable) -> None:
+            create(restore, table)
+            delay("new", HOUR_MS)
+
+        monkeypatch.setattr(Restore, "_create", create_and_delay)
+        assert run(["restore", path, *address]) == 0
+        now_ms = run_steps(client.ask, rows.now_ms(), 30)
+        timed = client.scan(table="work", prefix=rows.timed.start)
+        hours = {rows.record((key, 0, value)).id: max(rows.due_ms(key) - now_ms, 0) / HOUR_MS for key, value in timed}
+        assert hours == pytest.approx({"overdue": 0, "new": 1, "saved": 2}, abs=0.1)

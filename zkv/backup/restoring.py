@@ -14,13 +14,13 @@ from zkv.backup.collection_writer import CollectionWriter, namespace_of
 from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, Content, Header, LargePart, Rows, rows_in
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
+from zkv.backup.queue_clocks import QueueClocks, saved_clocks
 from zkv.backup.quotas import present_quotas, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
 from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
 from zkv.backup.users import restore_access
 from zkv.client import documents
-from zkv.core.client.queues import rows as queues
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shardmap.known_tables import is_redis_database
 from zkv.documents.store.collection import Namespace
@@ -64,7 +64,7 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
         before, passed = passed, archive.tell()
         if piece.table in tables:
             sizes[tables[piece.table].name].add(piece, passed - before)
-            clocks[tables[piece.table].name] += _queue_clocks(tables[piece.table], piece)
+            clocks[tables[piece.table].name] += saved_clocks(tables[piece.table], piece)
         if names and isinstance(piece, Rows) and header.tables[piece.table].name == DOCUMENTS:
             catalogue.add((row.key, row.value) for row in piece.rows)
         rows += rows_in(piece)
@@ -72,12 +72,6 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     collections = {new: catalogue.find(old) for new, old in names.items()}
     access = header.access if users else ArchivedAccess()
     return Checked(header, tables, collections, selection.quotas_of(header), access, sizes, archive.name, clocks)
-
-
-def _queue_clocks(table: ArchivedTable, piece: Content) -> list[ArchivedRow]:
-    if table.delimiter != queues.DELIMITER or not isinstance(piece, Rows):
-        return []
-    return [row for row in piece.rows if row.ttl_ms and not row.value and queues.is_clock(row.key)]
 
 
 class Restore:
@@ -97,6 +91,7 @@ class Restore:
             what = f"the cluster has tables of the backup already: {', '.join(self._dropped)}"
             raise TableExists(what, advice="--replace drops them first")
         self._collections = CollectionWriter(client, checked.collections)
+        self._queue_clocks = QueueClocks(client)
         self._quotas = restorable_quotas(client, checked.quotas, {table.name for table in checked.tables.values()})
         self.replaced = [*self._dropped, *self._collections.present(replace=replace)]
         require_nodes(client, [one for one in checked.tables.values() if one.name not in self._usable], timeout_s)
@@ -204,7 +199,7 @@ class Restore:
             kept = {row.key: row for row in piece.rows if table.delimiter and is_restored_last(table.name, row.key)}
             last += [SavedRow(row.key, row.value, row.ttl_ms) for row in kept.values()]
             rows = [row for row in piece.rows if row.key not in kept and not gateways.is_report(table.name, row.key)]
-            writer.write(table.name, rows)
+            writer.write(table.name, self._queue_clocks.adjusted(table.name, rows))
 
     @contextmanager
     def begun(self) -> Iterator[None]:
@@ -238,10 +233,9 @@ class Restore:
             self._drop(table)
 
     def _start_queue_clocks(self, table: ArchivedTable) -> None:
-        """A queue without its clock begins at time 0. The saved clock would then make newly delayed jobs due early."""
-        for row in self._checked.clocks[table.name]:
-            self._has_written = True
-            self._client.put(row.key, row.value, table=table.name, ttl_s=row.ttl_ms / 1_000)
+        clocks = self._checked.clocks[table.name]
+        self._has_written |= bool(clocks)
+        self._queue_clocks.start(table.name, clocks)
 
     def _drop(self, table: ArchivedTable) -> None:
         before, self._lost = self._lost, self._lost | {table.name: None}

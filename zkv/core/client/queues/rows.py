@@ -37,6 +37,7 @@ from zkv.errors import CodecError, ConditionFailed, InvalidRequest
 DELIMITER: Final = b"/"
 LEASE: Final = b"/lease"
 _CLOCK: Final = b"clock"
+_TIMED: Final = b"timed/"
 _CLOCK_MS: Final = limits.TTL_MS_MAX
 _TIME_BYTES: Final = 8
 
@@ -76,7 +77,7 @@ class QueueRows:
         self.table = table
         self.name = name
         self._prefix = ops.key_bytes(name) + DELIMITER
-        self.dead, self.held, self.ready, self.timed = map(self._span, (b"dead/", b"held/", b"ready/", b"timed/"))
+        self.dead, self.held, self.ready, self.timed = map(self._span, (b"dead/", b"held/", b"ready/", _TIMED))
         self.waiters = self._prefix + b"waiters"
         self._clock = self._prefix + _CLOCK
 
@@ -173,6 +174,20 @@ class QueueRows:
 def is_clock(key: bytes) -> bool:
     """Whether this is the key of the clock of a queue."""
     return key.partition(DELIMITER)[2] == _CLOCK
+
+
+def name_of(key: bytes) -> bytes:
+    """The name of the queue that has this key."""
+    return key.partition(DELIMITER)[0]
+
+
+def shifted_key(key: bytes, by_ms: int) -> bytes:
+    """The key of a row for a clock that is ahead by so much. Only those of delayed jobs change."""
+    start = name_of(key) + DELIMITER + _TIMED
+    time, job_id = key[len(start) :][:_TIME_BYTES], key[len(start) + _TIME_BYTES :]
+    if not key.startswith(start) or not job_id:
+        return key
+    return start + max(int.from_bytes(time) + by_ms, 0).to_bytes(_TIME_BYTES) + job_id
 
 
 def _results(results: Sequence[object], reply: ReplyInfo) -> Sequence[object] | None:

@@ -1,0 +1,64 @@
+"""The clocks of the queues in a restore. No delayed job may be due early, so the time of a queue must not jump ahead.
+
+A queue without a clock begins at time 0. So a restore writes the saved clocks right after it has created their table.
+If a producer was faster, its clock stays, and the saved jobs get times by that clock.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+import zkv
+from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows
+from zkv.core.client import operations as ops
+from zkv.core.client.queues import rows as queues
+from zkv.errors import ConditionFailed
+
+_CLOCKS_AT_A_TIME: Final = 1_000
+
+
+def saved_clocks(table: ArchivedTable, piece: Content) -> list[ArchivedRow]:
+    """The clock rows in a piece of a backup."""
+    if table.delimiter != queues.DELIMITER or not isinstance(piece, Rows):
+        return []
+    return [row for row in piece.rows if row.ttl_ms and not row.value and queues.is_clock(row.key)]
+
+
+class QueueClocks:
+    """Of one restore."""
+
+    def __init__(self, client: zkv.Client) -> None:
+        self._client = client
+        self._shifts_ms: dict[str, dict[bytes, int]] = {}  # by table and queue: the present time minus the saved one
+
+    def start(self, table: str, clocks: Sequence[ArchivedRow]) -> None:
+        """Write the saved clocks that the table lacks. Raises ZkvError."""
+        for start in range(0, len(clocks), _CLOCKS_AT_A_TIME):
+            rows = clocks[start : start + _CLOCKS_AT_A_TIME]
+            puts = [ops.put(row.key, row.value, table=table, if_version=0, ttl_s=row.ttl_ms / 1_000) for row in rows]
+            for row, future in zip(rows, [self._client.ask(put) for put in puts], strict=True):
+                try:
+                    future.result()
+                except ConditionFailed:
+                    self._keep_present_clock(table, row)
+
+    def adjusted(self, table: str, rows: list[ArchivedRow]) -> list[ArchivedRow]:
+        """The rows to write for these saved ones."""
+        shifts_ms = self._shifts_ms.get(table)
+        if not shifts_ms:
+            return rows
+        found = []
+        for row in rows:
+            shift_ms = shifts_ms.get(queues.name_of(row.key))
+            if shift_ms is None:
+                found.append(row)
+            elif not queues.is_clock(row.key):
+                found.append(replace(row, key=queues.shifted_key(row.key, shift_ms)))
+        return found
+
+    def _keep_present_clock(self, table: str, saved: ArchivedRow) -> None:
+        present = self._client.ask(ops.get_entry(saved.key, table=table)).result()
+        if present is not None and present.ttl_s is not None:
+            shift_ms = saved.ttl_ms - round(present.ttl_s * 1_000)
+            self._shifts_ms.setdefault(table, {})[queues.name_of(saved.key)] = shift_ms

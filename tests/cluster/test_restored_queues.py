@@ -67,3 +67,28 @@ def test_job_that_is_delayed_right_after_the_creation_of_its_table_keeps_its_del
         timed = client.scan(table="work", prefix=rows.timed.start)
         hours = {rows.record((key, 0, value)).id: max(rows.due_ms(key) - now_ms, 0) / HOUR_MS for key, value in timed}
         assert hours == pytest.approx({"overdue": 0, "new": 1, "saved": 2}, abs=0.1)
+
+
+def test_job_that_is_put_right_after_the_creation_of_its_table_is_not_replaced_by_a_saved_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path, saved = str(tmp_path / "work.zkv"), [f"saved {number}" for number in range(5)]
+    with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client:
+        for body in saved:
+            client.queue("mail", table="work").put(body)
+        assert run(["backup", path, "--table", "work", "--address", cluster.address]) == 0
+    with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client:  # its versions begin at 1 again
+        create, queue = Restore._create, client.queue("mail", table="work")
+
+        def create_and_put(restore: Restore, table: ArchivedTable) -> None:
+            create(restore, table)
+            queue.put("new")
+
+        monkeypatch.setattr(Restore, "_create", create_and_put)
+        assert run(["restore", path, "--address", cluster.address]) == 0
+        records = [
+            QueueRows("work", "mail").record((key, 0, value))
+            for key, value in client.scan(prefix="mail/ready/", table="work")
+        ]
+        bodies = client.table("work", codec="json")
+        assert [bodies.get(f"mail/body/{record.id}") for record in records] == ["new", *saved]

@@ -14,7 +14,7 @@ from zkv.backup.collection_writer import CollectionWriter, namespace_of
 from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, Content, Header, LargePart, Rows, rows_in
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
-from zkv.backup.queue_clocks import QueueClocks, saved_clocks
+from zkv.backup.queues import RestoredQueues, saved_clocks
 from zkv.backup.quotas import present_quotas, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
@@ -91,7 +91,7 @@ class Restore:
             what = f"the cluster has tables of the backup already: {', '.join(self._dropped)}"
             raise TableExists(what, advice="--replace drops them first")
         self._collections = CollectionWriter(client, checked.collections)
-        self._queue_clocks = QueueClocks(client)
+        self._queues = RestoredQueues(client)
         self._quotas = restorable_quotas(client, checked.quotas, {table.name for table in checked.tables.values()})
         self.replaced = [*self._dropped, *self._collections.present(replace=replace)]
         require_nodes(client, [one for one in checked.tables.values() if one.name not in self._usable], timeout_s)
@@ -139,6 +139,7 @@ class Restore:
                 self._start_queue_clocks(table)
             for table in self._checked.tables.values():
                 raise_versions(self._client, table.name, floor, self._timeout_s)
+                self._queues.note_early_jobs(table)
 
     def write(self, archive: Archive, writer: RowWriter, report: Report) -> int:
         """Write the rows, and return their number. Unless the writer stops, this completes the restore."""
@@ -199,7 +200,7 @@ class Restore:
             kept = {row.key: row for row in piece.rows if table.delimiter and is_restored_last(table.name, row.key)}
             last += [SavedRow(row.key, row.value, row.ttl_ms) for row in kept.values()]
             rows = [row for row in piece.rows if row.key not in kept and not gateways.is_report(table.name, row.key)]
-            writer.write(table.name, self._queue_clocks.adjusted(table.name, rows))
+            writer.write(table.name, self._queues.adjusted(table.name, rows))
 
     @contextmanager
     def begun(self) -> Iterator[None]:
@@ -235,7 +236,7 @@ class Restore:
     def _start_queue_clocks(self, table: ArchivedTable) -> None:
         clocks = self._checked.clocks[table.name]
         self._has_written |= bool(clocks)
-        self._queue_clocks.start(table.name, clocks)
+        self._queues.start_clocks(table.name, clocks)
 
     def _drop(self, table: ArchivedTable) -> None:
         before, self._lost = self._lost, self._lost | {table.name: None}

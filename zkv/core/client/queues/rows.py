@@ -37,6 +37,7 @@ from zkv.errors import CodecError, ConditionFailed, InvalidRequest
 DELIMITER: Final = b"/"
 LEASE: Final = b"/lease"
 _CLOCK: Final = b"clock"
+_READY: Final = b"ready/"
 _TIMED: Final = b"timed/"
 _CLOCK_MS: Final = limits.TTL_MS_MAX
 _TIME_BYTES: Final = 8
@@ -77,7 +78,7 @@ class QueueRows:
         self.table = table
         self.name = name
         self._prefix = ops.key_bytes(name) + DELIMITER
-        self.dead, self.held, self.ready, self.timed = map(self._span, (b"dead/", b"held/", b"ready/", _TIMED))
+        self.dead, self.held, self.ready, self.timed = map(self._span, (b"dead/", b"held/", _READY, _TIMED))
         self.waiters = self._prefix + b"waiters"
         self._clock = self._prefix + _CLOCK
 
@@ -179,6 +180,20 @@ def is_clock(key: bytes) -> bool:
 def name_of(key: bytes) -> bytes:
     """The name of the queue that has this key."""
     return key.partition(DELIMITER)[0]
+
+
+def is_appended_job(key: bytes) -> bool:
+    """Whether this is the key of a ready job that ends with a version, and lacks the id of the job."""
+    rest = key.partition(DELIMITER)[2]
+    return rest.startswith(_READY) and len(rest) == len(_READY) + _TIME_BYTES
+
+
+def key_with_id(key: bytes, value: bytes) -> bytes:
+    """For an appended job: the key that no other job can have, as in `enqueue_by_key`. Any other row keeps its key."""
+    try:
+        return key + msgspec.msgpack.decode(value, type=Record).id.encode()
+    except ValueError:
+        return key
 
 
 def shifted_key(key: bytes, by_ms: int) -> bytes:

@@ -1,7 +1,10 @@
-"""The clocks of the queues in a restore. No delayed job may be due early, so the time of a queue must not jump ahead.
+"""Keeps the jobs that producers put into a queue while its table is restored.
 
-A queue without a clock begins at time 0. So a restore writes the saved clocks right after it has created their table.
-If a producer was faster, its clock stays, and the saved jobs get times by that clock.
+No delayed job may be due early, and a queue without a clock begins at time 0. So a restore writes the saved clocks
+right after it has created their table. If a producer was faster, its clock stays, and the saved jobs get times by it.
+
+The key of a ready job is a version. Until the restore has raised the table's versions, a new job can therefore get the
+key of a saved one. The saved job then gets another key at the same place in the queue.
 """
 
 from collections.abc import Sequence
@@ -25,14 +28,15 @@ def saved_clocks(table: ArchivedTable, piece: Content) -> list[ArchivedRow]:
     return [row for row in piece.rows if row.ttl_ms and not row.value and queues.is_clock(row.key)]
 
 
-class QueueClocks:
-    """Of one restore."""
+class RestoredQueues:
+    """The queues in the tables of one restore."""
 
     def __init__(self, client: zkv.Client) -> None:
         self._client = client
         self._shifts_ms: dict[str, dict[bytes, int]] = {}  # by table and queue: the present time minus the saved one
+        self._early_keys: dict[str, set[bytes]] = {}  # by table: of ready jobs with versions from before the raise
 
-    def start(self, table: str, clocks: Sequence[ArchivedRow]) -> None:
+    def start_clocks(self, table: str, clocks: Sequence[ArchivedRow]) -> None:
         """Write the saved clocks that the table lacks. Raises ZkvError."""
         for start in range(0, len(clocks), _CLOCKS_AT_A_TIME):
             rows = clocks[start : start + _CLOCKS_AT_A_TIME]
@@ -43,8 +47,18 @@ class QueueClocks:
                 except ConditionFailed:
                     self._keep_present_clock(table, row)
 
+    def note_early_jobs(self, table: ArchivedTable) -> None:
+        """Call this when the versions are raised, and before the first saved row is written. Raises ZkvError."""
+        if table.delimiter == queues.DELIMITER:
+            keys = [key for key, _ in self._client.scan(table=table.name)]
+            self._early_keys[table.name] = set(filter(queues.is_appended_job, keys))
+
     def adjusted(self, table: str, rows: list[ArchivedRow]) -> list[ArchivedRow]:
         """The rows to write for these saved ones."""
+        if taken := self._early_keys.get(table):
+            rows = [
+                replace(row, key=queues.key_with_id(row.key, row.value)) if row.key in taken else row for row in rows
+            ]
         shifts_ms = self._shifts_ms.get(table)
         if not shifts_ms:
             return rows

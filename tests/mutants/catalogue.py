@@ -5,6 +5,7 @@ from tests.mutants import (
     changefeed_faults,
     cluster_faults,
     crossed_faults,
+    crossed_gateway_faults,
     disk_faults,
     expiry_faults,
     gateway_faults,
@@ -45,4 +46,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *backup_faults.FAULTS,
     *point_faults.FAULTS,
     *crossed_faults.FAULTS,
+    *crossed_gateway_faults.FAULTS,
 )

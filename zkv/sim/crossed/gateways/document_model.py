@@ -34,7 +34,7 @@ def found(collection: str, where: Document, users: list[User]) -> Change:
     """A query has found these users. `where`: an `_id`, an email, or nothing."""
 
     def matches(user: User) -> bool:
-        return where.get("_id", user.id) == user.id and where.get("email", user.email) == user.email
+        return where.items() <= {"_id": user.id, "email": user.email}.items()
 
     return lambda state: [*filter(matches, _stored(state, collection))] == users
 

@@ -37,6 +37,7 @@ _SHARDED, _PLAIN, _SPARE = _COLLECTIONS = ("users", "archive", "spare")
 _RENAMES: Final = ((_SHARDED, _SPARE), (_SHARDED, _PLAIN), (_PLAIN, _SHARDED), (_PLAIN, _SPARE))
 _QUOTAS_BYTES: Final = (1, 3_000)
 _HASTY_SEEDS: Final = 0.3
+_MOVES_BY_EMAIL: Final = 0.15  # few, because such a query scans all 16 buckets
 
 
 class Documents(Use, MongoLoad):
@@ -157,9 +158,11 @@ class Documents(Use, MongoLoad):
 
         async def run(session: MongoSession) -> None:
             reads = _Reads(self.scene, family, session)
-            users = await reads.find(source, self.rng.choice([{"_id": wanted.id}, {"email": wanted.email}]))
+            is_by_email = self.rng.random() < _MOVES_BY_EMAIL
+            users = await reads.find(source, {"email": wanted.email} if is_by_email else {"_id": wanted.id})
             user = wanted._replace(id=users[0].id) if users else wanted
-            commands, changes = zip(_upsert(target, user), _deletion(source, user), strict=True)
+            writes = (_upsert(target, user), _deletion(source, user))
+            commands, changes = [command for command, _ in writes], [change for _, change in writes]
             for command in commands:
                 await session.command(command)
             operation.text = f"a transaction found {users} in {source}, and committed {commands}"

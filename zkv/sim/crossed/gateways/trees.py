@@ -161,7 +161,10 @@ class Trees(Use, RedisLoad):
         await self._read_all()
 
     async def _read_all(self) -> None:
-        await self.together([partial(persist, partial(self._send, family, _reads(family))) for family in self.families])
+        async def read(family: Family) -> None:
+            await persist(partial(self._send, family, _reads(family)))
+
+        await self.together([partial(read, family) for family in self.families])
 
     async def _wait_for_room(self, database: int, quota_bytes: int) -> None:
         """Wait until the database takes a small key, and then counts no more than its quota."""

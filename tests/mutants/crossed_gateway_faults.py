@@ -1,0 +1,37 @@
+"""Faults that show only where a gateway's use meets another mechanism. The crossed load finds them."""
+
+from tests.mutants.mutant import Edit, Mutant
+
+_QUOTAS = "zkv/core/node/quotas/"
+
+FAULTS = (
+    Mutant(
+        "markers of one bucket stand for a unique index",
+        "41",
+        "a transaction sees two moments of a sharded collection",
+        (
+            Edit(
+                "zkv/documents/store/transactions/reads.py",
+                "    if kind_of(key) == UNIQUE_ENTRY and len(group) > COLLECTION_ID_BYTES:\n",
+                "    if False:\n",
+            ),
+        ),
+        seeds=50,
+        include=("crossed", "documents"),
+    ),
+    Mutant(
+        "pages of an evicted key count in the quota",
+        "53",
+        "a database without keys stays full",
+        (
+            Edit(
+                _QUOTAS + "shard_size.py",
+                "return 0 if layout.is_dependent(key) else size + layout.dependent_bytes(key, value)",
+                "return size",
+            ),
+            Edit(_QUOTAS + "evictor.py", "(owner is not None and value_of(owner) != key)", "owner is not None"),
+        ),
+        seeds=50,
+        include=("crossed", "Redis trees"),
+    ),
+)

@@ -23,7 +23,7 @@ from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.key_migration import KeyStepAnswer, SetKeyStep
-from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, UseReply, UseReport
+from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, UpgradedUseReply, UseReply, UseReport
 from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import BadFrame
@@ -39,7 +39,7 @@ SessionFrame = m.Hello | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader
-FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | UseReply
+FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | UseReply | UpgradedUseReply
 AdminReply = (
     m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
 )

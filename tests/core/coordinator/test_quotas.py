@@ -6,9 +6,20 @@ from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serv
 from tests.core.coordinator.lost_map import lose_map
 from zkv.core.access.rules import CLUSTER
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.quotas import KnownQuotas, Quota, SetQuota, ShardUse, TableUse, UseReport, WhenFull
+from zkv.core.protocol.quotas import (
+    KnownQuotas,
+    Quota,
+    SetQuota,
+    ShardUse,
+    TableUse,
+    UpgradedUseReply,
+    UseReply,
+    UseReport,
+    WhenFull,
+)
 from zkv.core.protocol.required_rights import table_of
 from zkv.core.shardmap.creation_options import with_options
+from zkv.wire import codec
 
 NONCE = with_options(9 << 20, replicas_grow=False, delimiter=b":")
 
@@ -71,6 +82,23 @@ def test_a_node_of_another_cluster_gets_no_quotas_and_its_sizes_do_not_count() -
     assert (cluster.answers, cluster.coordinator.table_sizes.quotas()[0][1]) == ([], 0)
     cluster.ask(UseReport(1, cluster.state.quotas.version, uses), cluster.nodes["n1"].source)
     assert cluster.coordinator.table_sizes.quotas()[0][1] == 9_000
+
+
+def test_a_reply_says_whether_all_nodes_are_upgraded() -> None:
+    cluster = with_table()
+    set_quota(cluster, "shop", 5_000)
+
+    def reply_type() -> type:
+        reply = cluster.coordinator.table_sizes.record(b"n1", UseReport(1, cluster.state.quotas.version, ()))
+        return type(codec.decode_from_coordinator(codec.encode(reply)))
+
+    assert reply_type() is UpgradedUseReply
+    cluster.join("old", protocol=4)
+    cluster.run_until(lambda: "old" in cluster.state.map.nodes)
+    assert reply_type() is UseReply
+    cluster.kill("old")
+    cluster.start_coordinator()
+    assert reply_type() is UseReply
 
 
 def test_what_cannot_have_a_quota_is_refused() -> None:

@@ -6,7 +6,7 @@ from tests.core.node.requests import ME
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.node.conditions import Turn
-from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UseReply, UseReport, WhenFull
+from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UpgradedUseReply, UseReply, UseReport, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import ABOVE_QUOTA, MAJORITY, Put, Reason, Rejected
 from zkv.core.shard.key_layout import SPACE_BYTES
@@ -18,12 +18,13 @@ VALUE = bytes(88)  # with a key of three bytes and the header, a row has 100 byt
 
 
 class Limited(Trio):
-    """`is_silent`: the coordinator does not reply. `used`: the last sum."""
+    """`is_silent`: the coordinator does not reply. `has_old_nodes`: as it says. `used`: the last sum."""
 
     def __init__(self, max_bytes: int, when_full: WhenFull, name: str = "default", delimiter: bytes = b"") -> None:
         self.name, self.delimiter = name, delimiter
         super().__init__()
         self.is_silent, self.used, self._sequence = False, 0, 1
+        self.has_old_nodes = False
         self.watch = self._reply
         self.first = self.leader()
         for machine in self.machines.values():
@@ -38,7 +39,8 @@ class Limited(Trio):
         for report in [one for one in turn.coordinator if isinstance(one, UseReport) and not self.is_silent]:
             sums = tuple([TableUse(TableId(1), one.size, one.size * one.can_evict, SHARD) for one in report.shards])
             self.used = sums[0].size if sums else self.used
-            self.machines[name].node.from_coordinator(UseReply(report.number, None, sums))
+            reply_type = UseReply if self.has_old_nodes else UpgradedUseReply
+            self.machines[name].node.from_coordinator(reply_type(report.number, None, sums))
 
     def batch(self, *operations: AtomicOperation):
         first, self._sequence = self._sequence, self._sequence + len(operations)

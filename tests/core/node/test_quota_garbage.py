@@ -139,25 +139,45 @@ def with_pages_in_another_shard(loop) -> tuple[Limited, Put]:
     return trio, Put(r.head_key(b"b"), rows.rows[0, r.head_key(b"b")].value)
 
 
-def write_after_split(trio: Limited, put: Put) -> None:
+def reported_bytes(trio: Limited) -> int:
+    (table,) = trio.machines[trio.first].node.quotas.tables.values()
+    return sum([use.size for use in table.report()])
+
+
+def write_after_split(trio: Limited, *puts: Put) -> None:
     range_version = trio.machines[trio.first].node.host.hosted[SHARD].machine.descriptor.range_version
-    trio.answer(trio.first, structs.replace(trio.batch(put), range_version=range_version))
+    trio.answer(trio.first, structs.replace(trio.batch(*puts), range_version=range_version))
 
 
 def test_a_renamed_key_counts_in_its_new_shard_only_after_the_old_one_could_report(loop):
     trio, head = with_pages_in_another_shard(loop)
     write_after_split(trio, head)
-    (table,) = trio.machines[trio.first].node.quotas.tables.values()
     trio.pass_ms(900, 25)
-    assert 0 < sum([use.size for use in table.report()]) < 1_000
+    assert 0 < reported_bytes(trio) < 1_000
     trio.pass_ms(2_000, 25)
-    assert sum([use.size for use in table.report()]) > 80_000
+    assert reported_bytes(trio) > 80_000
 
 
 def test_pages_in_other_shards_do_not_count_twice_beside_a_node_of_protocol_4(loop):
     trio, head = with_pages_in_another_shard(loop)
-    trio.machines[trio.others(trio.first)[0]].protocol = 4
+    trio.has_old_nodes = True  # which share no shard with these three, and so send them nothing
     write_after_split(trio, head)
     trio.pass_ms(3_000, 25)
-    (table,) = trio.machines[trio.first].node.quotas.tables.values()
-    assert 0 < sum([use.size for use in table.report()]) < 1_000
+    assert 0 < reported_bytes(trio) < 1_000
+
+
+def test_a_key_that_is_renamed_into_the_shard_of_its_pages_counts_only_after_the_old_one_could_report(loop):
+    redis, rows = redis_on(Limited(10**9, WhenFull.REFUSE, "redis-0"), loop)
+    redis("RPUSH", "a", *ITEMS)
+    redis("RENAME", "a", "k20")
+    trio, head = Limited(10**9, WhenFull.REFUSE, "redis-0"), r.head_key(b"a")
+    prefix = r.prefix_of_head(r.head_key(b"k20"), rows.rows[0, r.head_key(b"k20")].value)
+    trio.write(Put(prefix, r.head_key(b"k20")))
+    trio.split(r.head_key(b"k20")[: r.SLOT_BYTES])
+    trio.pass_ms(1_000, 25)
+    redis("RENAME", "k20", "a")
+    write_after_split(trio, *[Put(key, rows.rows[0, key].value) for key in (prefix, head)])
+    trio.pass_ms(900, 25)
+    assert 0 < reported_bytes(trio) < 1_000
+    trio.pass_ms(2_000, 25)
+    assert reported_bytes(trio) > 80_000

@@ -111,6 +111,10 @@ class UseReply(Message, tag=144, frozen=True, gc=False):
     tables: tuple[TableUse, ...] = ()
 
 
+class UpgradedUseReply(UseReply, tag=146, frozen=True, gc=False):
+    """Protocol version 5. It also says that all nodes count the pages of a Redis key in its head row."""
+
+
 class KnownQuotas(Message, tag=145, frozen=True, gc=False):
     """Node to a coordinator that has lost its map: the quotas that the node stores."""
 

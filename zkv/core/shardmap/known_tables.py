@@ -59,6 +59,10 @@ class Layout:
         """
         return b""
 
+    def is_owner(self, key: bytes) -> bool:
+        """Whether the key is such a prefix."""
+        return False
+
     def dependent_bytes(self, key: bytes, value: bytes) -> int:
         """The size of this row's dependents, as the row records it. They can be in other shards."""
         return 0
@@ -94,6 +98,9 @@ class _RedisLayout(Layout):
         generation = value[_REDIS_GENERATION_AT : _REDIS_GENERATION_AT + value[_REDIS_GENERATION_AT - 1]]
         slot = generation[_REDIS_GENERATION_BYTES:] or key[:_REDIS_KIND_AT]
         return slot + b"p" + generation[:_REDIS_GENERATION_BYTES]
+
+    def is_owner(self, key: bytes) -> bool:
+        return key == redis_pages_of(key)
 
     def dependent_bytes(self, key: bytes, value: bytes) -> int:
         return sum([paged for _, paged in _redis_lists(key, value)])

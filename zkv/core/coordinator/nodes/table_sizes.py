@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.message import Message
-from zkv.core.protocol.quotas import Quota, ShardUse, TableUse, UseReply, UseReport
-from zkv.core.protocol.versions import QUOTAS_SINCE
+from zkv.core.protocol.quotas import Quota, ShardUse, TableUse, UpgradedUseReply, UseReply, UseReport
+from zkv.core.protocol.versions import PAGES_IN_HEADS_SINCE, QUOTAS_SINCE
 from zkv.core.shardmap.messages import MapDelta
 from zkv.ids import ShardId, TableId
 
@@ -62,7 +62,8 @@ class TableSizes:
                 self._largest[table] = use.shard
         if self._evicting[0] != quotas.version:
             self._evicting = (quotas.version, {quota.name for quota in quotas.tables if quota.evicts})
-        return UseReply(report.number, None, tuple(map(self._use, tables)))
+        reply_type = UseReply if self._has_old_nodes() else UpgradedUseReply
+        return reply_type(report.number, None, tuple(map(self._use, tables)))
 
     def map_changed(self, delta: MapDelta) -> None:
         """Forget the sizes of ranges that the map has no more."""
@@ -114,6 +115,11 @@ class TableSizes:
             if quota.max_bytes
         }
         return {"quotas": rows}
+
+    def _has_old_nodes(self) -> bool:
+        """Nodes cannot know it: those that share no shard send each other nothing."""
+        protocols = [connection.protocol for connection in self._liveness.connections.values()]
+        return min([self._state.protocol, *protocols]) < PAGES_IN_HEADS_SINCE
 
     def _forget_unlimited(self) -> None:
         """Nodes do not report a table without a limit, so its sizes would be outdated under the next one."""

@@ -16,8 +16,8 @@ from zkv.core.node.quotas.evictor import WAITS, Evictor
 from zkv.core.node.quotas.limited_table import LedShard, LimitedTable
 from zkv.core.node.quotas.shard_size import ChangeMeter, ShardSize
 from zkv.core.node.request_service import RequestService
-from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, UseReply, UseReport, WhenFull
-from zkv.core.protocol.versions import PAGES_IN_HEADS_SINCE, QUOTAS_SINCE
+from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, UpgradedUseReply, UseReply, UseReport, WhenFull
+from zkv.core.protocol.versions import QUOTAS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.eviction import EvictRows, encode
@@ -62,6 +62,7 @@ class NodeQuotas:
         self._limits: dict[str, Quota] = {}
         self._led: deque[tuple[Hosted, LedShard]] = deque()  # the one that works next is first
         self._has_work = self._awaits_reply = False
+        self._has_old_nodes = True  # until the coordinator says otherwise
         self._number = self._settle_at_ms = 0
         self._look_at_ms = self._report_at_ms = self._reported_ms = self._valid_until_ms = self._fast_until_ms = 0
 
@@ -90,6 +91,7 @@ class NodeQuotas:
         if not self._awaits_reply or reply.number != self._number:
             return
         self._awaits_reply, self._valid_until_ms = False, self._reported_ms + VALID_MS
+        self._has_old_nodes = not isinstance(reply, UpgradedUseReply)
         self.is_active = bool(self._limits)  # only now is it certain that these are the present quotas
         for use in [use for use in reply.tables if use.table in self.tables]:
             table = self.tables[use.table]
@@ -166,16 +168,12 @@ class NodeQuotas:
         quota = self._limits[info.name]
         table = self.tables.get(info.table) or LimitedTable(quota, info.delimiter)
         same_order, table.quota = table.quota.when_full is quota.when_full, quota
-        table.has_old_nodes = table.layout.has_dependents and self._has_old_nodes()
+        table.has_old_nodes = self._has_old_nodes
         before = table.shards if same_order else {}
         table.shards = {one.shard: self._led_shard(table, one, before.get(one.shard)) for one in led}
         if table.shards != before:
             table.shards_changed()
         return table
-
-    def _has_old_nodes(self) -> bool:
-        nodes = self._follower.map.nodes if self._follower.map is not None else {}
-        return any(0 < self._protocol_of(node) < PAGES_IN_HEADS_SINCE for node in nodes)
 
     def _led_shard(self, table: LimitedTable, hosted: Hosted, known: LedShard | None) -> LedShard:
         if known is not None and _is_current(hosted, known):

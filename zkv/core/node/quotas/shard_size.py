@@ -84,7 +84,9 @@ class ShardSize:
         self.ranges = machine.row_ranges()
         self.size = self.elsewhere = self.bookkeeping = 0
         self._settled = self._settling = 0  # `elsewhere` at the last two calls of `settle`
+        self._arrived = self._arrived_before = 0  # see `add_rename`: since the last call of `settle`, and before it
         self._layout = layout
+        self._shard_rows = machine.rows
         self._start, self._end = machine.descriptor.start, machine.descriptor.end
         self.is_counted = False
         self._rows = chain.from_iterable([machine.rows.engine.scan(*one) for one in self.ranges])  # all as of now
@@ -99,12 +101,25 @@ class ShardSize:
 
     @property
     def unsettled(self) -> int:
-        """The part of `elsewhere` that is new. After a rename, the shard of the old name may still report it."""
-        return max(self.elsewhere - min(self._settled, self._settling), 0)
+        """The dependents that count here only since a short time. The shard of an old name may still report them."""
+        return max(self.elsewhere - min(self._settled, self._settling), 0) + self._arrived + self._arrived_before
 
     def settle(self) -> None:
         """All leaders have had the time for a report since the last call."""
         self._settled, self._settling = self._settling, self.elsewhere
+        self._arrived_before, self._arrived = self._arrived, 0
+
+    def add_rename(self, key: bytes, before: bytes, after: bytes, changes: WriteBatch) -> None:
+        """A row is replaced. If it is an owner row, a row of this shard can have got dependents from another shard.
+
+        These are not `elsewhere`. See Layout.dependents.
+        """
+        layout = self._layout
+        if not layout.is_owner(key) or self._has_key(value_of(before)) or not self._has_key(value_of(after)):
+            return
+        stored = self._shard_rows.stored(changes, value_of(after))
+        if stored is not None and not self._is_elsewhere(key):
+            self._arrived += layout.dependent_bytes(value_of(after), value_of(stored))
 
     def add(self, key: bytes, stored: bytes | None, sign: int) -> None:
         """Count a row; with the `sign` -1, count it no more."""
@@ -116,8 +131,14 @@ class ShardSize:
         if stored[FLAGS_AT] & NEVER_EVICTED or type(layout) is not Layout:
             self.bookkeeping += sign * stored_weight(layout, key, stored).bookkeeping
         prefix = layout.dependents(key, value_of(stored)) if size and layout.has_dependents else b""
-        if prefix and (prefix < self._start or b"" < self._end < after_prefix(prefix)):
+        if prefix and self._is_elsewhere(prefix):
             self.elsewhere += size - sign * (len(key) + len(stored))
+
+    def _has_key(self, key: bytes) -> bool:
+        return self._start <= key and not b"" < self._end <= key
+
+    def _is_elsewhere(self, prefix: bytes) -> bool:
+        return prefix < self._start or b"" < self._end < after_prefix(prefix)
 
 
 class ChangeMeter:
@@ -135,6 +156,8 @@ class ChangeMeter:
         for key, stored in changes.items() if starts else ():
             place = bisect(starts, key) - 1
             if place >= 0 and key < ranges[place][1]:
-                size, row_key = ranges[place][2], key[SPACE_BYTES:]
+                size, row_key, before = ranges[place][2], key[SPACE_BYTES:], get(key)
                 size.add(row_key, stored, 1)
-                size.add(row_key, get(key), -1)
+                size.add(row_key, before, -1)
+                if before is not None and stored is not None:
+                    size.add_rename(row_key, before, stored, changes)

@@ -57,7 +57,8 @@ def test_event_hits_each_use_unless_a_reason_is_stated(event: str) -> None:
 
     for seed in range(1, _SEEDS_MAX + 1):
         if missed():
-            report = simulate(seed, Plan(crossed=True, include=(event, *missed())))
+            writes = [matrix.PLAIN_WRITES] if missed()[0] in matrix.NATIVE_USES else []  # some uses only read
+            report = simulate(seed, Plan(crossed=True, include=(event, *missed(), *writes)))
             assert (seed, report.failures) == (seed, [])
             found.add(report.coverage)
     assert missed() == []

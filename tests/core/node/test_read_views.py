@@ -9,7 +9,7 @@ from zkv.core.node.conditions import Turn
 from zkv.core.node.read_views.read_views import PAUSE_MS
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.atomic_batch import PutWithTtl
-from zkv.core.shard.commands import MAJORITY, Delete, Put, Reason, Rejected
+from zkv.core.shard.commands import MAJORITY, Delete, Put, Reason, Rejected, Written
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.read_views.messages import (
@@ -217,3 +217,28 @@ def test_forwarded_point_asks_for_the_clock_only_if_the_leader_knows_that(
     trio.pass_ms(1_000)
     (reply,) = trio.answer(trio.others(leader)[0], request)
     assert type(reply) is kind
+
+
+@pytest.mark.parametrize("overlaps", [True, False])
+def test_pauses_without_a_gap_do_not_stop_the_writes(trio: Trio, overlaps: bool) -> None:
+    leader = trio.leader()
+    pause(trio, leader)
+    trio.ask(leader, write(1, Put(b"a", b"1")))
+    for number in range(1, 9):
+        trio.pass_ms(PAUSE_MS // 4)
+        if not overlaps:
+            trio.queue(leader, RenewSnapshot(803, SHARD, 1, 0, SNAPSHOT + number - 1, NodeId(leader), False))
+        trio.queue(leader, PauseWrites(800, SHARD, 1, 5_000, SNAPSHOT + number))
+    trio.pass_ms(PAUSE_MS // 2)
+    assert [reply.results for reply in trio.answers[leader] if isinstance(reply, Written)] == [(1,)]
+    trio.pass_ms(2 * PAUSE_MS)
+    assert isinstance(trio.answer(leader, PauseWrites(800, SHARD, 1, 5_000, 1))[0], WritesPaused)
+
+
+def test_pauses_with_gaps_are_not_refused(trio: Trio) -> None:
+    leader = trio.leader()
+    for _ in range(8):
+        pause(trio, leader)
+        trio.pass_ms(PAUSE_MS // 2)
+        trio.ask(leader, RenewSnapshot(803, SHARD, 1, 0, SNAPSHOT, NodeId(leader), False))
+        trio.pass_ms(10)

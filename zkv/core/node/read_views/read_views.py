@@ -2,6 +2,9 @@
 
 During a pause, the leader appends no entry for client writes, resolved transactions or expired rows. So a view can be
 valid while many clients write. Its validity does not depend on that: the leader compares the log before and after.
+
+The pauses of several views can overlap. When they have lasted for PAUSE_MS together, the shard refuses further ones for
+a while, so that its writes continue.
 """
 
 from collections.abc import Callable
@@ -38,7 +41,8 @@ from zkv.core.shard.read_views.messages import (
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId, TableId
 
-PAUSE_MS: Final = 250  # writes wait no longer, whatever the client does
+PAUSE_MS: Final = 250  # writes wait no longer for one view, whatever its client does
+_REFUSED_MS: Final = 2 * PAUSE_MS  # the pauses in progress end within the first half
 PINNED_MAX: Final = 4_096  # shards pinned by all read views of a node; with SQLite, each needs two open files
 _NEXT_TURN_MS: Final = 5
 _LOG_MS: Final = 2  # until the log is checked again for entries that are not applied
@@ -88,6 +92,8 @@ class ReadViews:
         self._reply = reply
         self._sent_bytes: dict[ReplyRoute, int] = {}  # of rows, in this turn
         self._pauses: dict[ShardId, dict[int, int]] = {}  # snapshot -> end of its pause
+        self._paused_since_ms: dict[ShardId, int] = {}  # since then, no turn has ended without a pause
+        self._refused_until_ms: dict[ShardId, int] = {}
         self._waiting: list[_Waiting] = []
         self._confirmations: list[_Confirmation] = []
         self._pins: dict[PinKey, _Pin] = {}
@@ -99,7 +105,7 @@ class ReadViews:
     @property
     def is_busy(self) -> bool:
         """Whether `run` is needed in each turn."""
-        return bool(self._pauses or self._pins)
+        return bool(self._paused_since_ms or self._pins)
 
     def pinned_since_ms(self, table: TableId) -> int:
         """When the oldest pin of a shard of the table was made; far in the future if there is none."""
@@ -118,6 +124,7 @@ class ReadViews:
             return
         self._sent_bytes.clear()
         now_ms = self._host.now_ms
+        self._paused_since_ms = {shard: self._paused_since_ms[shard] for shard in self._pauses}
         for shard, pauses in list(self._pauses.items()):
             for snapshot, end_ms in list(pauses.items()):
                 if end_ms <= now_ms:
@@ -125,6 +132,7 @@ class ReadViews:
         if now_ms >= self._sweep_at_ms:
             self._sweep_at_ms = now_ms + _SWEEP_MS
             self._pins = {key: pin for key, pin in self._pins.items() if pin.until_ms > now_ms}
+            self._refused_until_ms = {shard: end for shard, end in self._refused_until_ms.items() if end > now_ms}
         waiting, self._waiting = self._waiting, []
         for group, route in waiting:
             self._pin(group, route)
@@ -137,6 +145,9 @@ class ReadViews:
         if (group.snapshot, group.shard) not in self._pins:
             if len(self._pins) >= PINNED_MAX:
                 self._refuse(group, route, Reason.OVERLOADED, "the node has too many snapshots")
+                return
+            if group.snapshot not in self._pauses.get(group.shard, ()) and not self._admit_pause(group.shard):
+                self._refuse(group, route, Reason.OVERLOADED, "other snapshots have paused the writes for too long")
                 return
             self._pauses.setdefault(group.shard, {}).setdefault(group.snapshot, self._host.now_ms + PAUSE_MS)
             self._host.activate(hosted).wake()
@@ -151,6 +162,16 @@ class ReadViews:
             self._resume(pin, group, route)
         elif isinstance(group, SnapshotPage):
             self._read(pin, group, route)
+
+    def _admit_pause(self, shard: ShardId) -> bool:
+        """Whether a further pause may begin. The caller then begins it."""
+        now_ms = self._host.now_ms
+        if now_ms < self._refused_until_ms.get(shard, 0):
+            return False
+        if now_ms < self._paused_since_ms.setdefault(shard, now_ms) + PAUSE_MS:
+            return True
+        self._refused_until_ms[shard] = now_ms + _REFUSED_MS
+        return False
 
     def _read(self, pin: _Pin | None, group: SnapshotPage, route: ReplyRoute) -> None:
         sent = self._sent_bytes.get(route, 0)

@@ -15,6 +15,7 @@ from zkv.documents.store import limits
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.requests import Steps
+from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions import reads
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 
@@ -141,3 +142,31 @@ def test_absent_collection_that_comes_and_goes_is_a_conflict() -> None:
     reader.advance()
     move(lambda store: store.drop_collection(orders), lambda store: store.insert(USERS, [{"_id": 1}]))
     assert reader.finish().code == Code.WriteConflict
+
+
+def test_absent_view_that_comes_and_goes_is_a_conflict() -> None:
+    """At each moment, the collection has a document or the view exists."""
+    shop, orders, recent = Shop(), Namespace("shop", "orders"), Namespace("shop", "recent")
+    shop.insert({"_id": 1})
+    shop.run(shop.client.insert(orders, [{"_id": 1}]))
+    transaction = shop.client.begin_transaction()
+    assert shop.run(transaction.within(transaction.store.count(recent))) == 0
+    shop.run(shop.client.create_collection(recent, {"viewOn": "orders"}))
+    shop.run(shop.client.delete(USERS, [{"q": {}, "limit": 1}]))
+    reader = Paused(shop, results_of(transaction, [number_of({"_id": 1})]))
+    while not isinstance(reader.request, CommitRequest):
+        reader.advance()
+    reader.advance()
+    shop.insert({"_id": 1})
+    shop.run(shop.client.drop_collection(recent))
+    assert reader.finish().code == Code.WriteConflict
+
+
+def test_dropped_view_leaves_the_outcomes_of_former_collections() -> None:
+    shop, retry = Shop(), RetryId(b"session", 1)
+    shop.run(shop.client.insert(USERS, [{"_id": 1}], retry=retry))
+    shop.run(shop.client.drop_collection(USERS))
+    shop.run(shop.client.create_collection(USERS, {"viewOn": "orders"}))
+    shop.run(shop.client.drop_collection(USERS))
+    assert shop.run(shop.new_client().insert(USERS, [{"_id": 1}], retry=retry)) == {"n": 1}
+    assert shop.run(shop.client.count(USERS)) == 0

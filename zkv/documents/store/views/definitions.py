@@ -4,15 +4,16 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from zkv.core.access.rules import Right
+from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.aggregation.pipeline import compile_pipeline
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.authority import ALL_RIGHTS
 from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.catalogue import Catalogue, check_name, check_new_name, random_bytes
+from zkv.documents.store.catalogue import Catalogue, check_name, check_new_name, random_bytes, read_rows
 from zkv.documents.store.collection import Collection, Namespace, encode_name_row
 from zkv.documents.store.gate import require_new_forms
-from zkv.documents.store.keys import bucket_prefixes, name_key
+from zkv.documents.store.keys import SESSION_TTL_MS, bucket_prefixes, former_key, name_key
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.state import StoreState, attempts
 from zkv.documents.store.views.resolution import collation_of, find_view, require_collation, require_depth
@@ -66,9 +67,16 @@ def drop_name(catalogue: Catalogue, namespace: Namespace) -> Steps[Collection | 
 
 
 def _drop(catalogue: Catalogue, view: View) -> Steps[bool]:
-    """Drop the view as it was read. The result is False if it was changed meanwhile."""
+    """Drop the view as it was read. The result is False if it was changed meanwhile.
+
+    The row of the former collections gets a new version, which shows a transaction that the name has come and gone. No
+    other client writes that row while the view has the name.
+    """
     catalogue.authority.require(Right.WRITE, view.namespace)
-    return catalogue.write([Delete(name_key(*view.namespace), view.version)])
+    key = former_key(*view.namespace)
+    _, former = (yield from read_rows([key]))[key] or (0, b"")
+    removal = Delete(name_key(*view.namespace), view.version)
+    return (yield from catalogue.write([removal, PutWithTtl(key, former, SESSION_TTL_MS)]))
 
 
 def drop_views(catalogue: Catalogue, database: str) -> Steps[bool]:

@@ -2,7 +2,7 @@
 
 import time
 
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def now_ms() -> int:
@@ -10,7 +10,7 @@ def now_ms() -> int:
 
     Never decreases, and includes suspended time where the system supports it.
     """
-    return time.clock_gettime_ns(_CLOCK) // 1_000_000
+    return time.clock_gettime_ns(CLOCK) // 1_000_000
 
 
 def wall_ms() -> int:

@@ -7,8 +7,11 @@ import random as _random
 import secrets
 import time
 from collections.abc import Callable
+from functools import partial
 from io import BytesIO
 from typing import BinaryIO, NamedTuple
+
+from zkv.net.clock import CLOCK
 
 
 def _temporary_file() -> BinaryIO:
@@ -19,7 +22,7 @@ def _temporary_file() -> BinaryIO:
 
 
 wall_s: Callable[[], float] = time.time  # since 1970; it can be set at any time
-monotonic_s: Callable[[], float] = time.monotonic
+monotonic_s: Callable[[], float] = partial(time.clock_gettime, CLOCK)  # includes suspended time, unlike asyncio's
 random: Callable[[], float] = _random.random  # at least 0, less than 1; predictable
 token_bytes: Callable[[int], bytes] = secrets.token_bytes  # unpredictable
 temporary_file: Callable[[], BinaryIO] = _temporary_file

@@ -126,3 +126,13 @@ def test_expired_snapshot_is_an_error(shop: Secured, monkeypatch: pytest.MonkeyP
         monkeypatch.setattr(machine, "monotonic_s", lambda idle_s=idle_s: now_s + idle_s)
         assert [kept.time for kept in shop.gateways[0].snapshots.delete_idle()] == [expired["atClusterTime"]]
     assert shop.run("reader", more(cursor))["code"] == Code.SnapshotTooOld
+
+
+def test_snapshot_that_stays_in_use_ends_too(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    time = begin(shop)["atClusterTime"]
+    end_s = machine.monotonic_s() + limits.SNAPSHOT_S_MAX
+    monkeypatch.setattr(machine, "monotonic_s", lambda: end_s - limits.SNAPSHOT_IDLE_S / 2)
+    shop.ok("reader", {**FIND, **at(time)})
+    monkeypatch.setattr(machine, "monotonic_s", lambda: end_s)
+    assert shop.run("reader", {**FIND, **at(time)}).get("code") == Code.SnapshotTooOld
+    assert [kept.time for kept in shop.gateways[0].snapshots.delete_idle()] == [time]

@@ -65,3 +65,5 @@ TRANSACTION_IDLE_S: Final = 60.0
 # cursor ends. If there is none, the read fails with ExceededMemoryLimit.
 SNAPSHOTS_MAX = 32
 SNAPSHOT_IDLE_S: Final = 60.0  # with an open cursor, a snapshot stays for CURSOR_IDLE_S
+# The age of a snapshot, for which the nodes keep old rows. Above it, the next command fails with SnapshotTooOld.
+SNAPSHOT_S_MAX = 3_600.0

@@ -23,12 +23,16 @@ _INCREMENTS: Final = 2**31 - _FIRST_INCREMENT  # one is chosen at random, so tha
 
 @dataclass(slots=True)
 class KeptSnapshot:
-    """`used`: when the last command ended. `commands`: those that hold `running` or wait for it."""
+    """`used`: when the last command ended. `commands`: those that hold `running` or wait for it.
+
+    `until`: no command begins from then on.
+    """
 
     time: Timestamp
     owner: Owner
     documents: DocumentSnapshot
     used: float
+    until: float
     running: asyncio.Lock = field(default_factory=asyncio.Lock)
     commands: int = 0
     cursors: list[int] = field(default_factory=list)
@@ -63,13 +67,14 @@ class Snapshots:
         time = _new_time()
         while time in self._open:
             time = _new_time()
-        kept = self._open[time] = KeptSnapshot(time, owner, store.begin_snapshot(), self._clock())
+        now = self._clock()
+        kept = self._open[time] = KeptSnapshot(time, owner, store.begin_snapshot(), now, now + limits.SNAPSHOT_S_MAX)
         return kept
 
     def find(self, time: Timestamp, owner: Owner) -> KeptSnapshot:
         """The owner's snapshot of this time. Raises DocumentError."""
         kept = self._open.get(time)
-        if kept is None or kept.owner.id != owner.id:
+        if kept is None or kept.owner.id != owner.id or kept.until <= self._clock():
             raise too_old(f"this gateway has none of {time}; it has expired, or is of another gateway")
         return kept
 
@@ -93,7 +98,7 @@ class Snapshots:
         now, expired = self._clock(), []
         for kept in list(self._open.values()):
             idle_s = limits.CURSOR_IDLE_S if self._has_cursor(kept) else limits.SNAPSHOT_IDLE_S
-            if not kept.commands and kept.used + idle_s <= now:
+            if not kept.commands and min(kept.used + idle_s, kept.until) <= now:
                 self._remove(kept)
                 expired.append(kept)
         return expired

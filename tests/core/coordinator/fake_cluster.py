@@ -320,6 +320,10 @@ class FakeCluster:
                 node.replicas.pop(message.replica, None)
                 node.deleted.append((message.shard, message.replica))
                 node.tombstones.add(message.replica)
+            case m.CloseShard() if message.has_lost_majority:
+                own = tuple([replica for replica, shard in node.replicas.items() if shard == message.shard])
+                if not self.groups[message.shard].awaited:
+                    self.coordinator.receive(node.source, ClosedShards((), own))
             case m.CloseShard():
                 group = self.groups[message.shard]
                 voters = group.info.membership.voters

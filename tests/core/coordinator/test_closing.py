@@ -120,8 +120,20 @@ def test_a_report_does_not_count_for_keys_that_a_merge_adds() -> None:
 
 
 @pytest.mark.slow
-def test_only_an_operator_ends_the_wait_for_a_shard_without_a_majority() -> None:
+def test_a_shard_that_has_lost_its_majority_is_dropped_if_no_replica_has_a_commit_record() -> None:
     cluster = with_tables()
+    cluster.wipe("n1")
+    cluster.wipe("n2")
+    cluster.kill("n3")
+    cluster.run(2_000)
+    assert isinstance(drop(cluster), m.AdminError), "the last replica may have one"
+    cluster.restart("n3")
+    cluster.run_until(lambda: not cluster.shards_of("staging"))
+
+
+def test_only_an_operator_gives_up_the_commit_record_of_a_shard_that_has_lost_its_majority() -> None:
+    cluster = with_tables()
+    commit(cluster)
     force = ForceDrop(0, "staging", cluster.shards_of("staging")[0].table)
     assert reply(cluster, force).error == "NotPossible"
     cluster.wipe("n1")

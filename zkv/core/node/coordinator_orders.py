@@ -48,7 +48,7 @@ class CoordinatorOrders:
                 created = self._host.lifecycle.create(command.replica, command.info)  # valid once (rule 1)
                 return f"shard {command.info.shard}: replica {command.replica} created" if created else ""
             case m.CloseShard():
-                self._closer.ordered(command.shard)
+                self._closer.ordered(command)
                 return ""
             case m.DropShard():
                 return "" if self._must_stay(command) else self._drop(command)

@@ -6,12 +6,15 @@ from typing import Final
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.protocol.drops import AWAITED_MAX, ClosedShard, ClosedShards
+from zkv.core.protocol.messages import CloseShard
 from zkv.core.raft.election import FOREVER_MS
-from zkv.core.raft.messages import EntryKind
+from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
+from zkv.core.shard.atomic_batch import AtomicGroup
+from zkv.core.shard.records import decode_batch
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import ShardId
+from zkv.ids import ReplicaId, ShardId
 
 _REPORT_MS: Final = 1_000  # between two reports of all closed shards
 _TURN_MS: Final = 5
@@ -29,11 +32,15 @@ class ShardCloser:
         self._host = host
         self._closing: dict[ShardId, EntryId | None] = {}  # with the CLOSE entry that this node has proposed
         self._with_commits: dict[ShardId, None] = {}  # closed shards whose last report had commit records
+        self._without_commits: list[ReplicaId] = []  # see ClosedShards
         self._report_at_ms = 0
 
-    def ordered(self, shard: ShardId) -> None:
-        """The coordinator wants the shard closed. The order has no effect unless this node leads the shard."""
-        self._closing.setdefault(shard, None)
+    def ordered(self, command: CloseShard) -> None:
+        """The coordinator wants a shard closed. If it has a majority, only its leader follows the order."""
+        if not command.has_lost_majority:
+            self._closing.setdefault(command.shard, None)
+        elif (hosted := self._host.hosted.get(command.shard)) is not None and not _may_have_commits(hosted):
+            self._without_commits.append(hosted.replica.id)
 
     def next_ms(self) -> int:
         """When `run` must be called at the latest. The heartbeats of the node cause enough turns for repetitions."""
@@ -42,7 +49,7 @@ class ShardCloser:
     def run(self) -> list[ClosedShards]:
         """Propose the CLOSE entries that are missing. Returns the messages for the coordinator."""
         is_report_due = self._host.now_ms >= self._report_at_ms
-        if not (is_report_due or self._closing or self._with_commits):
+        if not (is_report_due or self._closing or self._with_commits or self._without_commits):
             return []
         shards = [*self._newly_closed(), *self._newly_without_commits()]
         if is_report_due:
@@ -52,7 +59,11 @@ class ShardCloser:
         reports = [_report(machine) for machine in machines if machine is not None and machine.is_closed]
         self._with_commits.update((report.shard, None) for report in reports if report.commits)
         starts = range(0, len(reports), _SHARDS_MAX)
-        return [ClosedShards(tuple(reports[start : start + _SHARDS_MAX])) for start in starts]
+        messages = [ClosedShards(tuple(reports[start : start + _SHARDS_MAX])) for start in starts]
+        if self._without_commits:
+            messages.append(ClosedShards((), tuple(self._without_commits)))
+            self._without_commits.clear()
+        return messages
 
     def _newly_closed(self) -> Iterator[ShardId]:
         """Advance the orders. One that cannot be executed is forgotten, because the coordinator repeats it."""
@@ -78,6 +89,21 @@ class ShardCloser:
 
 def _machine_of_leader(hosted: LocalReplica[ShardStateMachine] | None) -> ShardStateMachine | None:
     return hosted.machine if hosted is not None and hosted.replica.role is Role.LEADER else None
+
+
+def _may_have_commits(hosted: LocalReplica[ShardStateMachine]) -> bool:
+    """Whether a recovery of the shard from this replica could give a commit record. It would apply the whole log."""
+    machine, log = hosted.machine, hosted.replica.log
+    if machine is None or hosted.installing or machine.transactions.commits or machine.merging.state.is_busy:
+        return True
+    return any(map(_may_add_commits, log.slice(machine.applied.index, log.last_index)))
+
+
+def _may_add_commits(entry: Entry) -> bool:
+    if entry.kind != EntryKind.BATCH:
+        return entry.kind == EntryKind.ABSORB
+    groups = [group for group in decode_batch(entry.payload) if isinstance(group, AtomicGroup)]
+    return any(batch.participants for group in groups for batch in group.batches)
 
 
 def _report(machine: ShardStateMachine) -> ClosedShard:

@@ -8,7 +8,7 @@ from typing import Final
 from zkv.core.message import Message
 from zkv.core.shard.transactions.records import Participant
 from zkv.core.shardmap.messages import Name
-from zkv.ids import ShardId, TableId
+from zkv.ids import ReplicaId, ShardId, TableId
 
 AWAITED_MAX: Final = 8  # participants in one ClosedShard, besides one for each further table
 
@@ -30,9 +30,13 @@ class ClosedShard(Message, frozen=True, gc=False):
 
 
 class ClosedShards(Message, tag=222, frozen=True, gc=False):
-    """Node to coordinator: closed shards that it leads. It repeats this until their replicas are deleted."""
+    """Node to coordinator: closed shards that it leads. It repeats this until their replicas are deleted.
+
+    `without_commits`: replicas of shards that have lost their majority. Neither their state nor their log has a record.
+    """
 
     shards: tuple[ClosedShard, ...]
+    without_commits: tuple[ReplicaId, ...] = ()
 
 
 class ForceDrop(Message, tag=223, frozen=True, gc=False):

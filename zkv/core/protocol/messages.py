@@ -419,9 +419,13 @@ class DropShard(Message, tag=66, frozen=True, gc=False):
 
 
 class CloseShard(Message, tag=220, frozen=True, gc=False):
-    """Coordinator to leader: the table is being dropped, so refuse all later writes (rule 38). Protocol version 5."""
+    """Coordinator to leader: the table is being dropped, so refuse all later writes (rule 38). Protocol version 5.
+
+    `has_lost_majority`: the shard can commit nothing more, so each voter that is left only looks for commit records.
+    """
 
     shard: ShardId
+    has_lost_majority: bool = False
 
 
 class DropClosedShard(DropShard, tag=221, frozen=True, gc=False):

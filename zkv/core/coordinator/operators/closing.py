@@ -4,11 +4,14 @@ A commit record is the only proof that a transaction is committed. If it were de
 of the transaction would discard their prepared writes. So each shard first applies an entry after which it refuses
 writes, and its leader reports the commit records that are left. No time-out ends the wait for them, only an operator.
 
+A shard that has lost a majority of its disks cannot be closed, but cannot commit either. The drop waits for it only if
+a replica that is left may have a commit record, which a recovery of the shard would save.
+
 The shards stay ACTIVE meanwhile, so their replicas are repaired as usual. The second step is in `drop`.
 """
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from msgspec import structs
@@ -17,11 +20,13 @@ from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.operators.recovery import is_lost, needs_recovery
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.drops import AWAITED_MAX, ClosedShard, ClosedShards
+from zkv.core.protocol.messages import CloseShard
 from zkv.core.protocol.versions import CLOSED_SHARDS_SINCE
+from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.transactions.records import Participant
 from zkv.core.shardmap.shard_map import is_live
-from zkv.ids import NodeId, ShardId, TableId
+from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 _NAMED_MAX: Final = 5  # shards whose wait is described
 
@@ -33,6 +38,7 @@ class TableClosings:
         self._state = state
         self._liveness = liveness
         self._reports: dict[TableId, dict[ShardId, ClosedShard]] = {}
+        self._without_commits: set[ReplicaId] = set()  # of shards that have lost their majority
         self._since_ms: dict[TableId, int] = {}  # when this coordinator first saw the table in this step
         self._basis: object = None  # the map that `_awaited` was computed for
         self._awaited: dict[TableId, dict[ShardId, ShardDescriptor]] = {}
@@ -40,12 +46,17 @@ class TableClosings:
     def clear(self) -> None:
         """Forget all reports."""
         self._reports.clear()
+        self._without_commits.clear()
         self._since_ms.clear()
         self._basis = None
 
     def record(self, message: ClosedShards) -> bool:
         """Store the reports of a node. Returns whether one of them is new."""
-        awaited, is_new = self._awaited_by_table(), False
+        is_new = not self._without_commits.issuperset(message.without_commits)
+        if is_new:
+            self._without_commits.update(message.without_commits)
+            self._basis = None
+        awaited = self._awaited_by_table()
         for report in message.shards:
             info = self._state.map.shards.get(report.shard)
             if info is None or info.table != report.table or info.state == ShardState.DROPPING:
@@ -74,12 +85,15 @@ class TableClosings:
         """Whether the replicas of one of the `tables` may be deleted."""
         return next(self._awaited_of(table), None) is None
 
-    def open_shards(self) -> Iterator[ShardDescriptor]:
-        """The shards that must get the order to close."""
-        for table in self.tables():
-            for info in self._awaited_of(table):
-                if self._report_of(info) is None and self.can_close(info):
-                    yield info
+    def orders(self) -> Iterator[tuple[Member, CloseShard]]:
+        """The orders for the shards that have not reported, each with the replica that must get it."""
+        shard_map = self._state.map
+        for info in filter(self.can_close, chain.from_iterable(map(self._awaited_of, self.tables()))):
+            if needs_recovery(shard_map, info):
+                unknown = [voter for voter in self._voters_left(info) if voter.replica not in self._without_commits]
+                yield from [(voter, CloseShard(info.shard, has_lost_majority=True)) for voter in unknown]
+            elif self._report_of(info) is None and (leader := info.leader_member()) is not None:
+                yield leader, CloseShard(info.shard)
 
     def can_close(self, info: ShardDescriptor) -> bool:
         """Whether each member of the shard is known to understand the CLOSE entry (rule 16)."""
@@ -103,6 +117,8 @@ class TableClosings:
         basis = (shard_map, shard_map.version)
         if basis != self._basis:
             self._basis = basis
+            if not self._state.closed_tables:
+                self._without_commits.clear()
             self._reports = {table: reports for table, reports in self._reports.items() if self._has_shards(table)}
             self._awaited = {
                 table: {info.shard: info for info in shard_map.shards_of(table) if not self._is_finished(info)}
@@ -118,11 +134,16 @@ class TableClosings:
         return any(info.state != ShardState.DROPPING for info in shards)
 
     def _is_finished(self, info: ShardDescriptor) -> bool:
-        """Whether the shard is closed without commit records, or has lost all its disks and the records with them."""
+        """Whether the shard is closed without commit records, or has lost its majority and all records with it."""
         report = self._report_of(info)
         if report is not None and not report.commits:
             return True
-        return all(is_lost(self._state.map, member) for member in members_of(info))
+        if needs_recovery(self._state.map, info):
+            return all(voter.replica in self._without_commits for voter in self._voters_left(info))
+        return all(is_lost(self._state.map, member) for member in members_of(info))  # of a shard in creation
+
+    def _voters_left(self, info: ShardDescriptor) -> list[Member]:
+        return [voter for voter in info.membership.voters if not is_lost(self._state.map, voter)]
 
     def _report_of(self, info: ShardDescriptor) -> ClosedShard | None:
         """The report counts for the range in the map. A shard that was recovered from one copy may be open again."""

@@ -111,10 +111,7 @@ class OrderDispatcher:
                 yield member.node, CreateReplica(member.incarnation, member.replica, info)
 
     def _closings(self) -> Iterator[tuple[NodeId, NodeCommand]]:
-        for info in self.closings.open_shards():
-            leader = info.leader_member()
-            if leader is not None and self.is_live(leader):
-                yield leader.node, CloseShard(info.shard)
+        return ((member.node, order) for member, order in self.closings.orders() if self.is_live(member))
 
     def _deletions(self, info: ShardDescriptor) -> Iterator[tuple[NodeId, NodeCommand]]:
         was_closed = info.table in self._state.closed_tables and self.closings.can_close(info)

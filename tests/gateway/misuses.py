@@ -13,11 +13,12 @@ import bson
 import pymongo
 import redis
 
+from zkv.gateway.redis.limits import SCRIPT_WALL_S_MAX
 from zkv.testing.gateway import Gateway
 
 MB = 1_000_000
 _STUCK_S = 1.0  # a gateway that takes or gives no byte for this long has stopped the connection
-_REPLY_S = 60.0
+_REPLY_S = SCRIPT_WALL_S_MAX + 30  # scripts have a low priority, so on a busy machine they run until that limit
 
 Misuse = Callable[["Misuser"], None]
 MISUSES: dict[str, Misuse] = {}

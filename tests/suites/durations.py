@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 _RECORD = Path(__file__).with_name("durations.json")
-_RECORDED_FROM_S = 5
+RECORDED_FROM_S = 5
 _UNRECORDED_S = 1
 
 
@@ -18,5 +18,5 @@ def seconds_of(files: Iterable[str]) -> dict[str, float]:
 def record(measured_s: Mapping[str, float], files: Iterable[str]) -> None:
     """Replace the durations of the measured files, and keep those of the other `files`."""
     durations = seconds_of(files) | dict(measured_s)
-    slow = {file: round(seconds) for file, seconds in durations.items() if seconds >= _RECORDED_FROM_S}
+    slow = {file: round(seconds) for file, seconds in durations.items() if seconds >= RECORDED_FROM_S}
     _RECORD.write_text(json.dumps(slow, indent=2, sort_keys=True) + "\n")

@@ -88,9 +88,17 @@ class Suite:
         return {"quick": is_quick, "promises": not is_quick, "full": True}[self._name]
 
     def _sort(self, items: list[pytest.Item]) -> None:
-        """Begin with the files whose tests run alone, while no long test is in their way. Then take the longest."""
+        """Order the files: those with tests that run alone, then the short ones, then the rest from the longest down.
+
+        A test that runs alone waits for the current test of each other worker, so no long one may have begun.
+        """
         with_timing = {item.path for item in items if item.get_closest_marker("timing")}
-        items.sort(key=lambda item: (item.path not in with_timing, -self._seconds.get(_file_of(item.nodeid), 0)))
+
+        def rank(item: pytest.Item) -> tuple[bool, bool, float]:
+            seconds = self._seconds.get(_file_of(item.nodeid), 0)
+            return item.path not in with_timing, seconds >= durations.RECORDED_FROM_S, -seconds
+
+        items.sort(key=rank)
 
 
 class StaggeredCollection:

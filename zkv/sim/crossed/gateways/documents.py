@@ -232,6 +232,8 @@ class Documents(Use, MongoLoad):
 
     async def check_restore(self, rows: Rows, began_ns: int, ended_ns: int) -> None:
         """See Use.check_restore. It replaces the table."""
+        if self.is_left_out(keys.TABLE, rows, began_ns, ended_ns):
+            return
         saved = [SavedRow(key, row.value, row.ttl_ms) for (name, key), row in rows.items() if name == keys.TABLE]
         await persist(partial(restore, self.driver.client, keys.TABLE, saved))
         self._record(await persist(self._contents), began_ns, ended_ns)

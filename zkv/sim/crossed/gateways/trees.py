@@ -132,7 +132,9 @@ class Trees(Use, RedisLoad):
     async def flush(self, shard: Shard, rng: Random) -> None:
         """FLUSHDB of the shard's database. Above FLUSH_ROWS_MAX, it drops the table."""
         del rng
-        with self.recorded(self.begin(self.shared, f"FLUSHDB of {shard.table}", emptying(shard.table))):
+        operation = self.begin(self.shared, f"FLUSHDB of {shard.table}", emptying(shard.table))
+        self.flushes.setdefault(shard.table, []).append(operation)
+        with self.recorded(operation):
             reply = result_of((await self.pipeline([("SELECT", _TABLES.index(shard.table)), ("FLUSHDB",)]))[-1])
         if reply != "OK":
             raise WrongReply(f"FLUSHDB returned {reply}")
@@ -190,10 +192,12 @@ class Trees(Use, RedisLoad):
         for database, table in enumerate(_TABLES, offset):
             saved = [SavedRow(key, row.value, row.ttl_ms) for (name, key), row in rows.items() if name == table]
             await persist(partial(restore, self.driver.client, table_name(database), saved))
-        for family in self.families:
-            replies = await persist(partial(self._replies, _reads(family), offset))
-            text = f"a point had {replies} in {_addresses(_reads(family))}"
-            family.operations.append(Operation(text, _change(_reads(family), replies), began_ns, ended_ns, "done"))
+        tables = [table for table in _TABLES if not self.is_left_out(table, rows, began_ns, ended_ns)]
+        for family in self.families if tables else ():
+            reads = [read for read in _reads(family) if read.address[0] in tables]
+            replies = await persist(partial(self._replies, reads, offset))
+            text = f"a point had {replies} in {_addresses(reads)}"
+            family.operations.append(Operation(text, _change(reads, replies), began_ns, ended_ns, "done"))
 
 
 def _kind(family: Family) -> int:

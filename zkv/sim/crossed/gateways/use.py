@@ -11,7 +11,7 @@ from zkv.loads.load import Load, Scale
 from zkv.sim.backups import State as Rows
 from zkv.sim.crossed.coverage import Place, Shard
 from zkv.sim.crossed.gateways.history import Change, Operation, State, contradiction
-from zkv.sim.crossed.scene import Loss, Moment, Scene, Table
+from zkv.sim.crossed.scene import Cause, Loss, Moment, Scene, Table
 
 _FAMILIES: Final = 2  # in use at a time
 _UNKNOWN_MAX: Final = 2  # writes of a family; each further one would double the orders to check
@@ -35,6 +35,7 @@ class Use(Load):
         self.scene = scene
         self.families: list[Family] = []
         self.shared: list[Operation] = []
+        self.flushes: dict[str, list[Operation]] = {}  # those of `shared` that can drop a table, by its name
 
     def tables(self) -> dict[str, Table]:
         """Its tables."""
@@ -76,6 +77,14 @@ class Use(Load):
             self.scene.on_moment(Moment.ACKNOWLEDGED, places)
         finally:
             family.unknown += operation.effect == "unknown"
+
+    def is_left_out(self, table: str, rows: Rows, began_ns: int, ended_ns: int) -> bool:
+        """Whether a point lacks the table during its drop. Its closed shards can serve reads until they are deleted."""
+        drops = [loss for loss in self.scene.losses if loss.table == table and loss.cause is Cause.DROP]
+        times = [(drop.began_ns, drop.ended_ns) for drop in drops]
+        times += [(flush.began_ns, flush.ended_ns) for flush in self.flushes.get(table, ())]
+        is_dropping = any(first_ns <= ended_ns and began_ns <= last_ns for first_ns, last_ns in times)
+        return is_dropping and all(name != table for name, _ in rows)
 
     def check_histories(self) -> None:
         """Record a failure for each family that contradicts the model."""

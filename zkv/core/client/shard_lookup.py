@@ -78,11 +78,19 @@ class ShardRouting:
         else:
             self._place_batch(part, shard_map, table)
 
-    def place_at(self, part: SubRequest, info: ShardDescriptor) -> None:
-        """Queue the part for the shard that has all of its keys by the current map."""
+    def place_at(self, part: SubRequest, info: ShardDescriptor | None, now_ms: int) -> None:
+        """As `place`, but faster if `info` has all keys of the part, and the map still has that range.
+
+        The version of the map cannot show that: the reply of a node can add a split to the same version.
+        """
+        shard_map = self._map_cache.follower.map
+        present = shard_map.shards.get(info.shard) if shard_map is not None and info is not None else None
+        if info is None or present is None or present.range_version != info.range_version:
+            self.place(part, now_ms)
+            return
         if part.request.deadline_ms < self.sweep_at:
             self.sweep_at = part.request.deadline_ms
-        self._enqueue(part, info)
+        self._enqueue(part, present)
 
     def refresh(self, now_ms: int) -> None:
         """The map has changed. Route the parts again that wait for a map or for a shard with another range."""

@@ -15,7 +15,7 @@ from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, InnerTo
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.large_commits import RELEASE_MS, LargeCommits, LargePart, with_reply
 from zkv.core.client.transactions.part_plan import needs_parts
-from zkv.core.client.transactions.parts import Commit, Part, find_parts, map_version, probe
+from zkv.core.client.transactions.parts import Commit, Part, find_parts, probe
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.client.transactions.validation import Validation, VersionRead, can_validate
 from zkv.core.shard.atomic_batch import ReleaseLocks, head_bytes
@@ -149,10 +149,7 @@ class Commits:
         if part.sequences is not None:
             sub_request.sequences, sub_request.first = part.sequences, part.sequences.first
         part.is_sent = True
-        if part.info is not None and commit.map_version == map_version(self._map_cache.map):
-            self._routing.place_at(sub_request, part.info)
-        else:
-            self._routing.place(sub_request, now_ms)
+        self._routing.place_at(sub_request, part.info, now_ms)
 
     def _ended(self, part: Part, result: object, now_ms: int) -> None:
         commit = part.commit

@@ -22,7 +22,7 @@ _NOT_APPLIED = Failed(ConditionError.NOT_APPLIED, 0)
 class Part(InnerToken):
     """The batch of one shard. `places`: those of its operations in the transaction.
 
-    [start, end) covers its partition keys. `key` is one of its user keys. `info`: the shard by the map of that version.
+    [start, end) covers its partition keys. `key` is one of its user keys. `info`: the shard when the part was made.
     None: the shard must be found when the batch is sent.
     """
 
@@ -78,11 +78,10 @@ class Commit:
     `is_probe`: the only part has no effect. It waits until the client's map has the table and shard of a key.
     """
 
-    __slots__ = ("is_probe", "map_version", "parts", "reply", "request", "results", "unfinished")
+    __slots__ = ("is_probe", "parts", "reply", "request", "results", "unfinished")
 
     def __init__(self, request: CommitRequest[object]) -> None:
         self.request = request
-        self.map_version = (0, 0)  # of the map by which the parts were found
         self.parts: Sequence[Part] = ()
         self.results: list[object] = []
         self.unfinished = 0
@@ -128,7 +127,6 @@ class _Span:
 
 def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvError:
     """One part for each shard by the present map, in the order of tables and partition keys."""
-    commit.map_version = map_version(shard_map)
     if shard_map is None:
         return probe(commit, 0)
     only = _only_part(commit, shard_map)
@@ -194,11 +192,6 @@ def _only_part(commit: Commit, shard_map: ShardMap) -> Part | None:
     part = Part(commit, name, table.table, range(len(items)), tuple([operation for _, operation in items]))
     part.info = info
     return part
-
-
-def map_version(shard_map: ShardMap | None) -> tuple[int, int]:
-    """Identifies the contents of a map, which changes in place."""
-    return (shard_map.incarnation, shard_map.version) if shard_map is not None else (0, 0)
 
 
 def _order(span: _Span) -> tuple[TableId, bytes]:

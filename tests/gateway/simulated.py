@@ -15,7 +15,7 @@ class Simulation:
         assert run.gateways is not None
         self.driver = run.gateways._driver
         self.gateways = run.gateways._gateways
-        self.run = run.gateways._complete
+        self.run = run.gateways._processes.complete
         for gateway in self.gateways:
             gateway.process.router.cache.capacity = 1_000_000
 

@@ -9,6 +9,7 @@ from zkv import limits
 from zkv.core.client import operations as op
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.cache.read_cache import MISS
+from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.short_path import UNUSUAL
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
@@ -24,7 +25,7 @@ from zkv.core.shard.grants.messages import (
 )
 from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import LARGE_HEADER, pack_row, with_expiry
-from zkv.core.shard.large_values.read_groups import ReadHeaders
+from zkv.core.shard.large_values.read_groups import ReadHeaders, ReadHeadersWithTtl, in_pieces
 from zkv.ids import NodeId
 
 G = TypeVar("G")
@@ -238,6 +239,12 @@ def test_large_value_is_read_again_for_its_pieces() -> None:
     assert scene.turn(Values(scene.miss(op.get(b"k")).id, (pack_row(3, b"", LARGE_HEADER),))) == []
     assert type(scene.one(ReadGroup)) in (ReadHeaders, CachedRead)
     assert scene.get() is MISS
+
+
+def test_read_that_must_ask_for_a_header_asks_for_no_grant() -> None:
+    scene = Scene()
+    assert scene.turn(in_pieces(scene.miss(with_headers(op.get(b"k"))).id)) == []
+    assert type(scene.one(ReadGroup)) in (ReadHeaders, ReadHeadersWithTtl)
 
 
 def test_cache_keeps_its_size_and_its_hot_row_and_releases_the_others() -> None:

@@ -205,9 +205,14 @@ class Batcher:
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
 
     def _may_fill_cache(self, attempt: Attempt, part: SubRequest) -> bool:
-        """Only a first attempt at the leader does. In an election, each retry would open and end a lease."""
+        """Only a first attempt at the leader does. In an election, each retry would open and end a lease.
+
+        A read that has met a large value does not either, because such a value is never granted.
+        """
         leader, node = attempt.info.leader_member(), self._endpoints.by_address[attempt.address].node
-        return leader is not None and leader.node == node and not (attempt.forwarding or part.tries)
+        return (
+            leader is not None and leader.node == node and not (attempt.forwarding or part.tries or part.asks_headers)
+        )
 
     def _scan_group(self, attempt: Attempt, part: SubRequest, budget_ms: int, *, stale: bool) -> ScanGroup:
         window, info, shard_map = part.items[0], attempt.info, self._map_cache.map

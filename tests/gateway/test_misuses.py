@@ -41,6 +41,7 @@ def test_second_client_is_answered(cluster, pid, name):
             for _ in range(1 if name in QUICK else REPEATS_MAX):
                 if len(second.waits_s) < WAITS_MIN:
                     MISUSES[name](misuser)
+        assert cluster.died() == {}, cluster.log("gateway1")[logged:][-3_000:]
         peak = peak_bytes(pid)
     waits = f"{len(second.waits_s)} waits, p99 {second.p99_s * 1e3:.0f} ms, longest {max(second.waits_s) * 1e3:.0f} ms"
     sys.stdout.write(f"\n{name}: {waits}, stall {second.stall_s * 1e3:.0f} ms; {peak >> 20} MiB ")

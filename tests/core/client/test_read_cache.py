@@ -25,7 +25,7 @@ from zkv.core.shard.grants.messages import (
 )
 from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import LARGE_HEADER, pack_row, with_expiry
-from zkv.core.shard.large_values.read_groups import ReadHeaders, ReadHeadersWithTtl, in_pieces
+from zkv.core.shard.large_values.read_groups import ReadHeaders
 from zkv.ids import NodeId
 
 G = TypeVar("G")
@@ -242,9 +242,13 @@ def test_large_value_is_read_again_for_its_pieces() -> None:
 
 
 def test_read_that_must_ask_for_a_header_asks_for_no_grant() -> None:
-    scene = Scene()
-    assert scene.turn(in_pieces(scene.miss(with_headers(op.get(b"k"))).id)) == []
-    assert type(scene.one(ReadGroup)) in (ReadHeaders, ReadHeadersWithTtl)
+    """It has shared its first attempt with a read that needs the whole value."""
+    scene, request = Scene(), with_headers(op.get(b"k"))
+    assert scene.answer(request) is MISS
+    scene.router.submit(request, object(), scene.now_ms + 60_000, scene.now_ms)
+    shared = scene.miss(op.get(b"k"))
+    assert scene.turn(Values(shared.id, (pack_row(3, b"", LARGE_HEADER),) * len(shared.keys))) == []
+    assert ReadHeaders in [type(group) for group in scene.sent]
 
 
 def test_cache_keeps_its_size_and_its_hot_row_and_releases_the_others() -> None:

@@ -85,7 +85,8 @@ class Suite:
 
     def _has(self, item: pytest.Item) -> bool:
         is_quick = selection.is_quick({marker.name for marker in item.iter_markers()})
-        return {"quick": is_quick, "promises": not is_quick, "full": True}[self._name]
+        is_promise = not is_quick and item.nodeid not in selection.ONLY_IN_FULL_SUITE
+        return {"quick": is_quick, "promises": is_promise, "full": True}[self._name]
 
     def _sort(self, items: list[pytest.Item]) -> None:
         """Order the files: those with tests that run alone, then the short ones, then the rest from the longest down.

@@ -16,6 +16,8 @@ from zkv.loads.mongo_load import MongoLoad, create_indexes, update
 
 _DUPLICATE: Final = 11000
 _WAIT_MS: Final = 200
+_LAST_WAIT_MS: Final = 2_000  # for the final events: a busy cluster needs longer to open a stream
+_EMPTY_WAITS_MAX: Final = 10
 
 
 @dataclass(slots=True)
@@ -81,11 +83,11 @@ class Growth(MongoLoad):
         elif self.rng.random() < 0.3:
             await self._follow(self.rng.choice(self._all[-2:]), self.rng.randint(1, 5))
 
-    async def _follow(self, one: _Watched, most: int) -> None:
+    async def _follow(self, one: _Watched, most: int, wait_ms: int = _WAIT_MS) -> None:
         """Resume the stream, and apply its next events."""
         async with self.session() as session:
             cursor = (await session.command(_watch(one.name, {"resumeAfter": one.token})))["cursor"]
-            more = {"getMore": Int64(cursor["id"]), "collection": one.name, "batchSize": most, "maxTimeMS": _WAIT_MS}
+            more = {"getMore": Int64(cursor["id"]), "collection": one.name, "batchSize": most, "maxTimeMS": wait_ms}
             events = cursor["firstBatch"] + (await session.command(more))["cursor"]["nextBatch"]
             for event in events:
                 _apply(event, one.copy)
@@ -105,10 +107,11 @@ class Growth(MongoLoad):
 
     async def _check_stream(self, one: _Watched, documents: Sequence[Document]) -> None:
         logs = {document["_id"]: document["log"] for document in documents}
-        for _ in range(len(one.writes) + 10):
-            if sum(map(len, one.copy.values())) >= sum(map(len, logs.values())):
-                break
-            await persist(partial(self._follow, one, len(one.writes)))
+        empty_waits = 0
+        while empty_waits < _EMPTY_WAITS_MAX and any(len(one.copy.get(key, ())) < len(logs[key]) for key in logs):
+            token = one.token
+            await persist(partial(self._follow, one, len(one.writes), _LAST_WAIT_MS))
+            empty_waits += one.token == token
         for identity, log in logs.items():  # a write with an unknown outcome can take effect after the read
             expect(one.copy.get(identity, [])[: len(log)], log, f"the change stream of {one.name}, for {identity},")
 

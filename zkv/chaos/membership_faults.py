@@ -15,7 +15,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NotPossible
 from zkv.server.exit_codes import Exit
 
-_MOVED_S = 180.0  # for all moves of an operation: the splits of a long run leave 50 shards, and a move can take 2 s
+_MOVED_S = 180.0  # for a step of an operation; a drain has it for each replica, because a long run makes many shards
 _MapCondition = Callable[[ShardMap], bool]
 
 
@@ -63,7 +63,7 @@ def _join(context: FaultContext) -> None:
     spare = context.spare
     context.cluster.start(spare)
     context.log(f"{spare} joins")
-    _wait_for_map(context, lambda shard_map: _has_replicas(shard_map, spare), f"{spare} receives replicas")
+    _wait_for_map(context, lambda shard_map: _replica_count(shard_map, spare) > 0, f"{spare} receives replicas")
     context.wait_until_healthy()
 
 
@@ -80,7 +80,17 @@ def _leave(context: FaultContext) -> None:
 
 def _drain(context: FaultContext, name: str) -> None:
     _change_node(context, name, "drain")
-    _wait_for_map(context, lambda shard_map: not _has_replicas(shard_map, name), f"{name} is empty")
+    counts: list[int] = []  # of its replicas, each lower than the one before
+
+    def has_fewer(shard_map: ShardMap) -> bool:
+        count = _replica_count(shard_map, name)
+        if counts and count >= counts[-1]:
+            return False
+        counts.append(count)
+        return True
+
+    while not counts or counts[-1]:
+        _wait_for_map(context, has_fewer, f"{name} loses a further replica")
 
 
 def _terminate(context: FaultContext, name: str) -> None:
@@ -123,6 +133,6 @@ def _is_up(shard_map: ShardMap, name: str) -> bool:
     return any(node.node == name and node.state is NodeState.UP for node in shard_map.nodes.values())
 
 
-def _has_replicas(shard_map: ShardMap, name: str) -> bool:
+def _replica_count(shard_map: ShardMap, name: str) -> int:
     members = (info.membership for info in shard_map.shards.values())
-    return any(own.node == name for group in members for own in (*group.voters, *group.learners))
+    return sum(own.node == name for group in members for own in (*group.voters, *group.learners))

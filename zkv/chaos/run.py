@@ -32,6 +32,7 @@ from zkv.chaos.proxy_network import Proxies
 from zkv.chaos.small_disk import SmallDisk
 from zkv.chaos.verdict import RunData, RunVerdict
 from zkv.checkers.history import Call, Verb, from_lines
+from zkv.core.client import admin
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap
@@ -42,6 +43,7 @@ _PROCESSES, _TASKS = 3, 8
 _CACHES = (0, 8_192, 1_048_576)  # of each process; the small one evicts
 _QUIET_S = (1.0, 3.0)  # time between two faults
 _REPLICAS = 3
+_MOVES_WITH_GATEWAYS = 6  # their loads make a hundred shards; with single moves, drains would fill most of a run
 _GATEWAY_RESULT = "gateways.json"
 
 
@@ -164,6 +166,9 @@ class _Run:
             settings.nodes, data, coordinators=settings.coordinators, gateways=settings.gateways, places=places
         )
         self._stack.callback(self._cluster.stop)
+        if settings.gateways:
+            with self._cluster.client(timeout_s=30) as client:
+                client.ask(admin.change_settings(moves_per_node=_MOVES_WITH_GATEWAYS)).result()
         description = f"{settings.nodes} nodes" + (
             f" and {settings.coordinators} coordinators" if coordinators[1:] else ""
         )

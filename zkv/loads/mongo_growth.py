@@ -88,10 +88,12 @@ class Growth(MongoLoad):
         async with self.session() as session:
             cursor = (await session.command(_watch(one.name, {"resumeAfter": one.token})))["cursor"]
             more = {"getMore": Int64(cursor["id"]), "collection": one.name, "batchSize": most, "maxTimeMS": wait_ms}
-            events = cursor["firstBatch"] + (await session.command(more))["cursor"]["nextBatch"]
+            last = (await session.command(more))["cursor"]
+            events = cursor["firstBatch"] + last["nextBatch"]
             for event in events:
                 _apply(event, one.copy)
-                one.token = event["_id"]
+            # As drivers do it. Otherwise each attempt would read the changes of other collections again.
+            one.token = events[-1]["_id"] if events else last["postBatchResumeToken"]
             await session.command({"killCursors": one.name, "cursors": [Int64(cursor["id"])]})
 
     async def check(self) -> None:
@@ -109,9 +111,9 @@ class Growth(MongoLoad):
         logs = {document["_id"]: document["log"] for document in documents}
         empty_waits = 0
         while empty_waits < _EMPTY_WAITS_MAX and any(len(one.copy.get(key, ())) < len(logs[key]) for key in logs):
-            token = one.token
+            before = sum(map(len, one.copy.values()))
             await persist(partial(self._follow, one, len(one.writes), _LAST_WAIT_MS))
-            empty_waits += one.token == token
+            empty_waits += sum(map(len, one.copy.values())) == before
         for identity, log in logs.items():  # a write with an unknown outcome can take effect after the read
             expect(one.copy.get(identity, [])[: len(log)], log, f"the change stream of {one.name}, for {identity},")
 

@@ -330,15 +330,17 @@ class RedisConnection(Connection):
         self._go_on()
 
     def _count_plain(self, batch: PlainBatch, replies: list[bytes], seconds: float) -> None:
-        counts, share_s = batch.counts(replies), seconds / max(len(replies), 1)
-        if share_s >= self._statistics.slow_s or ("get", "error") in counts or ("set", "error") in counts:
-            self._count(replies, seconds, is_plain=True)
-            return
-        for (name, outcome), count in counts.items():
+        """Count the commands together: at a time-out, the requests of all connections end in one turn of the loop."""
+        statistics, share_s = self._statistics, seconds / max(len(replies), 1)
+        for (name, outcome), count in batch.counts(replies).items():
             self._metrics.add(name, outcome, seconds, count)
             if seconds >= SLOW_LOG.after_s:
                 self._log_slow_command(seconds, name, outcome)
-            self._statistics.add_plain(name, count, share_s * count, replies)
+            add = statistics.add_plain if outcome == "ok" else statistics.add_plain_errors
+            add(name, count, share_s * count, replies)
+        if share_s >= statistics.slow_s:
+            for words in islice(self._pending, min(len(replies), limits.PLAIN_SLOW_ENTRIES_MAX)):
+                self._add_slow("get" if is_get(words) else "set", words, share_s)
 
     def _go_on(self) -> None:
         if self._pending or self._parser.value is not None:
@@ -404,7 +406,7 @@ class RedisConnection(Connection):
     def _failed(self, error: Exception) -> bytes:
         return encode(error_reply(self.unexpected(error)), 2)
 
-    def _count(self, replies: Sequence[bytes], seconds: float, *, is_plain: bool = False) -> None:
+    def _count(self, replies: Sequence[bytes], seconds: float) -> None:
         """In the statistics, commands that were answered together share their time. A wait for a key does not count."""
         statistics, session = self._statistics, self._session
         busy_s, session.blocked_s = max(seconds - session.blocked_s, 0), 0.0
@@ -414,8 +416,7 @@ class RedisConnection(Connection):
                 continue
             command = find_command(words)[0]
             name = "" if command is None else command.name
-            is_lookup = is_plain and name == "get"
-            outcome = statistics.add_get(reply, share_s) if is_lookup else statistics.add(name, reply, share_s)
+            outcome = statistics.add(name, reply, share_s)
             self._metrics.add(name.partition("|")[0] or "unknown", outcome, seconds)
             if share_s >= statistics.slow_s and name and session.rights.is_admitted:
                 self._add_slow(name, words, share_s)

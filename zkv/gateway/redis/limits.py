@@ -38,6 +38,7 @@ PIPELINE_BYTES_MAX = 256 * 1024  # of the commands of a pipeline in one commit
 PLAIN_COMMANDS_MAX = 1_000  # GETs or SETs of a pipeline in one request
 PLAIN_REPLY_BYTES = 4 * 1024 * 1024  # of the values of these GETs; with more, fewer GETs share a request
 PLAIN_REPLIES_BYTES = 64 * 1024 * 1024  # the same for all such requests in progress
+PLAIN_SLOW_ENTRIES_MAX = 8  # of the GETs or SETs of one request in SLOWLOG; the others have the same duration
 PLAIN_COMMANDS_MIN = 8  # fewer GETs before a SET, or SETs before a GET, are executed together with it
 
 PIPELINE_CONFLICTS_MAX = 2  # then the commands of a pipeline are executed in two halves

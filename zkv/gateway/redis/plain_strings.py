@@ -5,7 +5,6 @@ The GETs at the front of a pipeline see one moment, and its SETs are one commit.
 
 import asyncio
 from bisect import bisect
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import accumulate
 from typing import Any, Final
@@ -93,11 +92,12 @@ class PlainBatch:
         written = self._stored.count(_OK) if self._stored else 0
         if not replies:
             return {}
-        if self._request.exception() is not None:
-            names = ["set"] * written + ["get"] * (self._count - written)
-            return Counter(zip(names, map(outcome_of, replies), strict=True))
-        wrong = replies.count(_WRONG_TYPE)
-        counts = {("set", "ok"): written, ("get", "error"): wrong, ("get", "ok"): len(replies) - written - wrong}
+        if self._request.exception() is not None:  # all replies are equal
+            outcome = outcome_of(replies[0])
+            counts = {("set", outcome): written, ("get", outcome): self._count - written}
+        else:
+            wrong = replies.count(_WRONG_TYPE)
+            counts = {("set", "ok"): written, ("get", "error"): wrong, ("get", "ok"): len(replies) - written - wrong}
         return {one: count for one, count in counts.items() if count}
 
 

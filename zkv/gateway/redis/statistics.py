@@ -92,22 +92,32 @@ class Statistics:
             misses = replies.count(_NULLS[0]) or replies.count(_NULLS[1])
             self.add_lookups(count - misses, misses)
 
+    def add_plain_errors(self, name: str, count: int, seconds: float, replies: Sequence[bytes]) -> None:
+        """As `add_plain`, for those that have failed. All errors among the replies are equal."""
+        error = next(reply for reply in replies if reply[0] == _ERROR)
+        counts = self.commands[name]
+        counts.calls += count
+        counts.seconds += seconds
+        self._add_error(counts, error, count)
+        if error.startswith(b"-WRONGTYPE"):
+            self.hits += count
+
     def add_lookups(self, hits: int, misses: int) -> None:
         """Commands have found so many keys, and missed so many."""
         self.hits += hits
         self.misses += misses
 
-    def _add_error(self, counts: CommandCounts, reply: bytes) -> None:
+    def _add_error(self, counts: CommandCounts, reply: bytes, count: int = 1) -> None:
         if reply.startswith(_REJECTIONS):
-            counts.calls -= 1
-            counts.rejected += 1
+            counts.calls -= count
+            counts.rejected += count
         else:
-            counts.failed += 1
-        self.error_replies += 1
+            counts.failed += count
+        self.error_replies += count
         word = reply[1 : _CODE_BYTES_MAX + 1].partition(b" ")[0].partition(b"\r")[0]
         code = word.decode() if word.replace(b"_", b"").isalnum() else "ERR"
         if code in self.errors or len(self.errors) < _CODES_MAX:
-            self.errors[code] += 1
+            self.errors[code] += count
 
     def add_slow(self, name: str, words: Sequence[bytes], seconds: float, address: str, client_name: bytes) -> None:
         """Log a known command, without arguments that can be passwords."""

@@ -38,7 +38,7 @@ def replies(pieces, requests=(), access=None):
         connection.connection_made(transport)
         for piece in pieces:
             connection.data_received(piece)
-        while asyncio.all_tasks() - {asyncio.current_task()} or connection.is_busy:
+        while asyncio.all_tasks() - {asyncio.current_task()} or connection.is_busy or connection._is_scheduled:
             await asyncio.sleep(0)
         return transport.written
 
@@ -124,7 +124,7 @@ def pipeline(sent, rows):
         connection = server.connection()
         connection.connection_made(transport)
         connection.data_received(sent)
-        while connection.is_busy:
+        while connection.is_busy or connection._is_scheduled:
             await asyncio.sleep(0)
         return transport.written
 
@@ -169,7 +169,7 @@ def ended(sent, end):
         connection.data_received(sent)
         end(connection, transport)
         await transport.is_closed.wait()
-        while connection.is_busy:
+        while connection.is_busy or connection._is_scheduled:
             await asyncio.sleep(0)
         return transport.written, len((await rows.names(0, 0, 0))[0])
 

@@ -11,7 +11,7 @@ from zkv.testing import Cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.skipif(sys.platform != "linux", reason="/proc")]
 
 PEAK_BYTES_MAX = 896 * 2**20  # docs/operate/gateways.md states it
-STALL_S = 0.5  # of CPU time of the event loop, while the second client waits for one reply
+STALL_S = 0.5  # see `SecondClient.stall_s`
 WAITS_MIN, REPEATS_MAX = 200, 15  # a short misuse is repeated, for enough waits
 QUICK = ("redis_huge_replies",)  # the others have the marker `release`
 
@@ -37,15 +37,18 @@ def test_second_client_is_answered(cluster, pid, name):
     gateway, logged = cluster.gateway(), len(cluster.log("gateway1"))
     with Misuser(gateway) as misuser:
         misuser.redis.set("second", "client")
-        with SecondClient(pid, gateway.redis_port, command("GET", "second"), b"client\r\n") as second:
+        with (
+            SecondClient(pid, gateway.redis_port, command("GET", "second"), b"client\r\n") as second,
+            SecondClient(pid, gateway.redis_port, command("PING"), b"PONG\r\n") as pings,  # they wait only for the loop
+        ):
             for _ in range(1 if name in QUICK else REPEATS_MAX):
                 if len(second.waits_s) < WAITS_MIN:
                     MISUSES[name](misuser)
         assert cluster.died() == {}, cluster.log("gateway1")[logged:][-3_000:]
         peak = peak_bytes(pid)
     waits = f"{len(second.waits_s)} waits, p99 {second.p99_s * 1e3:.0f} ms, longest {max(second.waits_s) * 1e3:.0f} ms"
-    sys.stdout.write(f"\n{name}: {waits}, stall {second.stall_s * 1e3:.0f} ms; {peak >> 20} MiB ")
-    assert second.error is None
-    assert second.stall_s < STALL_S
+    sys.stdout.write(f"\n{name}: {waits}, stall {pings.stall_s * 1e3:.0f} ms; {peak >> 20} MiB ")
+    assert (second.error, pings.error) == (None, None)
+    assert pings.stall_s < STALL_S
     assert peak < PEAK_BYTES_MAX
     assert [line for line in cluster.log("gateway1")[logged:].splitlines() if "unexpected error" in line] == []

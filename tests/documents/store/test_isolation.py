@@ -243,6 +243,7 @@ def test_scan_of_all_documents_counts_beside_a_search(monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("locks", [3, limits.COMMIT_ATTEMPTS])
 def test_commit_is_repeated_while_it_meets_locks(locks: int, monkeypatch: pytest.MonkeyPatch) -> None:
     shop = bank()
+    shop.run(shop.client.begin_transaction().commit(RETRY._replace(number=RETRY.number - 1)))  # so it has a row
     transaction = shop.client.begin_transaction()
     shop.run(transaction.within(transaction.store.insert(USERS, [{"_id": 9}])))
     write, attempts = shop.memory.write, count()

@@ -147,7 +147,7 @@ def test_rows_of_sessions_get_their_ttl_with_the_commit() -> None:
     shop.run(transaction.commit(RetryId(b"session", 2)))
     shop.run(commit_again(RetryId(b"session", 3)))
     written = [one for batch in shop.memory.writes for one in batch if getattr(one, "key", b"").endswith(b"session")]
-    assert [type(one) for one in written] == [PutWithTtl] * 3
+    assert [type(one) for one in written] == [PutWithTtl] * 4  # the first is a placeholder
 
 
 def test_write_that_exceeds_a_transaction_raises_too_large() -> None:

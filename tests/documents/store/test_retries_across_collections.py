@@ -121,7 +121,7 @@ def test_former_collections_cost_one_read_for_each_session_until_they_expire() -
         shop.run(shop.client.insert(USERS, [user(next(identities))], retry=RetryId(session, number)))
         return shop.memory.requests - before
 
-    assert [requests(RETRY.session, number) for number in range(3)] == [2, 1, 1]
+    assert [requests(RETRY.session, number) for number in range(3)] == [3, 1, 1]  # a new session stores a placeholder
     [key] = [key for key in shop.memory.ttls if key.startswith(CATALOGUE_FORMER)]
     shop.memory.store(key, None)
-    assert [requests(session, 1) for session in (b"a", b"b", b"c")][-1] == 1
+    assert [requests(session, 1) for session in (b"a", b"b", b"c")][-1] == 2

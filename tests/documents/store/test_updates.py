@@ -195,7 +195,8 @@ def test_bulk_of_changes_is_one_log_entry() -> None:
     retry = RetryId(SESSION, 1)
     statements = [{"q": {"_id": number}, "u": {"$inc": {"visits": 1}}, "upsert": True} for number in range(205)]
     answers = []
-    assert shop.requests_of(lambda: answers.append(shop.run(shop.client.update(USERS, statements, retry=retry)))) == 2
+    requests = shop.requests_of(lambda: answers.append(shop.run(shop.client.update(USERS, statements, retry=retry))))
+    assert requests == 3  # a read, the placeholder of the new session, and the commit
     assert shop.run(shop.new_client().update(USERS, statements, retry=retry)) == answers[0]
     assert (answers[0]["nModified"], len(answers[0]["upserted"])) == (200, 5)
     assert [user["visits"] for user in shop.find()] == [1] * 205

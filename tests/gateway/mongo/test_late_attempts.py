@@ -8,9 +8,11 @@ from bson import Int64
 
 from tests.gateway.access.policies import login_of
 from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
-from zkv.core.client.request import READ, KeyRequest, Request
+from zkv.core.client.request import READ, CommitRequest, KeyRequest, Request
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.commands import PutIf
 from zkv.documents.store.collection import Namespace
-from zkv.documents.store.keys import SESSION_TTL_MS
+from zkv.documents.store.keys import DOCUMENT, SESSION_TTL_MS, kind_of
 from zkv.documents.store.sessions import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.gateway.mongo import limits
@@ -113,3 +115,56 @@ def test_write_that_has_waited_in_a_connection_is_not_applied_again(secured: Sec
     assert money(secured) == 1
     later = Peer(2, "a:1", "client:2", login=login, stalls=gateway.stalls.count)
     assert send(later, {**PAY, "txnNumber": Int64(2)})["nModified"] == 1
+
+
+def pausing_at_write(secured: Secured, is_paused: Callable[[Any], bool], meanwhile: Callable[[], None]) -> None:
+    """Let the first gateway stand still after its last check, before it sends a write with such an operation."""
+
+    def pause(request: Request[Any]) -> None:
+        items = [operation for _, operation in request.items] if isinstance(request, CommitRequest) else request.items
+        if any(map(is_paused, items)):
+            secured.memory.before = lambda request: None
+            meanwhile()
+
+    secured.memory.before = pause
+
+
+def is_of_document(operation: Any) -> bool:
+    return isinstance(operation, PutIf) and kind_of(operation.key) == DOCUMENT
+
+
+def has_ttl(operation: Any) -> bool:
+    return isinstance(operation, PutWithTtl)
+
+
+@pytest.mark.parametrize("is_paused", [has_ttl, is_of_document])
+def test_first_write_of_a_session_that_is_sent_late_is_not_applied_again(
+    secured: Secured, clock: Clock, is_paused: Callable[[Any], bool]
+) -> None:
+    secured.insert("shop.people", {"_id": 0})
+    other = secured.gateways[1].store_without_users
+
+    def repeat_and_delete_elsewhere() -> None:
+        secured.memory.run(other.insert(PEOPLE, [{"_id": 1}], retry=retry_id(secured)))
+        secured.memory.run(other.delete(PEOPLE, [{"q": {"_id": 1}, "limit": 1}]))
+        expire_rows(secured, clock)
+
+    pausing_at_write(secured, is_paused, repeat_and_delete_elsewhere)
+    reply = secured.run("admin", {"insert": "people", "documents": [{"_id": 1}], **NUMBER})
+    assert (secured.documents("shop.people"), reply["errorLabels"]) == ([{"_id": 0}], ["RetryableWriteError"])
+
+
+@pytest.mark.parametrize("is_paused", [has_ttl, is_of_document])
+def test_first_commit_of_a_session_that_is_sent_late_does_not_follow_its_abort(
+    secured: Secured, clock: Clock, is_paused: Callable[[Any], bool]
+) -> None:
+    secured.insert("shop.people", {"_id": 1, "money": 0})
+    secured.ok("admin", {**PAY, "autocommit": False, "startTransaction": True})
+
+    def abort_elsewhere() -> None:
+        assert not secured.memory.run(commit_again(retry_id(secured)))
+        expire_rows(secured, clock)
+
+    pausing_at_write(secured, is_paused, abort_elsewhere)
+    reply = secured.run("admin", {"commitTransaction": 1, **NUMBER, "autocommit": False, "$db": "admin"})
+    assert (money(secured), reply["ok"]) == (0, 0)

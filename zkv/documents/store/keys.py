@@ -80,6 +80,8 @@ HEAD: Final = b"!"
 SESSION_TTL_MS: Final = 1_800_000  # drivers end a session that was not used for this time
 # Of the outcome of a transaction. An application can repeat a commit by itself, also after the end of its session.
 OUTCOME_TTL_MS: Final = 86_400_000
+# Of a session's row before its first commit. It is short, because each commit that a full table refuses leaves one.
+PLACEHOLDER_TTL_MS: Final = 60_000
 KEEP_CHANGES_S: Final = 86_400.0  # so long, a change stream can continue after an interruption
 
 

@@ -4,6 +4,9 @@ A driver repeats a write with the same number if it got no answer, perhaps throu
 the first attempt still runs. Each attempt looks for a statement's outcome in the session's row. If there is none, it
 writes its own on condition that the row still has that version. So one attempt decides, also on an error or no match.
 
+The condition is never that there is no row, because that holds again once the row has expired. So the first write of a
+session in a bucket stores a placeholder, and requires its version.
+
 A session belongs to a user, but the key of its row has only its id: release 0.2.0 looks for it there. So the row names
 its owner in the field `o`, and `x` has the outcomes of other users with the same id. A row without an owner, which a
 gateway without users or of release 0.2.0 has stored, belongs to the next user that writes it.
@@ -20,7 +23,7 @@ from zkv.documents.store.bson_codec import Document, encode
 from zkv.documents.store.collection import Collection
 from zkv.documents.store.exact_bson import exact_document
 from zkv.documents.store.headers import is_header
-from zkv.documents.store.keys import SESSION, SESSION_TTL_MS
+from zkv.documents.store.keys import PLACEHOLDER_TTL_MS, SESSION, SESSION_TTL_MS
 from zkv.documents.store.large_values import read_pieces
 from zkv.documents.store.requests import Steps
 
@@ -118,7 +121,7 @@ class SessionRow(NamedTuple):
             number, bytes(codes), answers, errors, self.version, parts, owner, self.others, self.is_second
         )
 
-    def put(self, key: bytes) -> PutWithTtl:
+    def put(self, key: bytes, ttl_ms: int = SESSION_TTL_MS) -> PutWithTtl:
         """Store the row if the table still has the version that it is based on."""
         content: Document = {"n": self.number, "c": self.codes}
         if self.answers:
@@ -131,7 +134,7 @@ class SessionRow(NamedTuple):
             content = {**self.others, "x": {**self.others.get("x", {}), self.owner: content}}
         elif self.owner:
             content |= {"o": self.owner, **self.others}
-        return PutWithTtl(key, encode(content), SESSION_TTL_MS, self.version)
+        return PutWithTtl(key, encode(content), ttl_ms, self.version)
 
     def part_key(self, key: bytes, place: int) -> bytes:
         """The key of a part of the row with this key."""
@@ -227,6 +230,10 @@ class RetryableWrite:
         if collection is not None:
             _keep(self._sessions.former_numbers, self._former_of, max(row.number for row in rows))
 
+    def has_row(self, key: bytes) -> bool:
+        """Whether `outcome` has looked into a stored row."""
+        return self._rows[key].version != 0
+
     def row_with(self, key: bytes, outcomes: Mapping[int, Outcome]) -> SessionRow:
         """The row in which `outcome` found nothing, with these outcomes."""
         return self._rows[key].with_outcomes(self.id.number, outcomes, self.id.owner)
@@ -257,6 +264,20 @@ def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]
     rows: dict[bytes, Row | None] = yield requests.read_rows([key for _, key in writes])
     for write, key in writes:
         write.learn(key, *(yield from session_row(key, rows[key], write)))
+
+
+def store_placeholders(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[bool]:
+    """Give the writes rows without outcomes under these keys. False: they have read the rows, and must begin again."""
+    rows = [SessionRow(owner=write.id.owner) for write, _ in writes]
+    puts = [row.put(key, PLACEHOLDER_TTL_MS) for (_, key), row in zip(writes, rows, strict=True)]
+    outcome = yield from requests.written(puts)
+    versions = [version for version in outcome.results if isinstance(version, int) and version]
+    if len(versions) < len(writes):  # a row exists, or a transaction over several shards has returned no versions
+        yield from read_sessions(writes)
+        return False
+    for (write, key), row, version in zip(writes, rows, versions, strict=True):
+        write.learn(key, row._replace(version=version), 0)
+    return True
 
 
 def session_row(key: bytes, row: Row | None, write: RetryableWrite) -> Steps[tuple[SessionRow, int]]:

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store import requests
-from zkv.documents.store.keys import OUTCOME_TTL_MS, SLASH, transaction_key
+from zkv.documents.store.keys import OUTCOME_TTL_MS, PLACEHOLDER_TTL_MS, SLASH, transaction_key
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import OutdatedNumber, RetryId
 
@@ -43,6 +43,10 @@ class StoredOutcome(NamedTuple):
     def operations(self, outcome: bytes) -> list[AtomicOperation]:
         """Store the outcome, on condition that there is no later one."""
         return [PutWithTtl(self.key, self._value(outcome), OUTCOME_TTL_MS, _version(self.row)), *self.of_owner]
+
+    def placeholder(self) -> list[AtomicOperation]:
+        """Store a row without an outcome, so that a commit can require a version: see `sessions`."""
+        return [PutWithTtl(self.key, b"-1 " + ABORTED, PLACEHOLDER_TTL_MS, 0), *self.of_owner]
 
     def _value(self, outcome: bytes) -> bytes:
         return b"%d %b" % (self.retry.number, outcome)

@@ -100,7 +100,11 @@ class DocumentTransaction:
         return self._reads.commit(lambda: [[*self._overlay.commit_operations(self._reads.ranges), *further]])
 
     def _commit_once(self, retry: RetryId) -> Steps[None]:
-        stored = yield from read_outcome(retry)
+        for _ in attempts():
+            stored = yield from read_outcome(retry)
+            if stored.row is not None or not self.has_writes:
+                break
+            yield requests.write(stored.placeholder())
         if stored.has_ended:
             if stored.is_committed:
                 return

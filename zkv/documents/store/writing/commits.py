@@ -25,7 +25,7 @@ from zkv.documents.store.large_values import piece_keys, write_pieces
 from zkv.documents.store.pending_pieces import discard_pieces, keep_pieces
 from zkv.documents.store.reading.open_collection import ChangedCollection
 from zkv.documents.store.requests import LOCKED, Steps
-from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, read_sessions
+from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, read_sessions, store_placeholders
 from zkv.documents.store.state import StoreState, attempts
 from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, shared_entries
 from zkv.errors import NoSuchTable, TooLarge, Unavailable
@@ -234,6 +234,9 @@ def commit(
     `in_parts`: it may exceed one log entry. Several changes may not: smaller commits need no locks.
     `is_cut`: a bucket is in several shards, although `collection` has no heads.
     """
+    without_row = [(one.write, one.key) for one in recorded if not one.write.has_row(one.key)]
+    if without_row and not (yield from store_placeholders(without_row)):
+        return AGAIN
     conditions = [check(collection, bucket) for bucket in buckets]
     rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
     puts = [row.put(one.key) for one, row in zip(recorded, rows, strict=True)]

@@ -84,6 +84,17 @@ def test_snapshot_is_taken_again_until_all_shards_confirm_it() -> None:
     assert [*attempts] == [*sorted(dropped, key=[*attempts].index), snapshot.number]
 
 
+def test_client_that_was_paused_beyond_its_deadline_sends_valid_frames() -> None:
+    cluster = SnapshotCluster()
+    call = cluster.ask(SnapshotRequest(["default"]), timeout_ms=500)
+    while not cluster.sent_of(PauseWrites):
+        cluster.run(for_ms=1)
+    cluster.now_ms += 1_000  # the replies arrive meanwhile
+    cluster.run(for_ms=100)
+    assert isinstance(call.outcome, Timeout)
+    assert {group.budget_ms for group in cluster.sent_of(ResumeWrites)} == {0}
+
+
 def test_transaction_of_another_table_adds_its_shards() -> None:
     cluster = SnapshotCluster()
     cluster.result(create_table("other", 5, shards=2))

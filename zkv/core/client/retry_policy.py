@@ -7,6 +7,7 @@ effect, and a rejection with effect "none" proves that its attempt did not. In a
 from enum import Enum
 from typing import Final, NamedTuple
 
+from zkv import limits
 from zkv.core.client.attempts import SubRequest
 from zkv.core.client.request import WRITE
 from zkv.core.raft.ready import Rng
@@ -82,6 +83,11 @@ def pause_ms(tries: int, hint_ms: int, rng: Rng) -> int:
     """The pause after `tries` failed attempts: exponential, bounded, at least the node's hint, half of it random."""
     base = max(min(PAUSE_MS_MAX, PAUSE_MS << min(tries, 8)), 2 * hint_ms)
     return base // 2 + rng.randrange(0, base // 2 + 1)
+
+
+def budget_of(left_ms: int) -> int:
+    """The time that a group states for its request. A node drops the whole frame if it is negative or too large."""
+    return min(max(left_ms, 0), limits.DEADLINE_MS_MAX)
 
 
 def attempt_ms(round_trip_ms: float, lost: int) -> int:

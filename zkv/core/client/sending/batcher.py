@@ -25,7 +25,7 @@ from zkv.core.client.request import (
     PartRequest,
     PieceOf,
 )
-from zkv.core.client.retry_policy import WAIT_ATTEMPT_MS, attempt_ms
+from zkv.core.client.retry_policy import WAIT_ATTEMPT_MS, attempt_ms, budget_of
 from zkv.core.client.scan import ScanWindow, bounds, rows_asked
 from zkv.core.client.sending.frame_gate import FrameGate
 from zkv.core.client.sending.shard_queue import LARGE_BYTES, ShardQueue, items_of, rows_of
@@ -167,7 +167,7 @@ class Batcher:
             left_ms = max([part.request.deadline_ms for part in parts]) - now_ms
         if attempt.kind == WRITE and first.request.level != MAJORITY:
             left_ms -= min(_REPLY_MS, left_ms // 4)  # so that the client learns of a commit with too few copies
-        budget_ms = min(max(left_ms, 0), limits.DEADLINE_MS_MAX)
+        budget_ms = budget_of(left_ms)
         if attempt.kind == WRITE:
             assert first.sequences is not None, "a write that is sent has a sequence number"
             session = first.sequences.session

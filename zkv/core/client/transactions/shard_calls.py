@@ -3,10 +3,9 @@
 from collections.abc import Callable
 from typing import Final
 
-from zkv import limits
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import RequestTarget
-from zkv.core.client.retry_policy import attempt_ms
+from zkv.core.client.retry_policy import attempt_ms, budget_of
 from zkv.core.client.state import ClientState
 from zkv.core.protocol.versions import POINT_CLOCKS_SINCE, POINTS_SINCE, TRANSACTIONS_SINCE, not_stated
 from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
@@ -110,7 +109,7 @@ class ShardCalls:
             call.detail, call.next_ms = target, now_ms + _UNREACHABLE_MS
             return
         number = self._new_id()
-        group = call.make(number, min(call.deadline_ms - now_ms, limits.DEADLINE_MS_MAX))
+        group = call.make(number, budget_of(call.deadline_ms - now_ms))
         protocol = self._endpoints.by_address[target.address].protocol
         if isinstance(group, PinChangesAndClock) and protocol < POINT_CLOCKS_SINCE:
             group = group.without_clock()

@@ -27,7 +27,7 @@ def chaos(*arguments: str, expected: int = 0) -> dict[str, object]:
     completed = subprocess.run(
         [*CHAOS, *arguments, "--rate", "100", "--json"], capture_output=True, text=True, timeout=240
     )
-    assert completed.returncode == expected, completed.stderr
+    assert completed.returncode == expected, completed.stderr + completed.stdout
     verdict: dict[str, object] = json.loads(completed.stdout)
     return verdict
 
@@ -183,6 +183,7 @@ def test_interrupted_run_leaves_no_process(tmp_path: Path, signal_number: signal
 
 
 @pytest.mark.release
+@pytest.mark.timing  # a dozen processes need the cores, or some load completes no step
 def test_loads_of_gateways_pass_while_gateways_are_killed(tmp_path: Path) -> None:
     verdict = chaos("--for", "30s", "--gateways", "2", "--faults", "kill-gateway", "--keep", str(tmp_path / "kept"))
     checks = msgspec.convert(verdict["checks"], dict[str, str])

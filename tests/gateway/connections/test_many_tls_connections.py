@@ -12,6 +12,7 @@ pytestmark = pytest.mark.cluster
 
 
 @pytest.mark.release
+@pytest.mark.timing  # all handshakes must end within HANDSHAKE_S_MAX
 def test_no_handshake_of_1000_hangs(tmp_path):
     chain, key = write_certificate(tmp_path)
     raise_open_files_limit()
@@ -35,10 +36,10 @@ def test_no_handshake_of_1000_hangs(tmp_path):
             await asyncio.sleep(0.01)
         finally:
             cluster.resume(gateway.name)
-        replies = await asyncio.gather(*pings)
+        replies = await asyncio.gather(*pings, return_exceptions=True)
         for writer in connected:
             writer.close()
-        await asyncio.gather(*[writer.wait_closed() for writer in connected])
+        await asyncio.gather(*[writer.wait_closed() for writer in connected], return_exceptions=True)
         return replies
 
     with Cluster(

@@ -54,6 +54,7 @@ async def retry_twice(context):
     return context["job_try"]
 
 
+@pytest.mark.filterwarnings("ignore:.*retry_on_timeout:DeprecationWarning")  # arq passes it to redis-py
 def test_arq(port):
     pytest.importorskip("arq")
     from arq import Worker, create_pool

@@ -50,7 +50,7 @@ def seaweedfs(folder: Path) -> Iterator[str]:
         wait_until(lambda: _answers(ports["filer.port"], "POST", f"/buckets/{BUCKET}/"), f"the filer in {folder}")
         wait_until(lambda: _answers(ports["s3.port"], "GET", "/healthz"), f"the S3 server in {folder}")
         with pytest.MonkeyPatch.context() as patch:
-            _configure(patch, url)
+            configure(patch, url)
             wait_until(_accepts_writes, f"a first object in {folder}")
         yield url
     finally:
@@ -62,7 +62,7 @@ def seaweedfs(folder: Path) -> Iterator[str]:
 @pytest.fixture
 def s3(s3_server: str, monkeypatch: pytest.MonkeyPatch) -> str:
     """An unused s3://BUCKET/PREFIX/. The environment has the endpoint and the credentials."""
-    _configure(monkeypatch, s3_server)
+    configure(monkeypatch, s3_server)
     return f"s3://{BUCKET}/{token_hex(4)}/"
 
 
@@ -70,7 +70,8 @@ def s3_variables(url: str) -> dict[str, str]:
     return {"AWS_ENDPOINT_URL": url, "AWS_ACCESS_KEY_ID": _ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": _SECRET}
 
 
-def _configure(patch: pytest.MonkeyPatch, url: str) -> None:
+def configure(patch: pytest.MonkeyPatch, url: str) -> None:
+    """Let the environment name only this endpoint, and fixed credentials."""
     for name in [name for name in os.environ if name.startswith("AWS_") or name.lower().endswith("_proxy")]:
         patch.delenv(name)
     for name, text in s3_variables(url).items():

@@ -51,6 +51,12 @@ def log_prefix(name: str) -> str:
     return f"{name.removesuffix('.zkv')}.log/"
 
 
+def backup_of_log(prefix: str) -> str | None:
+    """The name of the backup whose log has this prefix. None: it is not the prefix of a log."""
+    name = f"{prefix.removesuffix('.log/')}.zkv"
+    return name if named(name) is not None and prefix == log_prefix(name) else None
+
+
 def named(name: str) -> Backup | None:
     """What the name says of a backup. None: it is not the name of one."""
     found = _NAME.fullmatch(name)

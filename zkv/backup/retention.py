@@ -4,8 +4,9 @@ from collections.abc import Callable, Container, Sequence
 from typing import Final, NamedTuple
 
 from zkv.backup.archives import stored_archive
+from zkv.backup.interruptions import check_interruption
 from zkv.backup.locations import Location
-from zkv.backup.names import Backup, backups_in, log_prefix, named
+from zkv.backup.names import Backup, backup_of_log, backups_in, named
 from zkv.errors import InvalidRequest
 from zkv.storage.whole_files import UNFINISHED
 
@@ -62,7 +63,7 @@ def prune(
         try:
             with stored_archive(location, backup.name) as archive:
                 for _ in archive.read()[1]:
-                    pass
+                    check_interruption()
         except InvalidRequest as error:
             result.refused[backup.name] = error.what
         return backup.name not in result.refused
@@ -82,8 +83,8 @@ def _delete_leftovers(location: Location, deleted: Sequence[str], now_s: float) 
     files, prefixes = location.store.children("")
     oldest = min([file.name for file in files if named(file.name)], default="")
     for prefix in prefixes:
-        name = f"{prefix.removesuffix('.log/')}.zkv"
-        is_left = named(name) is not None and prefix == log_prefix(name) and (name in deleted or name < oldest)
+        name = backup_of_log(prefix)
+        is_left = name is not None and (name in deleted or name < oldest)
         for file in location.list(prefix) if is_left else ():
             location.delete(file.name)
     for file in files:

@@ -1,28 +1,30 @@
 """A prefix in a bucket of S3-compatible storage as a Store, by `obstore`. The variables AWS_* configure it."""
 
-import errno
 import io
 import os
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from datetime import timedelta
-from typing import Any, BinaryIO, Final, cast
+from contextlib import contextmanager, suppress
+from secrets import token_hex
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import obstore
-from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
+from zkv.backup import s3_listing
+from zkv.backup.s3_requests import Requests
 from zkv.backup.stores import Stored
 from zkv.errors import InvalidRequest, StartError, TooLarge
+
+if TYPE_CHECKING:
+    from obstore import WritableFile
 
 PART_BYTES = 32 * 1024 * 1024
 PARTS_MAX = 10_000  # of an object in S3
 _UPLOADS: Final = 2  # parts in flight
 _FIRST_READ_BYTES: Final = 512 * 1024  # suffices for most headers
 _READ_BYTES: Final = 8 * 1024 * 1024
-_RETRIES: Final = 8  # of each request; the pauses add up to some seconds
-_TIMEOUT: Final = timedelta(minutes=10)  # of one request, which can have a whole part
+_UPLOAD_ID: Final = "zkv-upload"  # in the metadata of an object of several parts
 _CREDENTIALS: Final = (
     ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
     ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
@@ -54,59 +56,40 @@ class Bucket:
         endpoints = [text for name, text in os.environ.items() if name.startswith("AWS_ENDPOINT")]
         if not all(re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", text, re.ASCII) for text in endpoints):
             raise InvalidRequest("AWS_ENDPOINT_URL is not a URL", advice="write https://HOST or http://HOST:PORT")
-        with _as_os_errors(url):
-            self._store = S3Store(
-                bucket,
-                prefix=prefix.strip("/") or None,
-                client_options={"allow_http": any(one.startswith("http:") for one in endpoints), "timeout": _TIMEOUT},
-                retry_config={"max_retries": _RETRIES, "retry_timeout": _TIMEOUT},
-            )
+        allow_http = any(endpoint.startswith("http:") for endpoint in endpoints)
+        self._requests = Requests(bucket, prefix.strip("/"), allow_http=allow_http)
 
     def address(self, name: str) -> str:
         return f"{self._url}/{name}"
 
     @contextmanager
     def create(self, name: str) -> Iterator[BinaryIO]:
-        upload = _Upload(self._store, name, self.address(name))
+        upload = _Upload(self._requests, name, self.address(name))
         yield cast(BinaryIO, upload)
         upload.complete()
 
     @contextmanager
     def open(self, name: str) -> Iterator[BinaryIO]:
-        with io.BufferedReader(_Download(self._store, name, self.address(name))) as file:
+        with io.BufferedReader(_Download(self._requests, name, self.address(name))) as file:
             yield file
 
     def children(self, prefix: str) -> tuple[list[Stored], list[str]]:
-        with _as_os_errors(self.address(prefix)):
-            found = self._store.list_with_delimiter(prefix or None)
-        files = [Stored(one["path"], one["size"], one["last_modified"].timestamp()) for one in found["objects"]]
-        return files, [f"{inner}/" for inner in found["common_prefixes"]]
+        address = self.address(prefix)
+        return self._requests.send(address, s3_listing.PAGE_BYTES, lambda client: s3_listing.children(client, prefix))
 
     def delete(self, name: str) -> None:
-        with _as_os_errors(self.address(name)):
-            self._store.delete(name)
-
-
-@contextmanager
-def _as_os_errors(address: str) -> Iterator[None]:
-    try:
-        yield
-    except FileNotFoundError as error:
-        raise FileNotFoundError(errno.ENOENT, "no such object or bucket", address) from error
-    except (BaseError, OSError, ValueError) as error:
-        text = str(error).partition("\n\nDebug source")[0]
-        said = re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", text)
-        raise OSError(errno.EIO, f"{said[1]}: {said[2]}" if said else text, address) from error
+        self._requests.send(self.address(name), 0, lambda client: client.delete(name))
 
 
 class _Upload(io.RawIOBase):
-    """The object exists only after `complete`."""
+    """The object exists only after `complete`. One of less than a part is a single request without a condition."""
 
-    def __init__(self, store: S3Store, name: str, address: str) -> None:
-        self._address = address
+    def __init__(self, requests: Requests, name: str, address: str) -> None:
+        self._requests, self._name, self._address = requests, name, address
         self._size = 0
-        with _as_os_errors(address):
-            self._writer = obstore.open_writer(store, name, buffer_size=PART_BYTES, max_concurrency=_UPLOADS)
+        self._unsent: list[bytes] = []
+        self._id = token_hex(16)
+        self._writer: WritableFile | None = None
 
     def writable(self) -> bool:
         return True
@@ -116,22 +99,48 @@ class _Upload(io.RawIOBase):
         if self._size > PART_BYTES * PARTS_MAX:
             what = f"the backup is larger than {PART_BYTES * PARTS_MAX} bytes, the maximum of one in S3"
             raise TooLarge(what, advice="save fewer tables at a time, or to a directory or a pipe")
-        with _as_os_errors(self._address):
-            self._writer.write(bytes(data))
+        self._unsent.append(bytes(data))
+        if self._size >= PART_BYTES:
+            self._requests.send_in_parts(self._address, PART_BYTES, self._send_unsent)
         return len(data)
 
     def complete(self) -> None:
-        with _as_os_errors(self._address):
-            self._writer.close()
+        if (writer := self._writer) is None:
+            data, self._unsent = b"".join(self._unsent), []
+            self._requests.send(
+                self._address, len(data), lambda client: client.put(self._name, data, use_multipart=False)
+            )
+            return
+        try:
+            self._requests.send_in_parts(self._address, PART_BYTES, lambda client: writer.close())
+        except OSError:
+            if not self._is_stored():  # S3 can refuse a repeated completion whose first attempt took effect
+                raise
+
+    def _send_unsent(self, client: S3Store) -> None:
+        if self._writer is None:
+            self._writer = obstore.open_writer(
+                client, self._name, attributes={_UPLOAD_ID: self._id}, buffer_size=PART_BYTES, max_concurrency=_UPLOADS
+            )
+        unsent, self._unsent = self._unsent, []
+        for data in unsent:
+            self._writer.write(data)
+
+    def _is_stored(self) -> bool:
+        def stored_id(client: S3Store) -> str | None:
+            return client.get(self._name, options={"head": True}).attributes.get(_UPLOAD_ID)
+
+        with suppress(OSError):
+            return self._requests.send(self._address, 0, stored_id) == self._id
+        return False
 
 
 class _Download(io.RawIOBase):
     """Reads ranges of one version of an object."""
 
-    def __init__(self, store: S3Store, name: str, address: str) -> None:
-        self._store, self._name, self._address = store, name, address
-        with _as_os_errors(address):
-            found = store.head(name)
+    def __init__(self, requests: Requests, name: str, address: str) -> None:
+        self._requests, self._name, self._address = requests, name, address
+        found = requests.send(address, 0, lambda client: client.head(name))
         self._size, self._tag = found["size"], found["e_tag"]
         self._position = self._range_start = 0
         self._range = memoryview(b"")
@@ -157,9 +166,13 @@ class _Download(io.RawIOBase):
         return len(data)
 
     def _read_range(self) -> None:
-        end = min(self._size, self._position + (_READ_BYTES if self._position else _FIRST_READ_BYTES))
-        with _as_os_errors(self._address):
-            result = self._store.get(self._name, options={"range": (self._position, end)})
+        start = self._position
+        end = min(self._size, start + (_READ_BYTES if start else _FIRST_READ_BYTES))
+
+        def read(client: S3Store) -> memoryview:
+            result = client.get(self._name, options={"range": (start, end)})
             if result.meta["e_tag"] != self._tag:
                 raise OSError("the object was replaced while it was read")
-            self._range_start, self._range = self._position, memoryview(result.bytes())
+            return memoryview(result.bytes())
+
+        self._range_start, self._range = start, self._requests.send(self._address, end - start, read)

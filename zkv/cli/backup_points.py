@@ -3,6 +3,7 @@
 import re
 import signal
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
@@ -13,6 +14,7 @@ import typer
 from zkv import limits
 from zkv.backup.archives import Archive
 from zkv.backup.encryption import Keys, load_keys
+from zkv.backup.interruptions import interrupted_when
 from zkv.backup.locations import Location, locate
 from zkv.backup.names import named
 from zkv.backup.points.follower import Follower, Settings
@@ -67,9 +69,13 @@ def follow(
     settings = Settings(every_s, full_s, changes_s, b.policy_of(keep, keep_for), users is not False, timeout)
     location = _location(path, load_keys(encryption_key))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    # The client closes first, which ends a full backup in the thread.
-    with suppress(KeyboardInterrupt), ThreadPoolExecutor(1) as thread, o.connected(address, _COORDINATOR_S) as client:
-        Follower(client, location, settings, note, _print_point if as_json else lambda _: None).run(thread)
+    stopped = threading.Event()
+    with suppress(KeyboardInterrupt), interrupted_when(stopped.is_set), ThreadPoolExecutor(1) as thread:
+        try:
+            with o.connected(address, _COORDINATOR_S) as client:
+                Follower(client, location, settings, note, _print_point if as_json else lambda _: None).run(thread)
+        finally:
+            stopped.set()  # ends the thread's wait for the storage, as the closed client ends that for the cluster
 
 
 def _print_point(point: Point) -> None:

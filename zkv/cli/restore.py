@@ -10,6 +10,7 @@ import typer
 
 from zkv.backup.archives import Archive
 from zkv.backup.encryption import load_keys
+from zkv.backup.interruptions import interrupted_when
 from zkv.backup.restoring import Checked, Restore, check
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
@@ -107,6 +108,9 @@ def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> in
     """Returns the number of rows."""
     interruption = InterruptFlag()
 
+    def is_interrupted() -> bool:
+        return interruption.is_set
+
     def terminate(*_: object) -> None:
         interruption.is_set = True  # Python can discard the exception
         raise KeyboardInterrupt
@@ -116,8 +120,8 @@ def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> in
         job.prepare_tables()  # before the next client connects, whose map would otherwise have the dropped tables
         with job.begun(), CallbackClient(address, timeout_s=timeout_s) as driver, interruption:
             driver.ready()
-            with progress("rows restored", archive, archive.size) as report:
-                rows = job.write(archive, RowWriter(driver, lambda: interruption.is_set), report)
+            with progress("rows restored", archive, archive.size) as report, interrupted_when(is_interrupted):
+                rows = job.write(archive, RowWriter(driver, is_interrupted), report)
         if interruption.is_set:
             raise KeyboardInterrupt
     except KeyboardInterrupt:

@@ -10,7 +10,7 @@ from typing import BinaryIO, Final
 from zkv.backup.encryption import decrypting
 from zkv.backup.format import Content, Header, read_archive
 from zkv.backup.locations import Location
-from zkv.backup.names import log_prefix
+from zkv.backup.names import backup_of_log
 from zkv.backup.points.merging import check_base, checked_segment, read_point
 from zkv.backup.points.timeline import NO_PARENT, PointName, Timeline, shown_time
 from zkv.errors import InvalidRequest
@@ -26,7 +26,7 @@ def timeline_of(location: Location, base: str = "") -> Timeline:
 
 def _sizes(location: Location, base: str) -> dict[str, int]:
     files, prefixes = location.store.children("")
-    logs = [one for one in prefixes if one.endswith(".log/") and (not base or one == log_prefix(base))]
+    logs = [prefix for prefix in prefixes if (name := backup_of_log(prefix)) and base in ("", name)]
     return {file.name: file.size for file in [*files, *[file for log in logs for file in location.list(log)]]}
 
 

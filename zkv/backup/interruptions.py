@@ -1,0 +1,55 @@
+"""Lets Ctrl-C and SIGTERM end work that Python does not interrupt: a call into a library, or work in another thread."""
+
+import errno
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final, TypeVar
+
+T = TypeVar("T")
+_CHECK_S: Final = 0.1
+_conditions: Final[list[Callable[[], bool]]] = []  # of the whole process, as signals are
+
+
+@contextmanager
+def interrupted_when(condition: Callable[[], bool]) -> Iterator[None]:
+    """Within the block, `check_interruption` raises in all threads once the condition holds."""
+    _conditions.append(condition)
+    try:
+        yield
+    finally:
+        _conditions.remove(condition)
+
+
+def check_interruption() -> None:
+    """Raises KeyboardInterrupt if a condition of `interrupted_when` holds."""
+    if any(condition() for condition in _conditions):
+        raise KeyboardInterrupt
+
+
+def call_interruptibly(call: Callable[[], T], waiting: Callable[[float], None] = lambda waited_s: None) -> T:
+    """The result or the OSError of a blocking call. `waiting` gets the time so far, several times a second.
+
+    After a KeyboardInterrupt, the call continues in its thread, which does not delay the exit of the process.
+    """
+    results: list[T] = []
+    errors: list[OSError] = []
+
+    def run() -> None:
+        try:
+            results.append(call())
+        except OSError as error:
+            errors.append(error)
+
+    check_interruption()
+    began_s, thread = time.monotonic(), threading.Thread(target=run, name="zkv-storage", daemon=True)
+    thread.start()
+    thread.join(_CHECK_S)
+    while thread.is_alive():
+        check_interruption()
+        waiting(time.monotonic() - began_s)
+        thread.join(_CHECK_S)
+    if not results:
+        raise errors.pop() if errors else OSError(errno.EIO, "the library of the storage has failed")
+    return results.pop()

@@ -1,0 +1,94 @@
+"""Lists a prefix in S3, also if it has names that `obstore` refuses.
+
+S3 allows names such as "a//b" and "a/./b", and control characters. One of them fails a whole listing of the library.
+The pages are then read here. The library still signs each request, so that all its sources of credentials work.
+"""
+
+import re
+import time
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from http.client import HTTPException, HTTPResponse
+from typing import Final
+from urllib.error import HTTPError
+from urllib.parse import quote, unquote_plus, urlencode
+from urllib.request import urlopen
+from xml.etree import ElementTree
+
+import obstore
+from obstore.exceptions import InvalidPathError
+from obstore.store import S3Store
+
+from zkv.backup.s3_requests import deadline_s
+from zkv.backup.stores import Stored
+
+PAGE_BYTES: Final = 512 * 1024  # about those of 1,000 names
+_SIGNATURE_TIME: Final = timedelta(minutes=15)
+_REFUSED: Final = re.compile(r"(^|/)(/|\.\.?(/|$))|[\x00-\x1f\x7f]")
+
+
+def children(client: S3Store, prefix: str) -> tuple[list[Stored], list[str]]:
+    """As `Store.children`, without the names that the library refuses. No backup has such a name."""
+    try:
+        found = client.list_with_delimiter(prefix or None)
+    except InvalidPathError:
+        return children_by_pages(client, prefix)
+    files = [Stored(file["path"], file["size"], file["last_modified"].timestamp()) for file in found["objects"]]
+    return files, [f"{inner}/" for inner in found["common_prefixes"]]
+
+
+def children_by_pages(client: S3Store, prefix: str) -> tuple[list[Stored], list[str]]:
+    """As `children`, without the library's listing."""
+    root = f"{client.prefix}/" if client.prefix else ""
+    files, prefixes = [], []
+    for page in _pages(client, root + prefix):
+        decode = unquote_plus if page.findtext("{*}EncodingType") == "url" else str
+        for entry in page.iterfind("{*}Contents"):
+            name = decode(entry.findtext("{*}Key", "")).removeprefix(root)
+            modified = datetime.fromisoformat(entry.findtext("{*}LastModified", ""))
+            files.append(Stored(name, int(entry.findtext("{*}Size", "")), modified.timestamp()))
+        inner = page.iterfind("{*}CommonPrefixes/{*}Prefix")
+        prefixes += [decode(entry.text or "").removeprefix(root) for entry in inner]
+    files = [file for file in files if file.name != prefix and not _REFUSED.search(file.name)]
+    return files, [name for name in prefixes if not _REFUSED.search(name)]
+
+
+def _pages(client: S3Store, prefix: str) -> Iterator[ElementTree.Element]:
+    query = {"list-type": "2", "encoding-type": "url", "prefix": prefix}
+    while True:
+        page = _read(_signed_listing(client, query))
+        yield page
+        if not (token := page.findtext("{*}NextContinuationToken")):
+            return
+        query["continuation-token"] = token
+
+
+def _signed_listing(client: S3Store, query: dict[str, str]) -> str:
+    """The library signs only the URL ENDPOINT/NAME. So the query is in the endpoint, and the "/" is the delimiter."""
+    bucket = client.config["bucket"]
+    options = {"client_options": client.client_options, "retry_config": client.retry_config}
+    bucket_url = obstore.sign(S3Store(bucket, **options), "GET", "", _SIGNATURE_TIME).partition("?")[0]
+    endpoint = f"{bucket_url}?{urlencode(query, quote_via=quote)}&delimiter="
+    signer = S3Store(bucket, aws_endpoint_url_s3=endpoint, virtual_hosted_style_request=True, **options)
+    return obstore.sign(signer, "GET", "", _SIGNATURE_TIME)
+
+
+def _read(url: str) -> ElementTree.Element:
+    """No error has the URL, which is valid without credentials."""
+    limit_s = deadline_s(PAGE_BYTES)
+    end_s = time.monotonic() + limit_s
+    try:
+        with urlopen(url, timeout=limit_s) as response:
+            return ElementTree.fromstring(b"".join(_body(response, end_s)))
+    except HTTPError as error:
+        with error:
+            raise OSError(f"{error}: {error.read().decode(errors='replace')}") from None
+    except (HTTPException, ElementTree.ParseError) as error:
+        raise OSError(f"the listing cannot be read: {type(error).__name__}") from None
+
+
+def _body(response: HTTPResponse, end_s: float) -> Iterator[bytes]:
+    while data := response.read1():
+        if time.monotonic() > end_s:
+            raise TimeoutError("the listing arrives too slowly")
+        yield data

@@ -1,0 +1,93 @@
+"""Sends requests to S3 by `obstore`, each with a deadline by its size, and repeats those that miss it.
+
+The library repeats a request after a broken connection or an error of the server, until the deadline.
+"""
+
+import errno
+import logging
+import re
+import time
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Final, TypeVar
+
+from obstore.exceptions import BaseError
+from obstore.store import S3Store
+
+from zkv.backup.interruptions import call_interruptibly
+
+T = TypeVar("T")
+log = logging.getLogger(__name__)
+
+REPLY_S = 10.0  # of each deadline, beside the time for the bytes
+BYTES_PER_S = 64 * 1024  # the slowest transfer that succeeds
+ATTEMPTS: Final = 3
+_SMALL_BYTES: Final = 128 * 1024
+_RETRIES: Final = 8  # by the library; the pauses add up to some seconds
+_PART_RETRY_DEADLINES: Final = 1.5  # allows a second attempt; for a third, the signature would be too old
+
+
+def deadline_s(size: int) -> float:
+    """The time for one attempt to move so many bytes. Sizes are rounded up, since each deadline needs a client."""
+    rounded = _SMALL_BYTES
+    while rounded < size:
+        rounded *= 4
+    return REPLY_S + rounded / BYTES_PER_S
+
+
+class Requests:
+    """The requests for the objects under a prefix. The methods raise OSError with the given `address`."""
+
+    def __init__(self, bucket: str, prefix: str, *, allow_http: bool) -> None:
+        self._bucket, self._prefix, self._allow_http = bucket, prefix, allow_http
+        self._clients: dict[tuple[float, float], S3Store] = {}
+
+    def send(self, address: str, size: int, request: Callable[[S3Store], T]) -> T:
+        """The result of a request that moves `size` bytes. A repetition must do no harm, also after a success."""
+        limit_s, attempt = deadline_s(size), 1
+        while True:
+            began_s = time.monotonic()
+            try:
+                return call_interruptibly(lambda: _call(address, lambda: request(self._client(limit_s, limit_s))))
+            except OSError as error:
+                if error.errno != errno.EIO or time.monotonic() - began_s < limit_s:
+                    raise
+                if attempt == ATTEMPTS:
+                    what = f"S3 has not completed a request in {ATTEMPTS} attempts of {limit_s:g} s: {error.strerror}"
+                    raise OSError(errno.ETIMEDOUT, what, address) from error
+            attempt += 1
+            log.warning("zkv: %s: S3 has not completed a request in %g s; attempt %d begins", address, limit_s, attempt)
+
+    def send_in_parts(self, address: str, part_bytes: int, step: Callable[[S3Store], T]) -> T:
+        """The result of a step of a multipart upload. Only the library has the parts, so it repeats the requests."""
+        limit_s, is_logged = deadline_s(part_bytes), False
+
+        def waiting(waited_s: float) -> None:
+            nonlocal is_logged
+            if waited_s >= limit_s and not is_logged:
+                is_logged = True
+                log.warning("zkv: %s: S3 has not completed a part in %g s; the upload continues", address, limit_s)
+
+        retry_s = _PART_RETRY_DEADLINES * limit_s
+        return call_interruptibly(lambda: _call(address, lambda: step(self._client(limit_s, retry_s))), waiting)
+
+    def _client(self, limit_s: float, retry_s: float) -> S3Store:
+        if (limit_s, retry_s) not in self._clients:
+            self._clients[limit_s, retry_s] = S3Store(
+                self._bucket,
+                prefix=self._prefix or None,
+                client_options={"allow_http": self._allow_http, "timeout": timedelta(seconds=limit_s)},
+                retry_config={"max_retries": _RETRIES, "retry_timeout": timedelta(seconds=retry_s)},
+            )
+        return self._clients[limit_s, retry_s]
+
+
+def _call(address: str, call: Callable[[], T]) -> T:
+    try:
+        return call()
+    except FileNotFoundError as error:
+        raise FileNotFoundError(errno.ENOENT, "no such object or bucket", address) from error
+    except (BaseError, OSError, ValueError) as error:
+        text = str(error).partition("\n\nDebug source")[0]
+        said = re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", text)
+        raise OSError(errno.EIO, f"{said[1]}: {said[2]}" if said else text, address) from error

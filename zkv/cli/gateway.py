@@ -73,6 +73,15 @@ CacheOption = Annotated[
         help="Size of the read cache; 0: none. The default is 32MiB.",
     ),
 ]
+TemporarySpaceOption = Annotated[
+    int | None,
+    typer.Option(
+        envvar=GATEWAY_VARIABLES["temporary_space"],
+        metavar="N",
+        parser=o.byte_count,
+        help="Size of all temporary files of MongoDB queries, in TMPDIR. The default is 16GiB.",
+    ),
+]
 TestCommandsOption = Annotated[
     bool, typer.Option("--test-commands", help="Allow MongoDB clients to make commands fail, for tests of drivers.")
 ]
@@ -129,6 +138,7 @@ def gateway(
     anonymous: AnonymousOption = False,
     require_users: RequireUsersOption = False,
     cache: CacheOption = None,
+    temporary_space: TemporarySpaceOption = None,
     metrics: MetricsOption = "",
     drain: DrainOption = 0.0,
     allow_host: o.AllowHostOption = None,
@@ -166,6 +176,7 @@ def gateway(
     audit = AuditLog(audit_log, "gateway") if audit_log is not None else None
     routers = [one for one in parse_listeners(mongos or ()) if one in listeners.get("mongo", ())]
     of_mongo = {"advertised": parse_listeners(advertise or ()), "mongos": routers, "has_test_commands": test_commands}
+    of_mongo |= {"temporary_bytes": temporary_space}
     roles = _redis_roles(listeners, redis_cluster, sentinel, master_name, announce)
     of_redis = {"roles": roles, "job_lists": _job_lists(redeliver or [], has_redis=bool(given["redis"]))}
     serving = serve(

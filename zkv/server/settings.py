@@ -48,7 +48,7 @@ GATEWAY_VARIABLES: Final = {
     option: f"ZKV_GATEWAY_{option.upper()}"
     for option in (
         *("http", "redis", "redis_cluster", "sentinel", "master_name", "announce", "redeliver"),
-        *("mongo", "mongos", "advertise", "course", "cache", "id"),
+        *("mongo", "mongos", "advertise", "course", "cache", "id", "temporary_space"),
     )
 }
 """Those of the options that only `zkv gateway` has."""

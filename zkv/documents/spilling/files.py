@@ -74,10 +74,15 @@ class SpillFile:
         except OSError as error:
             raise _failure(error) from None
 
-    def __del__(self) -> None:
-        if self._file is not None:
+    def close(self) -> None:
+        """Delete the file now. No other method may follow."""
+        file, self._file = self._file, None
+        if file is not None:
             with suppress(OSError):
-                self._file.close()
+                file.close()
+
+    def __del__(self) -> None:
+        self.close()
 
 
 def _failure(error: OSError) -> DocumentError:

@@ -59,7 +59,7 @@ def aggregate(
         run = PipelineRun(Matches(state, namespace, query), start)
     if pipeline.output is None:
         return PipelineCursor(run)
-    results = yield from all_results(run, environment.disk)
+    results = yield from all_results(run, state.required_disk)
     target = Namespace(pipeline.output.database or namespace.database, pipeline.output.collection)
     if pipeline.output.replaces_collection:
         yield from replace_collection(state, target, results)

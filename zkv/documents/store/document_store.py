@@ -15,6 +15,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import define_variables, variables_of
 from zkv.documents.query import is_plain
+from zkv.documents.spilling.files import Disk
 from zkv.documents.store import administration, counts, database_drops, explanations, housekeeping
 from zkv.documents.store.authority import ALL, ALL_RIGHTS, Authority
 from zkv.documents.store.bson_codec import Document
@@ -91,15 +92,15 @@ class DocumentStore:
         store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True)
         return DocumentTransaction(store, self._state.sessions, lambda: self._state.environment().random())
 
-    def begin_snapshot(self) -> DocumentSnapshot:
-        """Begin reads that all show one moment."""
+    def begin_snapshot(self, disk: Disk | None = None) -> DocumentSnapshot:
+        """Begin reads that all show one moment. `disk` gets the copy of their rows; default: the store's."""
         store = DocumentStore(self._state.environment)
         store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_on_snapshot=True)
-        return DocumentSnapshot(store, self._state.environment().disk)
+        return DocumentSnapshot(store, disk or self._state.required_disk)
 
-    def reporting_to(self, reads: Reads) -> "DocumentStore":
-        """The same store. Its queries report their indexes and the documents that they read."""
-        return self._with(self._state._replace(reads=reads))
+    def for_command(self, reads: Reads, disk: Disk) -> "DocumentStore":
+        """The same store. Its queries report what they use to `reads`, and get their files from `disk`."""
+        return self._with(self._state._replace(reads=reads, given_disk=disk))
 
     def without_validation(self) -> "DocumentStore":
         """The same store. Its writes are accepted also if the collection has a validator."""

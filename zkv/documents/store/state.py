@@ -37,6 +37,7 @@ class StoreState(NamedTuple):
     is_in_transaction: bool = False
     is_on_snapshot: bool = False
     reads: Reads | None = None  # gets what the queries of the command read
+    given_disk: Disk | None = None  # in place of that of the environment
     allows_disk: bool = True
     fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)
 
@@ -48,7 +49,12 @@ class StoreState(NamedTuple):
     @property
     def disk(self) -> Disk | None:
         """Where sorts, groups and joins keep what exceeds their memory; None: the command forbids that."""
-        return self.environment().disk if self.allows_disk else None
+        return self.required_disk if self.allows_disk else None
+
+    @property
+    def required_disk(self) -> Disk:
+        """The same for outputs and snapshots, which use files whatever the command says."""
+        return self.given_disk or self.environment().disk
 
 
 def attempts() -> Iterator[int]:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from math import inf
 from typing import Any, Final, TypeVar
 
@@ -14,6 +15,7 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import type_name
+from zkv.documents.spilling.files import File
 from zkv.documents.store import limits as store_limits
 from zkv.documents.store.authority import ALL_RIGHTS, NO_RIGHTS, Authority
 from zkv.documents.store.bson_codec import decode
@@ -45,6 +47,7 @@ from zkv.gateway.mongo.rights import Opened, Rights
 from zkv.gateway.mongo.snapshots import KeptSnapshot, Snapshots
 from zkv.gateway.mongo.stalls import Stalls
 from zkv.gateway.mongo.steps import Allowance, run_steps
+from zkv.gateway.mongo.temporary_files import TemporaryFiles
 from zkv.gateway.mongo.transactions import Transactions
 from zkv.net import machine
 
@@ -84,6 +87,7 @@ class Gateway:
     counters: Counters = field(default_factory=Counters)
     fail_points: FailPoints | None = None  # None: without --test-commands
     access: Access = field(default_factory=Access)
+    temporary_files: TemporaryFiles = field(default_factory=TemporaryFiles)
     is_stopping: bool = False
     is_stopped: bool = False
     store_without_users: DocumentStore = field(init=False)
@@ -100,13 +104,18 @@ class Gateway:
         memory = memory_shares()
         self.cursors = Cursors(memory)
         self.transactions = Transactions(memory, self.cursors.delete)
-        self.snapshots = Snapshots(self.cursors)
+        self.snapshots = Snapshots(self.cursors, self.temporary_files)
         self.access.on_change.append(self._forget_removed_users)
 
     def end_sessions(self, is_chosen: Selection) -> None:
         """Close the cursors of some owners or sessions, and abort their transactions."""
         self.cursors.delete_of(is_chosen)
         self.transactions.abort_of(is_chosen)
+
+    def new_file(self, peer: "Peer", login: Login | None, authority: Authority) -> File:
+        """Create a temporary file for a command. `login`: that of the connection when the command began."""
+        account = owner_of(login, peer.host).account
+        return self.temporary_files.new_file(account, has_rights=authority.may_some(Right.READ))
 
     def _forget_removed_users(self) -> None:
         rules = self.access.rules
@@ -268,7 +277,9 @@ class Call:
             store = self.gateway.store.acting_for(self.rights)
         else:
             store = self.gateway.store_without_users
-        store = store.reporting_to(self.reads)
+        store = store.for_command(
+            self.reads, partial(self.gateway.new_file, self.peer, self.peer.login, self.authority)
+        )
         if self.command.get("bypassDocumentValidation"):
             store = store.without_validation()
         if (allows_disk := self.command.get("allowDiskUse")) is not None and not allows_disk:

@@ -24,6 +24,11 @@ OPEN_BYTES_MAX = 384 * 1024 * 1024
 # The part that one user, or one address without a login, may have of the cursors, transactions, snapshots and memory
 # that the others have left. Above it, its command fails with ExceededMemoryLimit.
 SHARE_PERCENT_MAX = 75
+# The temporary files of all queries and snapshots of one gateway, unless `--temporary-space` sets another size. A user
+# gets its part of them (SHARE_PERCENT_MAX). Above it, the command fails with OutOfDiskSpace, and its cursor ends.
+TEMPORARY_BYTES_MAX: Final = 16 * 1024**3
+# The temporary files of one user that may read no documents. Above it, the error is the same.
+TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX = 128 * 1024 * 1024
 CURSOR_IDLE_S = 600.0
 # The documents in one reply of a cursor. The others follow in its next batch.
 BATCH_BYTES_MAX = 16 * 1024 * 1024

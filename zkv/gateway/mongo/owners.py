@@ -59,6 +59,10 @@ class Shares:
         self._what = what
         self._used: dict[str, int] = {}
 
+    def used(self, account: str) -> int:
+        """How much the account uses."""
+        return self._used.get(account, 0)
+
     def left(self, account: str) -> int:
         """How much more the account may use."""
         own = self._used.get(account, 0)

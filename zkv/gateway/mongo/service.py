@@ -19,6 +19,7 @@ from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.steps import Allowance, run_steps
+from zkv.gateway.mongo.temporary_files import TemporaryFiles
 from zkv.gateway.service import Listener
 
 _REPLY_S: Final = 1.0  # for the replies to interrupted commands
@@ -31,7 +32,7 @@ class MongoService:
 
     `advertised`: the address of each listener as drivers reach it; default: its own. Drivers use only these addresses,
     also if they were given others. `mongos`: the listeners that answer as routers, and are no members of the replica
-    set. `has_test_commands`: `configureFailPoint` is allowed.
+    set. `has_test_commands`: `configureFailPoint` is allowed. `temporary_bytes`: the limit of all temporary files.
     """
 
     def __init__(
@@ -43,6 +44,7 @@ class MongoService:
         advertised: Sequence[Listener] = (),
         mongos: Sequence[Listener] = (),
         has_test_commands: bool = False,
+        temporary_bytes: int | None = None,
     ) -> None:
         listeners = [listener for listener in listeners if listener not in mongos]
         names = advertised or listeners
@@ -59,7 +61,10 @@ class MongoService:
         self._addresses = dict(zip(listeners, map(str, names), strict=True))
         replica_set = ReplicaSet(client, list(self._addresses.values()), list(map(str, mongos)))
         fail_points = FailPoints() if has_test_commands else None
-        self._gateway = Gateway(client, replica_set, access=access or Access(), fail_points=fail_points)
+        files = TemporaryFiles() if temporary_bytes is None else TemporaryFiles(temporary_bytes)
+        self._gateway = Gateway(
+            client, replica_set, access=access or Access(), fail_points=fail_points, temporary_files=files
+        )
         self._connections = self._gateway.access.connections.of("mongo")
         self._housekeeping: asyncio.Task[None]
 

@@ -6,6 +6,7 @@ Such a time only names a snapshot. The cluster keeps no other past, so any other
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
 from bson import Timestamp
@@ -15,6 +16,7 @@ from zkv.documents.store.reading.document_snapshot import DocumentSnapshot, too_
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursors import Cursors
 from zkv.gateway.mongo.owners import Owner, Shares
+from zkv.gateway.mongo.temporary_files import TemporaryFiles
 from zkv.net import machine
 
 _FIRST_INCREMENT: Final = 2  # the `operationTime` of replies has 1
@@ -41,18 +43,21 @@ class KeptSnapshot:
 class Snapshots:
     """The snapshots of all connections. No driver says when it has finished with one, so they expire or make room."""
 
-    def __init__(self, cursors: Cursors[Any], clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
+    def __init__(
+        self, cursors: Cursors[Any], files: TemporaryFiles, clock: Callable[[], float] = lambda: machine.monotonic_s()
+    ) -> None:
         self._cursors = cursors
+        self._files = files
         self._clock = clock
         self._slots = Shares(lambda: limits.SNAPSHOTS_MAX, "open snapshots")
         self._open: dict[Timestamp, KeptSnapshot] = {}
 
     def make_room(self, owner: Owner) -> KeptSnapshot | None:
-        """If the owner can have no more, forget its least recently used snapshot without a command or a cursor.
+        """Forget the owner's least recently used snapshot without a command or a cursor. The caller closes it.
 
-        The caller closes it.
+        That happens only if the owner can have no more snapshots, or is short of space for temporary files.
         """
-        if self._slots.left(owner.account) > 0:
+        if self._slots.left(owner.account) > 0 and not self._files.is_short(owner.account):
             return None
         own = [kept for kept in self._open.values() if kept.owner.account == owner.account]
         unused = [kept for kept in own if not kept.commands and not self._has_cursor(kept)]
@@ -68,7 +73,8 @@ class Snapshots:
         while time in self._open:
             time = _new_time()
         now = self._clock()
-        kept = self._open[time] = KeptSnapshot(time, owner, store.begin_snapshot(), now, now + limits.SNAPSHOT_S_MAX)
+        documents = store.begin_snapshot(partial(self._files.new_file, owner.account))
+        kept = self._open[time] = KeptSnapshot(time, owner, documents, now, now + limits.SNAPSHOT_S_MAX)
         return kept
 
     def find(self, time: Timestamp, owner: Owner) -> KeptSnapshot:

@@ -57,7 +57,12 @@ class DocumentSnapshot:
                 self._rows.free_memory()
 
     def close(self) -> Steps[None]:
-        """Let the nodes drop the rows now. Otherwise the client does that a few seconds after this object is gone."""
+        """Delete the copy of the rows, and let the nodes drop theirs. No read may follow.
+
+        Without this call, the nodes do that a few seconds after this object is gone.
+        """
+        if self._rows is not None:
+            self._rows.close()
         if self._snapshot is not None:
             with suppress(ZkvError):
                 yield CloseRequest(self._snapshot.number)

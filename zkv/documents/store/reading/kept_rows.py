@@ -83,6 +83,10 @@ class KeptRows:
         """Forget the decoded blocks."""
         self._recent.clear()
 
+    def close(self) -> None:
+        """Delete the file. No read may follow."""
+        self._file.close()
+
     def _block_from(self, shard: _Shard, key: bytes) -> Steps[int]:
         """The number of the first block that has this key or a later one; without one, the number of blocks."""
         while not (shard.last_keys and shard.last_keys[-1] >= key) and (request := shard.reader.next_request()):

@@ -1,0 +1,80 @@
+"""The temporary files of all queries and snapshots of a gateway, and the part of their space for each user."""
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.spilling.files import File
+from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.owners import Shares
+from zkv.net import machine
+
+
+class TemporaryFiles:
+    """Files that have at most `bytes_max` together. The bytes of a file count until it is closed."""
+
+    def __init__(self, bytes_max: int = limits.TEMPORARY_BYTES_MAX) -> None:
+        self._bytes_max = bytes_max
+        self._shares = Shares(lambda: bytes_max, "bytes for temporary files")
+
+    @property
+    def size(self) -> int:
+        """The bytes of all open files."""
+        return self._shares.total
+
+    def new_file(self, account: str, *, has_rights: bool = True) -> File:
+        """Create a file, whose `write` can also raise DocumentError. `has_rights`: the user may read some documents."""
+        return _CountedFile(machine.temporary_file(), self, account, has_rights=has_rights)
+
+    def is_short(self, account: str) -> bool:
+        """Whether the account has used more than half of its part."""
+        return self._shares.used(account) > max(self._shares.left(account), 0)
+
+    def take(self, account: str, size: int, *, has_rights: bool) -> None:
+        """Count further bytes. Raises DocumentError."""
+        if not has_rights and self._shares.used(account) + size > limits.TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX:
+            most = f"{limits.TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX} bytes (TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX)"
+            raise _refusal(f"{account} has no right on documents, so its temporary files can have only {most}")
+        if size > self._shares.left(account):
+            most = f"its part of the gateway's {self._bytes_max} bytes (--temporary-space)"
+            raise _refusal(f"the temporary files of {account} would have more than {most}")
+        self._shares.add(account, size)
+
+    def give_back(self, account: str, size: int) -> None:
+        """Stop counting the bytes of a closed file."""
+        if size:
+            self._shares.add(account, -size)
+
+
+def _refusal(what: str) -> DocumentError:
+    return DocumentError(f"{what}; close cursors, or select fewer documents or fields", Code.OutOfDiskSpace)
+
+
+class _CountedFile:
+    """A File that counts its bytes before it writes them."""
+
+    def __init__(self, file: File, files: TemporaryFiles, account: str, *, has_rights: bool) -> None:
+        self._file = file
+        self._files = files
+        self._account = account
+        self._has_rights = has_rights
+        self._position = self._size = 0
+
+    def seek(self, offset: int, /) -> int:
+        self._position = self._file.seek(offset)
+        return self._position
+
+    def write(self, content: bytes, /) -> int:
+        if (more := self._position + len(content) - self._size) > 0:
+            self._files.take(self._account, more, has_rights=self._has_rights)
+            self._size += more
+        written = self._file.write(content)
+        self._position += written
+        return written
+
+    def read(self, size: int, /) -> bytes:
+        content = self._file.read(size)
+        self._position += len(content)
+        return content
+
+    def close(self) -> None:
+        self._files.give_back(self._account, self._size)
+        self._size = 0
+        self._file.close()

@@ -4,6 +4,7 @@ import io
 import os
 import pty
 import select
+import signal
 import stat
 import subprocess
 import sys
@@ -87,6 +88,11 @@ def test_piped_lines_run_on_one_connection_until_one_fails(cluster, last, code, 
     assert (out.splitlines()[-2:], message in err, len(connections)) == (["1", "$x #2"], True, 1)
 
 
+def log_in(terminal: int) -> None:
+    os.login_tty(terminal)
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # tests that run as a background job inherit that it is ignored
+
+
 class Terminal:
     """A shell whose controlling terminal is a pseudo-terminal."""
 
@@ -94,7 +100,7 @@ class Terminal:
         self._own, other = pty.openpty()
         words = [sys.executable, "-m", "zkv", "shell", *options]
         environment = os.environ | {"TERM": "xterm", "PROMPT_TOOLKIT_NO_CPR": "1"}
-        self.process = subprocess.Popen(words, env=environment, preexec_fn=lambda: os.login_tty(other))
+        self.process = subprocess.Popen(words, env=environment, preexec_fn=lambda: log_in(other))
         os.close(other)
         self._unread = b""
 

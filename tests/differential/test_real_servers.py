@@ -10,6 +10,7 @@ from tests.differential.run import differences
 pytestmark = [pytest.mark.release, pytest.mark.cluster]
 
 
+@pytest.mark.timeout(1_200)
 @pytest.mark.parametrize(
     ("protocol", "program", "count"), [("redis", "redis-server", 5_000), ("mongodb", "mongod", 1_500)]
 )

@@ -3,6 +3,7 @@
 import pytest
 
 from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.operators import replace
 from zkv.sim.plan import Plan
 from zkv.sim.run import simulate
 
@@ -22,4 +23,5 @@ def test_table_grows_without_failed_joining_node() -> None:
 def test_two_replicas_on_one_node_fail_run(monkeypatch: pytest.MonkeyPatch) -> None:
     pick_target = NodeView.pick_target
     monkeypatch.setattr(NodeView, "pick_target", lambda view, info, taken: pick_target(view, info, []))
+    monkeypatch.setattr(replace, "_use_voter_on_target_node", lambda plan, members, view: plan)  # it would repair that
     assert any("is not complete" in failure for failure in simulate(SEED, PLAN).failures)

@@ -9,6 +9,7 @@ from zkv.backup.saving import write_archive
 from zkv.core.shardmap.messages import Partitioner
 
 KEY, OTHER_KEY = bytes(range(32)), bytes(32)
+CREATED_S = 1_800_000_000
 TABLES = tuple(ArchivedTable(name, Partitioner.HASH, 0, b"", 1, ()) for name in ("default", "orders"))
 
 
@@ -18,5 +19,5 @@ def saved(keys: Keys = (), *, value_bytes: int = 20) -> bytes:
     file = io.BytesIO()
     with encrypting(file, keys) as stream:
         pieces = (Rows(number % 2, (row,)) for number, row in enumerate(rows))
-        write_archive(stream, Header(1_800_000_000, 1, TABLES), pieces, lambda rows: None)
+        write_archive(stream, Header(CREATED_S, 1, TABLES), pieces, lambda rows: None)
     return file.getvalue()

@@ -11,7 +11,9 @@ from typing import BinaryIO, Protocol
 from zkv.backup.encryption import Keys, decrypting
 from zkv.backup.format import Content, Header, read_archive
 from zkv.backup.locations import Location, locate
-from zkv.backup.names import backups_in
+from zkv.backup.names import backups_in, named
+from zkv.backup.points.timeline import shown_time
+from zkv.errors import InvalidRequest
 
 
 class Archive(Protocol):
@@ -28,16 +30,21 @@ class Archive(Protocol):
 
 
 class FileArchive:
-    """An Archive in a seekable file."""
+    """An Archive in a seekable file. `named_s`: the time in its name, which an encrypted backup must confirm."""
 
-    def __init__(self, name: str, file: BinaryIO, keys: Keys) -> None:
+    def __init__(self, name: str, file: BinaryIO, keys: Keys, named_s: int = 0) -> None:
         self.name = name
         self.size = file.seek(0, os.SEEK_END)
         self._file = file
         self._keys = keys
+        self._named_s = named_s
 
     def read(self) -> tuple[Header, Iterator[Content]]:
-        return read_archive(decrypting(self._file, self._keys))
+        header, contents = read_archive(decrypting(self._file, self._keys))
+        if self._keys and header.created_s < self._named_s:
+            what = f"the backup is older than its name says: it was saved at {shown_time(header.created_s * 1_000)}"
+            raise InvalidRequest(what, advice=f"delete or rename {self.name}, or give that path to restore it anyway")
+        return header, contents
 
     def tell(self) -> int:
         return self._file.tell()
@@ -47,22 +54,27 @@ class FileArchive:
 def open_archive(source: str, keys: Keys) -> Iterator[Archive]:
     """The backup in a file or object, or the newest one of all tables in a location."""
     location, name = locate(source, keys)
-    with stored_archive(location, name or _newest(location)) as archive:
+    with stored_archive(location, name or _newest(location), check_time=not name) as archive:
         yield archive
 
 
 @contextmanager
-def stored_archive(location: Location, name: str) -> Iterator[Archive]:
-    """The backup with this name."""
-    with location.store.open(name) as file, streamed_archive(location.address(name), file, location.keys) as archive:
+def stored_archive(location: Location, name: str, *, check_time: bool = True) -> Iterator[Archive]:
+    """The backup with this name. `check_time`: with a key, a read refuses it if it is older than its name says.
+
+    The order of backups is that of their names, and the key authenticates only the time in the header.
+    """
+    backup = named(name) if check_time else None
+    address, named_s = location.address(name), backup.created_s if backup else 0
+    with location.store.open(name) as file, streamed_archive(address, file, location.keys, named_s) as archive:
         yield archive
 
 
 @contextmanager
-def streamed_archive(name: str, file: BinaryIO, keys: Keys) -> Iterator[Archive]:
+def streamed_archive(name: str, file: BinaryIO, keys: Keys, named_s: int = 0) -> Iterator[Archive]:
     """The backup in an open file. That of a pipe is first copied, still encrypted, to a file without a name."""
     if file.seekable() and not file.tell():
-        yield FileArchive(name, file, keys)
+        yield FileArchive(name, file, keys, named_s)
         return
     with TemporaryFile() as copy:
         try:
@@ -71,7 +83,7 @@ def streamed_archive(name: str, file: BinaryIO, keys: Keys) -> Iterator[Archive]
         except OSError as error:
             error.filename = f"the copy of {name} in TMPDIR"
             raise
-        yield FileArchive(name, copy, keys)
+        yield FileArchive(name, copy, keys, named_s)
 
 
 def _newest(location: Location) -> str:

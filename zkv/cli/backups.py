@@ -3,6 +3,7 @@
 import os
 import time
 from collections import Counter
+from pathlib import Path
 from typing import Annotated, Any
 
 import typer
@@ -21,6 +22,8 @@ from zkv.cli.backup_points import described_log, follow, show_ranges, verified_l
 from zkv.cli.file_progress import progress
 from zkv.cli.render import human_bytes, note, print_json, show_table
 from zkv.errors import InvalidRequest
+from zkv.storage.flushing import flush_fully
+from zkv.storage.whole_files import sync_names
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -153,7 +156,8 @@ def key(path: Annotated[str, typer.Argument(metavar="FILE", help="It must not ex
     with open(path, "x", opener=lambda name, flags: os.open(name, flags, OWNER_ONLY)) as file:
         file.write(f"{new_key()}\n")
         file.flush()
-        os.fsync(file.fileno())
+        flush_fully(file.fileno(), allow_fsync=True)
+    sync_names(Path(path).parent)
     note(f"a new key is in {path}")
 
 

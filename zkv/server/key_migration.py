@@ -5,7 +5,6 @@ still has the option `--accept-plain`.
 """
 
 import logging
-import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +15,7 @@ import zmq
 from zkv.core.protocol.key_migration import KeyStep, KeyStepAnswer
 from zkv.errors import BadFrame
 from zkv.net import sockets
+from zkv.storage.flushing import flush_fully
 from zkv.wire import codec
 
 _FILE: Final = "key_step"
@@ -105,7 +105,7 @@ class KeyMigration:
             with temporary.open("w") as file:
                 file.write(f"{step:d}\n")
                 file.flush()
-                os.fsync(file.fileno())
+                flush_fully(file.fileno())
             temporary.replace(self._file)
         except OSError as error:
             log.error("cannot write %s: %s", self._file, error.strerror)

@@ -5,13 +5,12 @@ data, and the simulator passes its own.
 """
 
 import errno
-import fcntl
 import os
-import sys
 from pathlib import Path
 
 from zkv.errors import StorageError
 from zkv.storage.errors import DiskFull, FlushFailed, OutOfFiles
+from zkv.storage.flushing import flush_fully
 
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 OUT_OF_FILES = frozenset({errno.EMFILE, errno.ENFILE})
@@ -97,10 +96,7 @@ class Disk:
     def flush(self, file: int) -> None:
         """Returns once the content of the file is on stable storage. Raises FlushFailed."""
         try:
-            if sys.platform == "darwin":
-                fcntl.fcntl(file, fcntl.F_FULLFSYNC)  # there, fsync leaves the data in the cache of the drive
-            else:
-                os.fdatasync(file)
+            flush_fully(file, data_only=True)
         except OSError as error:
             raise FlushFailed(f"a flush failed: {error.strerror}") from error
 
@@ -112,10 +108,7 @@ class Disk:
         is_kept_open = self._open_directory is not None and self._open_directory[0] == folder
         file = self._open_directory[1] if self._open_directory is not None and is_kept_open else _open_to_sync(folder)
         try:
-            if sys.platform == "darwin":
-                fcntl.fcntl(file, fcntl.F_FULLFSYNC)  # as in `flush`
-            else:
-                os.fsync(file)
+            flush_fully(file)
         except OSError as error:
             raise FlushFailed(f"a flush of the directory {folder} failed: {error.strerror}") from error
         finally:

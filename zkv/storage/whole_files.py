@@ -7,6 +7,8 @@ from pathlib import Path
 from secrets import token_hex
 from typing import BinaryIO, Final
 
+from zkv.storage.flushing import flush_fully
+
 UNFINISHED: Final = ".part"
 
 
@@ -26,7 +28,7 @@ def whole_file(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
         with open(part, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            flush_fully(file.fileno(), allow_fsync=True)
         part.replace(target)
         sync_names(target.parent)
     except OSError as error:
@@ -42,6 +44,6 @@ def sync_names(directory: Path) -> None:
     with suppress(OSError):
         opened = os.open(directory, os.O_RDONLY)
         try:
-            os.fsync(opened)
+            flush_fully(opened, allow_fsync=True)
         finally:
             os.close(opened)

@@ -71,7 +71,7 @@ _CALLED: Final = (
     "core/client/transactions/open_snapshot.py",
     "net/keys.py",
     "net/machine.py",
-    "server/logs.py",  # inherits from a class that is not compiled
+    *("server/logs.py", "server/line_writer.py"),  # they inherit from classes that are not compiled
 )
 
 

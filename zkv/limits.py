@@ -34,6 +34,7 @@ SPLIT_POINTS_BYTES_MAX = 1024 * 1024  # of the split points of a new table
 DEADLINE_MS_MAX = 600_000  # of one request of a client
 USER_NAME_CHARACTERS_MAX = 64  # of the name of a user or role
 ACCESS_POLICY_BYTES_MAX = 1024 * 1024  # of all users and roles, about 5,000 users; each node gets them in one frame
+LOG_QUEUE_BYTES_MAX = 4 * 1024 * 1024  # of lines that wait for a log's reader or disk; the oldest ones are dropped
 AUDIT_TEXT_BYTES_MAX = 256  # of a name or another text in the audit log; a longer one is cut
 TTL_MS_MAX = 100 * 365 * 86_400_000  # of the TTL of a row
 ENDS_PER_SHARD_MAX = 100_000  # rows with a TTL in a shard with a replica on a node of 0.2.0; otherwise no limit

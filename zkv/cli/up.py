@@ -1,5 +1,6 @@
 """`zkv up`: check ports and data directory, run the processes, print the cluster when it serves, and stop it."""
 
+import logging
 import os
 import shlex
 import shutil
@@ -7,6 +8,7 @@ import signal
 import sys
 import time
 from collections.abc import Mapping
+from contextlib import redirect_stdout
 from dataclasses import replace
 from pathlib import Path
 from types import FrameType
@@ -18,6 +20,7 @@ import zkv
 from zkv.cli.options import HOSTS_VARIABLE, TABLE, AllowHostOption
 from zkv.cli.render import note, show_table
 from zkv.cli.status import load_cluster_view
+from zkv.cli.terminal import escaping_output
 from zkv.cli.up_nodes import change_node
 from zkv.errors import ConditionFailed, InvalidRequest, NotPossible, StartError, ZkvError
 from zkv.local.cluster import HOST, LocalCluster
@@ -29,6 +32,7 @@ from zkv.local.orders import Action, Done, Order, drop_orders, execute_orders
 from zkv.local.ports import check_ports
 from zkv.local.procfile import Command, Processes, read_procfile
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, VARIABLE, add_client_file, make_key_files
+from zkv.server.logs import queue_stderr
 from zkv.server.settings import (
     without_settings,
 )
@@ -170,9 +174,11 @@ class _Run:
             signal.signal(signal.SIGHUP, self._stop)
 
     def run(self) -> int:
+        queue_stderr(logging.Formatter("zkv: %(message)s"))
         with self._processes:
             if self._wait_until_serving():
-                self._print_cluster()
+                with redirect_stdout(self._processes.stdout()), escaping_output():
+                    self._print_cluster()
             while not self._stopping and not self._processes.stop_reason():
                 execute_orders(self._data, self._execute)
                 time.sleep(_POLL_S)

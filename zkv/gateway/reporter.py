@@ -25,6 +25,7 @@ from zkv.gateway.service import Listener
 from zkv.monitoring import gateways
 from zkv.monitoring.gateways import TABLE, GatewayReport
 from zkv.net import machine
+from zkv.server.logs import dropped_log_lines
 from zkv.server.metrics import memory_bytes
 
 log = logging.getLogger("zkv")
@@ -74,6 +75,7 @@ class Reporter:
             cpu_s=round(time.process_time(), 3),
             failed_logins=self._access.logins.refused,
             certificate_expiry_s=certificate.expiry_s() if certificate is not None else None,
+            dropped_log_lines=dropped_log_lines(),
         )
 
     def start(self) -> None:

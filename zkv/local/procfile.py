@@ -1,25 +1,24 @@
 """Runs several processes, such as those of a Procfile. Prefixes each line of output with the name of its process.
 
 All processes end with this one: after a signal during the start, after a closed stdout, and after `kill -9` of this
-process (see `ProcessReaper`).
+process (see `ProcessReaper`). A stdout that is not read stops none of them: lines are dropped and counted instead.
 """
 
-import os
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from queue import SimpleQueue
 from types import TracebackType
-from typing import IO, Final, Self
+from typing import IO, Final, Self, TextIO
 
 from zkv.local.process_reaper import ProcessReaper
+from zkv.server.line_writer import LineWriter, queued_stream, write_all
 
 _STOP_S: Final = 15.0  # from SIGTERM to SIGKILL
 _FIRST_STOP_S: Final = 5.0  # for the processes that are stopped before the others
-_PRINT_S: Final = 1.0  # maximum time to print the last lines
+_READ_S: Final = 1.0  # maximum time to read the last lines of a process
 _COLOURS: Final = 6
 
 
@@ -54,8 +53,7 @@ class Processes:
         self._environment = environment
         self._running: dict[str, subprocess.Popen[bytes]] = {}
         self._readers: list[threading.Thread] = []
-        self._output: SimpleQueue[bytes] = SimpleQueue()  # unbounded, so that a slow terminal cannot block a process
-        self._printer = threading.Thread(target=self._print, daemon=True)
+        self._stdout = sys.stdout
         self._is_stdout_open = True
 
     def stop_reason(self) -> str:
@@ -64,6 +62,10 @@ class Processes:
             return "stdout is closed"
         exited = [name for name, process in self._running.items() if process.poll() is not None]
         return next((f"{name} has exited" for name in exited if name in self._needed), "")
+
+    def stdout(self) -> TextIO | None:
+        """A stream that prints between the lines of the processes, and likewise never waits for a reader."""
+        return queued_stream(self._output, self._stdout) if self._stdout is not None else None
 
     def start(self, name: str, command: Command) -> None:
         """Start an optional process, unless it runs."""
@@ -81,7 +83,7 @@ class Processes:
 
     def __enter__(self) -> Self:
         self._reaper = ProcessReaper(None)
-        self._printer.start()
+        self._output = LineWriter(self._print, _gap_line)
         for name, command in self._commands.items():
             self._launch(name, command)
         return self
@@ -95,9 +97,8 @@ class Processes:
         for process in self._running.values():
             process.wait()
         for reader in self._readers:
-            reader.join(_PRINT_S)
-        self._output.put(b"")
-        self._printer.join(_PRINT_S)
+            reader.join(_READ_S)
+        self._output.close()
 
     def _launch(self, name: str, command: Command) -> None:
         process = self._running[name] = subprocess.Popen(
@@ -116,23 +117,23 @@ class Processes:
 
     def _read(self, name: str, number: int, source: IO[bytes]) -> None:
         label = f"{name:<{max(map(len, self._commands))}} | "
-        if sys.stdout is not None and sys.stdout.isatty():
+        if self._stdout is not None and self._stdout.isatty():
             label = f"\033[{31 + number % _COLOURS}m{label}\033[0m"
         with source:
             for line in source:
                 self._output.put(label.encode() + line.removesuffix(b"\n") + b"\n")
 
-    def _print(self) -> None:
-        """Print with a separate buffer: a blocked write would hold the lock of `sys.stdout` forever."""
-        target = os.devnull if sys.stdout is None else sys.stdout.fileno()
-        output = open(target, "wb", closefd=sys.stdout is None)  # noqa: SIM115  closing it would flush to a closed pipe
-        while line := self._output.get():
-            try:
-                output.write(line)
-                output.flush()
-            except OSError:
-                self._is_stdout_open = False
-                return
+    def _print(self, lines: bytes) -> None:
+        """Print past `sys.stdout`: a blocked write would hold its lock forever."""
+        try:
+            if self._stdout is not None:
+                write_all(self._stdout.fileno(), lines)
+        except OSError:
+            self._is_stdout_open = False
+
+
+def _gap_line(count: int) -> bytes:
+    return f"zkv: dropped {count} lines here: stdout was not read in time\n".encode()
 
 
 def _end(processes: Collection[subprocess.Popen[bytes]], within_s: float) -> None:

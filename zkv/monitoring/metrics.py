@@ -31,7 +31,8 @@ def _status_of(gateway: Gateway) -> Status | None:
     report = gateway.report
     if not gateway.is_up:
         return None
-    names = ("version", "uptime_s", "cpu_s", "memory_bytes", "failed_logins", "certificate_expiry_s")
+    names = ["version", "uptime_s", "cpu_s", "memory_bytes", "failed_logins", "certificate_expiry_s"]
+    names += ["dropped_log_lines"]
     return {"role": "gateway"} | {name: getattr(report, name) for name in names}
 
 

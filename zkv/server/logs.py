@@ -1,17 +1,21 @@
 """The log of the long-running processes: one line for each event on stderr, as text or as JSON.
 
-No message can end its line, so text that a client has sent cannot pass for a line of its own.
+No message can end its line, so text that a client has sent cannot pass for a line of its own. A thread
+writes to stderr, so a process serves and exits also while nothing reads it.
 """
 
+import atexit
 import json
 import logging
 import os
 import sys
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from functools import partial
 from typing import Final, Literal, get_args
 
 from zkv.core.log_lines import is_warning
+from zkv.server.line_writer import LineWriter, queued_stream, write_all
 
 LogLevel = Literal["debug", "info", "warning", "error"]
 LogFormat = Literal["text", "json"]
@@ -19,6 +23,7 @@ LEVEL_VARIABLE: Final = "ZKV_LOG_LEVEL"
 FORMAT_VARIABLE: Final = "ZKV_LOG_FORMAT"
 
 log = logging.getLogger("zkv")
+_stderr: LineWriter | None = None
 
 
 def begin_logging(process: str, level: LogLevel | None = None, form: LogFormat | None = None) -> None:
@@ -29,10 +34,38 @@ def begin_logging(process: str, level: LogLevel | None = None, form: LogFormat |
     name = level or os.environ.get(LEVEL_VARIABLE, "")
     number = logging.getLevelNamesMapping()[name.upper()] if name in get_args(LogLevel) else logging.INFO
     is_json = (form or os.environ.get(FORMAT_VARIABLE)) == "json"
+    formatter = _JsonLines(process) if is_json else _TextLines(process)
+    queue_stderr(formatter)
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(_JsonLines(process) if is_json else _TextLines(process))
+    handler.setFormatter(formatter)
     logging.basicConfig(level=max(number, logging.INFO), handlers=[handler], force=True)
     log.setLevel(logging.DEBUG if number == logging.DEBUG else logging.NOTSET)
+
+
+def queue_stderr(formatter: logging.Formatter) -> None:
+    """Put a queue before stderr, also for tracebacks and messages. A stream that the program has replaced stays."""
+    global _stderr
+    if sys.stderr is not None and sys.stderr is sys.__stderr__:
+        _stderr = LineWriter(partial(write_all, sys.stderr.fileno()), partial(_gap_line, formatter))
+        sys.stderr = queued_stream(_stderr, sys.stderr)
+        atexit.register(end_logging)
+
+
+def end_logging() -> None:
+    """Write the lines that wait, within a time limit. Call it before `os._exit`; a normal exit does so itself."""
+    if _stderr is not None:
+        _stderr.close()
+
+
+def dropped_log_lines() -> int:
+    """The number of lines that stderr has not taken."""
+    return _stderr.dropped if _stderr is not None else 0
+
+
+def _gap_line(formatter: logging.Formatter, count: int) -> bytes:
+    what = f"dropped {count} lines of the log here: stderr was not read in time, or could not be written"
+    record = logging.makeLogRecord({"levelname": "WARNING", "msg": what, "fields": {"dropped_lines": count}})
+    return f"{formatter.format(record)}\n".encode()
 
 
 def log_lines(lines: Iterable[str]) -> None:

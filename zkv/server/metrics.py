@@ -8,6 +8,7 @@ from pathlib import Path
 
 from zkv import __version__
 from zkv.net.send_buffer import ClientSendBuffers
+from zkv.server.logs import dropped_log_lines
 from zkv.server.store import Store
 
 _RATE_INTERVAL_MS = 1_000
@@ -82,6 +83,7 @@ def process_gauges(store: Store, began_s: float, restarts: int) -> dict[str, int
         "disk_total_bytes": store.data_dir.total_bytes(),
         "uptime_s": round(time.monotonic() - began_s),
         "restarts": restarts,
+        "dropped_log_lines": dropped_log_lines(),
     }
 
 

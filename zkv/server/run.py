@@ -13,6 +13,7 @@ from zkv.errors import StartError, StorageError, ZkvError
 from zkv.server.coordinator import CoordinatorProcess
 from zkv.server.exit_codes import Exit
 from zkv.server.exposure import use_keys
+from zkv.server.logs import end_logging
 from zkv.server.metrics_endpoint import metrics_endpoint, process_metrics
 from zkv.server.node import NodeProcess
 from zkv.server.probes import Probes
@@ -73,6 +74,6 @@ def run_to_end(serve: Callable[[], None]) -> int:
             log.error("%s; %s", error.what, error.advice)
         else:
             log.critical("internal error", exc_info=error)
-        logging.shutdown()  # flushes the log lines
+        end_logging()
         os._exit(exit_status(error))
     return Exit.OK

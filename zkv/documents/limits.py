@@ -28,6 +28,16 @@ SORT_FIELDS_MAX = 32  # of one sort order; above it, error 13103
 TEXT_SEARCH_BYTES_MAX = 64 * 1024  # of the `$search` of `$text`; above it, error 2
 PIPELINE_STAGES_MAX = 1_000  # of one pipeline; above it, error 7749501
 
+# Lines and polygons on the sphere
+
+# Of one line, or one polygon with its holes. Above it, error 2, or 16755 for a write to a `2dsphere` index.
+SHAPE_VERTICES_MAX = 100_000
+POLYGON_RINGS_MAX = 4_000  # of one polygon; above it, the same errors
+# Pairs of edges that lie side by side, in one polygon or in two that are compared. A star of 2,000 edges can have so
+# many; a border has next to none. Above it, the same errors.
+EDGE_PAIRS_MAX = 4_000_000
+QUERY_VERTICES_MAX = 500_000  # of all shapes in the filters of one query or pipeline; above it, error 2
+
 # Regular expressions
 PATTERN_CHARACTERS_MAX = 32_764  # of a regular expression; above it, error 51091
 PATTERN_LEVELS_MAX = 50  # of nested groups in a regular expression; above it, error 51091

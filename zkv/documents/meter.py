@@ -38,6 +38,7 @@ class Meter:
     is_evaluating = False
     used = 0  # bytes, by the evaluation in progress
     grown = 0  # bytes that the operation has added to the count of the process
+    vertices: list[int] | None = None  # its one item: those of the shapes in the operation's filters
     _covered = _GRAIN_BYTES  # up to this, `used` needs no check
     _hold: "Hold | None" = None
 

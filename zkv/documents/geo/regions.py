@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.geo.boxes import Box, box_of, boxes_of_cap, boxes_to_search
 from zkv.documents.geo.points import InvalidGeometry, Point, distance_of, first_items, on_sphere, opposite, pair_of
 from zkv.documents.geo.shapes import COLLECTION, parts_of, stored_parts, stored_point
-from zkv.documents.geo.sphere import Part, Polygon, Spot, intersect
+from zkv.documents.geo.sphere import Part, Polygon, Shape, Spot, intersect
 from zkv.documents.meter import each
 
 INTERSECTS: Final = "$geoIntersects"
@@ -48,11 +48,13 @@ def _geometry(value: Any, *, intersects: bool) -> Region:
     parts = parts_of(value, is_query=True)
     boxes = [box for part in each(parts) for box in boxes_to_search(part)]
     if intersects:
-        return Region(partial(_any_part, lambda found: any(intersect(one, found) for one in parts)), boxes, False)
+        return Region(
+            partial(_any_part, boxes, lambda found: any(intersect(one, found) for one in parts)), boxes, False
+        )
     areas = [part for part in parts if isinstance(part, Polygon)]
     if not areas and not (isinstance(value, Mapping) and value.get("type") == COLLECTION):
         raise InvalidGeometry("$geoWithin not supported with provided geometry: it needs a Polygon or a MultiPolygon")
-    return Region(partial(_all_parts, lambda found: any(one.contains(found) for one in areas)), boxes, False)
+    return Region(partial(_all_parts, boxes, lambda found: any(one.contains(found) for one in areas)), boxes, False)
 
 
 def _cap(center: Point, radius: float, *, intersects: bool) -> Region:
@@ -62,17 +64,24 @@ def _cap(center: Point, radius: float, *, intersects: bool) -> Region:
         return (part.distance(center) if isinstance(part, Spot) else pi - part.distance(farthest)) <= radius
 
     if intersects:
-        return Region(partial(_any_part, lambda part: part.distance(center) <= radius), boxes, False)
-    return Region(partial(_all_parts, contains), boxes, False)
+        return Region(partial(_any_part, boxes, lambda part: part.distance(center) <= radius), boxes, False)
+    return Region(partial(_all_parts, boxes, contains), boxes, False)
 
 
-def _any_part(holds: Callable[[Part], bool], value: Any) -> bool:
-    return any(map(holds, each(stored_parts(value))))
+def _any_part(boxes: Sequence[Box], holds: Callable[[Part], bool], value: Any) -> bool:
+    return any(not _is_spared(part, boxes) and holds(part) for part in each(stored_parts(value)))
 
 
-def _all_parts(holds: Callable[[Part], bool], value: Any) -> bool:
+def _all_parts(boxes: Sequence[Box], holds: Callable[[Part], bool], value: Any) -> bool:
     parts = stored_parts(value)
-    return bool(parts) and all(map(holds, each(parts)))
+    return bool(parts) and all(not _is_spared(part, boxes) and holds(part) for part in each(parts))
+
+
+def _is_spared(part: Part, boxes: Sequence[Box]) -> bool:
+    """Whether a stored shape above a limit lies outside the boxes. Then the query needs no S2 for it, and goes on."""
+    if not isinstance(part, Shape) or not part.excess:
+        return False
+    return not any(own.meets(box) for own in boxes_to_search(part) for box in each(boxes))
 
 
 _Flat = tuple[Callable[[Point], bool], Box]

@@ -3,8 +3,9 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from zkv.documents.geo.effort import QueryVertices
 from zkv.documents.geo.points import InvalidGeometry, Point, is_on_sphere, is_pair, on_sphere, pair_of
-from zkv.documents.geo.sphere import Line, Part, Polygon, Spot
+from zkv.documents.geo.sphere import Line, Part, Polygon, Shape, Spot
 from zkv.documents.meter import each
 from zkv.documents.scalars.types import type_name
 
@@ -16,7 +17,21 @@ COLLECTION: Final = "GeometryCollection"
 
 
 def parts_of(value: Any, *, is_query: bool = False) -> list[Part]:
-    """Return the parts of a geometry, at least one. Only a query can have a directed ring. Raises InvalidGeometry."""
+    """Return the parts of a geometry, at least one. Only a query can have a directed ring. Raises InvalidGeometry.
+
+    A query raises DocumentError for a shape above a limit. In a document, such a shape raises it only when it is used.
+    """
+    parts = _parts(value, is_query=is_query)
+    shapes = [part for part in parts if isinstance(part, Shape)]
+    for shape in each(shapes) if is_query else ():
+        shape.counted = QueryVertices(shape.vertices)
+    for shape in shapes:
+        if is_query or not shape.excess:
+            shape.check()
+    return parts
+
+
+def _parts(value: Any, *, is_query: bool) -> list[Part]:
     if isinstance(value, list) or is_pair(value):
         return [Spot(on_sphere(pair_of(value, allows_more=True)))]
     if not isinstance(value, Mapping):

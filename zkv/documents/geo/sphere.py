@@ -1,14 +1,19 @@
 """Lines and polygons with geodesic edges, by the library S2. MongoDB uses it too. Points alone do not need it."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import cache, cached_property
-from typing import Any
+from typing import Any, Final
 
+from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.geo.effort import Crowds, QueryVertices, crowds_of, has_too_many_pairs, too_complex
 from zkv.documents.geo.points import InvalidGeometry, Point, angle
-from zkv.documents.meter import each, tick
+from zkv.documents.meter import each, tick, ticking
 
 _SAME_RADIANS = 1e-9  # points within 6 mm intersect, about as those in one of S2's smallest cells
+# S2 compares each edge of a line with each of another shape, and computes all crossings. So it gets a line in pieces.
+_PAIRS_AT_ONCE: Final = 50_000
+_LINE_EDGES_AT_ONCE: Final = 500  # of each of two lines
 
 
 @cache
@@ -45,17 +50,61 @@ class Spot:
         return angle(self.point, point)
 
 
-class Line:
+class Shape:
+    """A line or a polygon. S2 gets it only when `region` is used, and only if it is within the limits.
+
+    `excess`: the limit that it exceeds, if any. A document can have such a shape.
+    """
+
+    points: Sequence[Point]
+    vertices: int
+    excess = ""
+    counted: QueryVertices | None = None
+
+    @cached_property
+    def region(self) -> Any:
+        """The object of S2. Raises InvalidGeometry, or DocumentError if the shape exceeds a limit."""
+        if self.excess:
+            raise too_complex(self.excess)
+        return self._build()
+
+    def check(self) -> None:
+        """Raise as `region` does."""
+        _ = self.region
+
+    def _build(self) -> Any:
+        raise NotImplementedError
+
+    def _set_vertices(self, vertices: int) -> None:
+        self.vertices = vertices
+        if vertices > limits.SHAPE_VERTICES_MAX:
+            what = f"a line or polygon has {vertices} vertices"
+            self.excess = f"{what}; the maximum is {limits.SHAPE_VERTICES_MAX} (SHAPE_VERTICES_MAX)"
+
+
+class Line(Shape):
     """A line through points. Raises InvalidGeometry."""
 
     def __init__(self, points: Sequence[Point]) -> None:
         self.points = _without_repetitions(points)
         if len(self.points) < 2:
             raise InvalidGeometry("GeoJSON LineString must have at least 2 vertices")
-        self.region = _s2().S2Polyline()
-        self.region.InitFromS2Points([_vertex(point) for point in each(self.points)])
-        if not self.region.IsValid():
+        self._set_vertices(len(self.points))
+
+    def _build(self) -> Any:
+        region = _polyline(self.points)
+        if not region.IsValid():
             raise InvalidGeometry("GeoJSON LineString is not valid: adjacent vertices are equal or opposite")
+        return region
+
+    def pieces(self, edges: int) -> Iterator[Any]:
+        """Yield the line as objects of S2 with about so many edges each, with a tick between them."""
+        if self.vertices <= edges + 1 or self.excess:
+            yield self.region
+            return
+        edges = max(edges, 1)
+        for start in range(0, self.vertices - 1, edges):
+            yield _polyline(self.points[start : start + edges + 1])
 
     def distance(self, point: Point) -> float:
         """Return the distance of the nearest point in radians."""
@@ -63,30 +112,58 @@ class Line:
         return float(_s2().S1Angle(vertex, self.region.Project(vertex)[0]).radians())
 
 
-class Polygon:
+class Polygon(Shape):
     """The smaller area within the first ring, without the other rings. Raises InvalidGeometry.
 
-    `is_directed`: the area is that to the left of the only ring, so it can be larger than a hemisphere.
+    `is_directed`: the area is that to the left of the only ring, so it can be larger than a hemisphere. After `check`,
+    `is_large` says whether it is.
     """
+
+    is_large = False
 
     def __init__(self, rings: Sequence[Sequence[Point]], *, is_directed: bool = False) -> None:
         if not rings:
             raise InvalidGeometry("Polygon has no loops.")
         if is_directed and len(rings) > 1:
             raise InvalidGeometry("Only one simple loop is allowed in a big polygon")
-        loops = [_loop(ring) for ring in each(rings)]
-        self.points = rings[0]
-        self.is_large = is_directed and not loops[0].IsNormalized()
-        for loop in () if is_directed else each(loops):
+        self.points, self._rings, self._is_directed = rings[0], rings, is_directed
+        self._loops = [_loop_points(ring) for ring in each(rings)]
+        self._set_vertices(sum(map(len, self._loops)))
+        if len(rings) > limits.POLYGON_RINGS_MAX:
+            what = f"a polygon has {len(rings)} rings"
+            self.excess = f"{what}; the maximum is {limits.POLYGON_RINGS_MAX} (POLYGON_RINGS_MAX)"
+        elif not self.excess and self._is_slow_with(self):
+            self.excess = "a polygon has too many long edges side by side (EDGE_PAIRS_MAX)"
+
+    @cached_property
+    def _crowds(self) -> Crowds:
+        return crowds_of(self._rings)
+
+    def _is_slow_with(self, other: "Polygon") -> bool:
+        return self.vertices * other.vertices > limits.EDGE_PAIRS_MAX and has_too_many_pairs(self._crowds, other._rings)
+
+    def _build(self) -> Any:
+        loops = [_loop(points) for points in each(self._loops)]
+        self.is_large = self._is_directed and not loops[0].IsNormalized()
+        for loop in () if self._is_directed else each(loops):
             loop.Normalize()
-        if not all(loops[0].Contains(hole) for hole in each(loops[1:])):
+        if not all(map(ticking(loops[0].Contains), loops[1:])):
             raise InvalidGeometry("Secondary loops not contained by first exterior loop: they must be holes")
-        self.region = _s2().S2Polygon()
-        self.region.InitNested(loops)
-        if not self.region.IsValid():
+        region = _s2().S2Polygon()
+        region.InitNested(loops)
+        tick()
+        if not region.IsValid():
             raise InvalidGeometry("Polygon isn't valid: its loops cross or share an edge")
-        if any(self.region.loop(place).depth() > 1 for place in each(range(len(loops)))):
+        if any(region.loop(place).depth() > 1 for place in each(range(len(loops)))):
             raise InvalidGeometry("Polygon interior loops cannot be nested")
+        return region
+
+    def region_beside(self, other: "Polygon") -> Any:
+        """Return `region`, for a comparison with the other polygon. Raises DocumentError if that takes too long."""
+        region = self.region
+        if self._is_slow_with(other) or other._is_slow_with(self):
+            raise too_complex("two polygons have too many long edges side by side (EDGE_PAIRS_MAX)")
+        return region
 
     def distance(self, point: Point) -> float:
         """Return the distance of the nearest point in radians; 0 inside."""
@@ -96,7 +173,11 @@ class Polygon:
         """Return whether no point of the part is outside. For S2 alone, a line without length is in each polygon."""
         if isinstance(part, Spot):
             return intersect(part, self)
-        return intersect(Spot(part.points[0]), self) and bool(self.region.Contains(part.region))
+        if not intersect(Spot(part.points[0]), self):
+            return False
+        if isinstance(part, Line):
+            return all(map(self.region.Contains, part.pieces(_PAIRS_AT_ONCE // self.vertices)))
+        return bool(self.region.Contains(part.region_beside(self)))
 
 
 Part = Spot | Line | Polygon
@@ -111,16 +192,33 @@ def intersect(one: Part, other: Part) -> bool:
         return bool(other.region.MayIntersect(one.cell))
     if isinstance(other, Spot) or (isinstance(one, Line) and isinstance(other, Polygon)):
         return intersect(other, one)
-    return bool(one.region.Intersects(other.region))
+    if isinstance(other, Polygon):
+        assert isinstance(one, Polygon)
+        return bool(one.region.Intersects(other.region_beside(one)))
+    if isinstance(one, Polygon):
+        return any(map(one.region.Intersects, other.pieces(_PAIRS_AT_ONCE // one.vertices)))
+    others = [*other.pieces(_LINE_EDGES_AT_ONCE)]
+    return any(any(map(ticking(piece.Intersects), others)) for piece in one.pieces(_LINE_EDGES_AT_ONCE))
 
 
-def _loop(ring: Sequence[Point]) -> Any:
+def _polyline(points: Sequence[Point]) -> Any:
+    line = _s2().S2Polyline()
+    line.InitFromS2Points([_vertex(point) for point in each(points)])
+    return line
+
+
+def _loop_points(ring: Sequence[Point]) -> list[Point]:
     if not ring or ring[0] != ring[-1]:
         raise InvalidGeometry("Loop is not closed, first vertex does not equal last vertex")
     points = _without_repetitions(ring)[:-1]
     if len(points) < 3:
         raise InvalidGeometry("Loop must have at least 3 different vertices")
+    return points
+
+
+def _loop(points: Sequence[Point]) -> Any:
     loop = _s2().S2Loop([_vertex(point) for point in each(points)])
+    tick()
     if not loop.IsValid():
         raise InvalidGeometry("Loop is not valid: its edges cross, or it has a vertex twice")
     return loop

@@ -46,8 +46,11 @@ class Entries(NamedTuple):
 NO_ENTRIES: Final = Entries(frozenset(), False)
 
 
-def entries_of(index: Index, document: Document) -> Entries:
-    """The entries of a document. Raises DocumentError if the index cannot have it."""
+def entries_of(index: Index, document: Document, replaced: Document | None = None) -> Entries:
+    """The entries of a document. Raises DocumentError if the index cannot have it.
+
+    `replaced`: for a write, the document before it, or an empty one.
+    """
     tick()
     if index.library:
         require_readable(index)
@@ -57,7 +60,7 @@ def entries_of(index: Index, document: Document) -> Entries:
         return NO_ENTRIES
     if (plain := plain_entry(index, document)) is not None:
         return Entries(frozenset((plain,)), False)
-    found = _values_of_kind(index, document) if index.kind else _ordinary_values(index, document)
+    found = _values_of_kind(index, document, replaced) if index.kind else _ordinary_values(index, document)
     if len(found) > limits.INDEX_ENTRIES_MAX:
         what = f"the document has {len(found)} entries in the index {index.name}"
         raise DocumentError(f"{what}; the maximum is {limits.INDEX_ENTRIES_MAX}", Code.CannotCreateIndex)
@@ -101,8 +104,12 @@ def _ordinary_values(index: Index, document: Document) -> Sequence[tuple[Any, ..
     return index_entries(document, [path for path, _ in index.fields])
 
 
-def _values_of_kind(index: Index, document: Document) -> Sequence[tuple[Any, ...]]:
-    found, collation = KINDS[index.kind].values(index, document), index.collation
+def _values_of_kind(index: Index, document: Document, replaced: Document | None = None) -> Sequence[tuple[Any, ...]]:
+    kind, collation = KINDS[index.kind], index.collation
+    if replaced is None or kind.written is None:
+        found = kind.values(index, document)
+    else:
+        found = kind.written(index, document, replaced)
     return found if collation is None else [tuple(fold(list(values), collation)) for values in each(found)]
 
 

@@ -1,6 +1,7 @@
 """The indexes `2dsphere` and `2d`. The column of a location has the names of the cells around it."""
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import product
 from math import isfinite, prod
 from typing import Any, Final
@@ -8,9 +9,10 @@ from typing import Any, Final
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.geo.boxes import boxes_around
 from zkv.documents.geo.cells import LEVELS, SHAPES, Cell, Grid, at_most
+from zkv.documents.geo.effort import too_complex
 from zkv.documents.geo.points import InvalidGeometry, as_float, first_items
 from zkv.documents.geo.shapes import parts_of
-from zkv.documents.geo.sphere import Spot
+from zkv.documents.geo.sphere import Shape, Spot
 from zkv.documents.meter import each
 from zkv.documents.query.path_search import values_at
 from zkv.documents.scalars.numbers import is_number
@@ -97,14 +99,26 @@ def _entries(
     return list(product(*columns))
 
 
-def _sphere_cells(grid: Grid, value: Any) -> list[Cell]:
-    """A line or a polygon has at least two cells. So an index that is not multikey has only points."""
+def _written_entries(index: Index, document: Document, replaced: Document) -> Sequence[tuple[Any, ...]]:
+    """A write cannot add a shape above a limit. One that is stored has entries, so it can stay or be deleted."""
+    kept = [value for path in location_paths(index) for value in values_at(replaced, path)] if replaced else []
+    return _entries(index, document, partial(_sphere_cells, kept=kept))
+
+
+def _sphere_cells(grid: Grid, value: Any, kept: list[Any] | None = None) -> list[Cell]:
+    """A line or a polygon has at least two cells. So an index that is not multikey has only points.
+
+    `kept`: only these values may exceed a limit; None: all may.
+    """
     if value is None or value == [] or value == {}:
         return []
     try:
         parts = parts_of(value)
     except InvalidGeometry as error:
         raise DocumentError(f"Can't extract geo keys: {error.what}", _NO_KEYS) from None
+    excess = next((part.excess for part in parts if isinstance(part, Shape) and part.excess), "")
+    if excess and kept is not None and value not in kept:
+        raise DocumentError(f"Can't extract geo keys: {too_complex(excess).what}", _NO_KEYS)
     cells: list[Cell] = []
     for part in each(parts):
         if isinstance(part, Spot):
@@ -141,6 +155,7 @@ SPHERE: Final = Kind(
     options=frozenset({_VERSION}),
     define=_define_sphere,
     values=lambda index, document: _entries(index, document, _sphere_cells),
+    written=_written_entries,
 )
 FLAT: Final = Kind(
     name="2d",

@@ -28,6 +28,7 @@ class Kind(NamedTuple):
     `claims`: whether a field of a key, with its value, asks for this kind. `options`: the kind's own options.
     `define`: checks a specification of `createIndexes`. `values`: the entries of a document, each with a value for each
     of the index's `fields`. Both raise DocumentError. `paths`: what `values` reads of a document; None: anything.
+    `written`: in place of `values` for a write, if that can refuse more. It also gets the document before the write.
     """
 
     name: str
@@ -36,6 +37,7 @@ class Kind(NamedTuple):
     define: Callable[[Mapping[str, Any]], Definition]
     values: Callable[[Index, Document], Sequence[tuple[Any, ...]]]
     paths: Callable[[Index], Iterable[str] | None] = _paths_of_fields
+    written: Callable[[Index, Document, Document], Sequence[tuple[Any, ...]]] | None = None
 
 
 def check_path(path: str) -> None:

@@ -70,7 +70,9 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Cha
         if old is not None and new is not None and has_same_entries(index, old.document, new.document):
             continue
         before = _stored_entries(index, old.document) if old is not None else frozenset()
-        after = entries_of(index, new.document) if new is not None else NO_ENTRIES
+        after = (
+            entries_of(index, new.document, old.document if old is not None else {}) if new is not None else NO_ENTRIES
+        )
         if after.is_multikey and (needed := after.needed_index(index)) is not None:
             raise NewMultikey(needed)
         removed, added = sorted_entries(before - after.values), sorted_entries(after.values - before)

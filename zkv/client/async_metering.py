@@ -29,12 +29,12 @@ _CHECK_S: Final = 0.05  # between two checks of an operation that waits for a th
 async def run_metered(
     steps: Steps[T], ask: Callable[[Request[Any]], Awaitable[Any]], check: Callable[[], object] = bool
 ) -> T:
-    """Run an operation. `ask` answers its requests. `check` raises ZkvError if a long computation must end."""
-    meter = _LoopMeter(steps)
+    """Run an operation. `ask` answers its requests. `check` raises ZkvError if the operation must end."""
+    meter = _LoopMeter(steps, check)
     try:
         while True:
             if meter.slices or not meter.run_slice():
-                await meter.run_in_turns(check)
+                await meter.run_in_turns()
             if meter.request is None:
                 result: T = meter.value
                 return result
@@ -61,8 +61,9 @@ class _LoopMeter(Meter):
     _worker: greenlet | None = None  # while it is paused
     _long: "asyncio.Task[Any] | None" = None  # the call of `run_long` for which it is paused
 
-    def __init__(self, steps: Steps[Any]) -> None:
+    def __init__(self, steps: Steps[Any], check: Callable[[], object]) -> None:
         self._steps = steps
+        self._check = check
         self.clock = machine.monotonic_s
 
     def run_slice(self) -> bool:
@@ -84,17 +85,17 @@ class _LoopMeter(Meter):
             raise self._take_error()
         return True
 
-    async def run_in_turns(self, check: Callable[[], object]) -> None:
+    async def run_in_turns(self) -> None:
         """Run slices until the step has ended."""
         turns = _turns()
         while True:
             try:
                 while self._long is not None and not self._long.done():
-                    check()
+                    self._check()
                     await asyncio.wait([self._long], timeout=_CHECK_S)
                 await turns.wait(self.slices)
                 if self._worker is not None:
-                    check()
+                    self._check()
             except ZkvError as error:
                 self.error = error  # `pause` raises it, so the operation cleans up as after a failed request
             except BaseException as error:  # a cancellation
@@ -124,6 +125,14 @@ class _LoopMeter(Meter):
         getcurrent().parent.switch()
         if self.error is not None:
             raise self._take_error()
+
+    def must_end(self) -> bool:
+        """Whether the check of the operation fails."""
+        try:
+            self._check()
+        except ZkvError:
+            return True
+        return False
 
     def run_long(self, function: Callable[[], T]) -> T:
         """In the greenlet: pause until a thread has called the function."""

@@ -45,6 +45,10 @@ class Meter:
     def pause(self) -> None:
         """Let others run, and begin a new slice. Raises ZkvError if the operation must end."""
 
+    def must_end(self) -> bool:
+        """Whether the runner would refuse the next request of the operation, for example because of its time limit."""
+        return False
+
     def run_long(self, function: Callable[[], T]) -> T:
         """Call a pure function that takes a bounded but long time, and cannot tick. Others can run meanwhile."""
         return function()

@@ -1,5 +1,6 @@
 """An attempt that a slow gateway still has does not take effect after the outcome of a later attempt has expired."""
 
+import asyncio
 from collections.abc import Callable
 from typing import Any
 
@@ -168,3 +169,33 @@ def test_first_commit_of_a_session_that_is_sent_late_does_not_follow_its_abort(
     pausing_at_write(secured, is_paused, abort_elsewhere)
     reply = secured.run("admin", {"commitTransaction": 1, **NUMBER, "autocommit": False, "$db": "admin"})
     assert (money(secured), reply["ok"]) == (0, 0)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_write_in_the_commit_of_another_caller_has_its_own_time_limit(
+    secured: Secured, clock: Clock, is_late: bool
+) -> None:
+    secured.insert("shop.people", {"_id": 1, "money": 0})
+    other = secured.gateways[1].store_without_users
+    visit = {"update": "people", "updates": [{"q": {"_id": 1}, "u": {"$inc": {"visits": 1}}}]}
+    no_match = {"update": "people", "updates": [{"q": {"_id": 1, "money": 9}, "u": {"$set": {"money": 0}}}]}
+    reads = []
+
+    def pause_at_read_of_visit(request: Request[Any]) -> None:
+        if request.kind == READ and DOCUMENT in map(kind_of, request.items):
+            reads.append(request)
+            if is_late and len(reads) == 2:
+                secured.memory.before = lambda request: None
+                secured.memory.run(other.update(PEOPLE, PAY["updates"], retry=retry_id(secured)))
+                expire_rows(secured, clock)
+
+    async def send_all() -> list[Document]:  # while the first one runs, the payment joins the visit
+        messages = [frame({**command, "$db": "shop"}) for command in (no_match, visit, PAY)]
+        return await asyncio.gather(*[secured.send("admin", message) for message in messages])
+
+    secured.ok("admin", no_match)  # so the gateway does not have the document in its cache
+    secured.memory.before = pause_at_read_of_visit
+    replies = secured.loop.run_until_complete(send_all())
+    assert len(reads) == 2
+    assert secured.documents("shop.people") == [{"_id": 1, "money": 1, "visits": 1}]
+    assert [reply["ok"] for reply in replies] == [1, 1, not is_late]

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple, cast
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import CURRENT
 from zkv.documents.store import limits, requests
 from zkv.documents.store.bson_codec import Document, encode
 from zkv.documents.store.collection import Collection
@@ -185,11 +186,12 @@ class RetryableWrite:
     It has its own view of the session's rows: the row in which it found no outcome is the condition of its commit.
     """
 
-    __slots__ = ("_former", "_former_of", "_owner", "_rows", "_sessions", "id")
+    __slots__ = ("_former", "_former_of", "_meter", "_owner", "_rows", "_sessions", "id")
 
     def __init__(self, sessions: Sessions, retry: RetryId) -> None:
         sessions.begin(retry)
         self.id = retry
+        self._meter = CURRENT.get()
         self._owner = retry.owner.encode()
         self._sessions = sessions
         self._rows: dict[bytes, SessionRow] = {}
@@ -200,6 +202,14 @@ class RetryableWrite:
     def is_newest(self) -> bool:
         """Whether this client has seen no higher number of the session."""
         return self._sessions.newest(self.id) == self.id.number
+
+    @property
+    def must_end(self) -> bool:
+        """Whether another operation does this write, and the write's own one must end.
+
+        The time limit of an attempt stops only the requests of its own operation, and another one can have none.
+        """
+        return self._meter is not CURRENT.get() and self._meter.must_end()
 
     def key(self, prefix: bytes) -> bytes:
         """The key of the session's row in a bucket."""

@@ -193,7 +193,7 @@ class _Runner:
             return
 
         def fits(job: Job) -> bool:
-            if job.retry is not None and not job.retry.knows_former(collection):
+            if job.retry is not None and (job.retry.must_end or not job.retry.knows_former(collection)):
                 return False
             return collection.bucket(job.encoded_id) == bucket and job.stored_outcome(prefix) is None
 

@@ -246,7 +246,7 @@ def commit(
     try:
         if any(isinstance(one, _WITH_VALUE) and len(one.value) > limits.ROW_BYTES for one in batch):
             batch, marks = yield from _in_pieces(state, batch, is_cut=is_cut)
-        if not all(one.write.is_newest for one in recorded):
+        if any(one.write.must_end or not one.write.is_newest for one in recorded):
             yield from discard_pieces(state, marks)
             return AGAIN
         copies = copy_rows(batch) if collection.has_heads and not state.is_in_transaction else ()

@@ -3,12 +3,17 @@
 import pytest
 
 from tests.core.node.quotas import Limited
+from tests.documents.store.shop import USERS, Shop
 from zkv import limits
 from zkv.core.client.queues.rows import LEASE, QueueRows, Record
+from zkv.core.client.request import WRITE
 from zkv.core.protocol.quotas import WhenFull
-from zkv.core.shard.atomic_batch import Append, ExtendTtl, PutWithTtl
+from zkv.core.shard.atomic_batch import Append, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, Increment, Put, Reason, Rejected
+from zkv.core.shardmap.known_tables import layout_of
 from zkv.documents.store import keys as document_keys
+from zkv.documents.store.sessions import RetryId
+from zkv.errors import Overloaded
 from zkv.gateway.redis.data import rows as r
 from zkv.gateway.redis.data.event_rows import EventLog
 from zkv.gateway.redis.data.store import RowAddress
@@ -62,6 +67,41 @@ def test_a_document_is_deleted_with_its_count_and_description() -> None:
     trio = Full("documents", Put(document, b""), Increment(count, 1))
     assert not trio.is_refused(Delete(document), Increment(count, -1), Put(bucket + document_keys.DESCRIPTION, b"d"))
     assert trio.is_refused(Put(document, b""), Increment(count, 1))
+
+
+def test_a_new_session_deletes_a_document_after_refused_inserts_have_used_their_half(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "FULL_DISK_BOOKKEEPING_BYTES", 1_000)
+    shop = Shop()
+    shop.insert({"_id": 0, "text": "x" * 1_000})
+    trio = Full("documents", *[Put(key, value) for key, (_, value) in shop.memory.rows.items()])
+
+    def write_to_disk(request) -> None:  # without the conditions, because the two stores have different versions
+        if request.kind == WRITE:
+            changes = [operation for operation in request.items if not isinstance(operation, CheckVersion)]
+            if trio.is_refused(*map(without_condition, changes)):
+                raise Overloaded("the disk is full", effect="none")
+
+    shop.memory.before = write_to_disk
+    for number in range(1, 9):
+        with pytest.raises(Overloaded):
+            shop.insert({"_id": number}, retry=RetryId(b"%d" % number, 1))
+    for client in (shop.client, shop.new_client()):
+        answer = shop.run(client.delete(USERS, [{"q": {"_id": 0}, "limit": 1}], retry=RetryId(b"new", 1)))
+        assert answer["n"] == 1
+
+
+def test_only_an_empty_row_of_a_session_precedes_a_deletion() -> None:
+    layout, session = layout_of("documents"), document_keys.SESSION + b"id"
+    for prefix in (b"0123456789abcdef/", b"0123456789abcdef7/", b"0123456789abcdef!/", b"0123456789abcdef!7/"):
+        assert layout.precedes_deletion(prefix + session, b"")
+        assert not layout.precedes_deletion(prefix + session, b"outcome")
+        assert not layout.precedes_deletion(prefix + document_keys.COUNT, b"")
+
+
+def without_condition(operation):
+    if isinstance(operation, Increment):
+        return operation
+    return Delete(operation.key) if isinstance(operation, Delete) else Put(operation.key, operation.value)
 
 
 @pytest.mark.parametrize("relief", ["deletion", "space"])

@@ -21,6 +21,7 @@ _REDIS_WITH_PAGES: Final = (b"\xc4\x08", b"\xc4\x0d")  # these two lengths in ms
 _REDIS_LISTS_MAX: Final = 3  # of a collection
 _PAGE_BYTES_MAX: Final = 2**42  # so that no row makes a sum too large for a message
 _DOCUMENT_DATA: Final = re.compile(rb"[0-9a-f]{16,17}/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
+_DOCUMENT_SESSION: Final = re.compile(rb"[0-9a-f]{16}!?[0-9a-f]?/s")
 
 _COLLECTION_NAMES: Final = b"catalogue/n"
 _COLLECTION_BYTES: Final = 1_024  # about the size of the rows of an empty collection
@@ -69,6 +70,10 @@ class Layout:
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
         """Whether reads or deletions need to write this row, so that a full table accepts it."""
+        return False
+
+    def precedes_deletion(self, key: bytes, value: bytes) -> bool:
+        """Whether the row is bookkeeping that a deletion must store before its own batch."""
         return False
 
     def is_marker(self, key: bytes, value: bytes) -> bool:
@@ -152,6 +157,10 @@ def _redis_page_bytes(fields: list[msgspec.Raw]) -> int:
 class _DocumentLayout(Layout):
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
         return _DOCUMENT_DATA.match(key) is None
+
+    def precedes_deletion(self, key: bytes, value: bytes) -> bool:
+        """The placeholder of a session is empty if its commit only deletes documents."""
+        return not value and _DOCUMENT_SESSION.match(key) is not None
 
     def weight(self, key: bytes, value: bytes) -> Weight:
         """Only collections need a limit: the other rows expire, or each collection has a few."""

@@ -276,10 +276,15 @@ def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]
         write.learn(key, *(yield from session_row(key, rows[key], write)))
 
 
-def store_placeholders(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[bool]:
-    """Give the writes rows without outcomes under these keys. False: they have read the rows, and must begin again."""
+def store_placeholders(writes: Sequence[tuple[RetryableWrite, bytes]], *, only_deletes: bool) -> Steps[bool]:
+    """Give the writes rows without outcomes under these keys. False: they have read the rows, and must begin again.
+
+    If the commit `only_deletes`, the rows are empty. A full disk gives such rows the space that it keeps for deletions.
+    """
     rows = [SessionRow(owner=write.id.owner) for write, _ in writes]
     puts = [row.put(key, PLACEHOLDER_TTL_MS) for (_, key), row in zip(writes, rows, strict=True)]
+    if only_deletes:
+        puts = [PutWithTtl(key, b"", PLACEHOLDER_TTL_MS, 0) for _, key in writes]
     outcome = yield from requests.written(puts)
     versions = [version for version in outcome.results if isinstance(version, int) and version]
     if len(versions) < len(writes):  # a row exists, or a transaction over several shards has returned no versions

@@ -43,7 +43,7 @@ class FullDisk:
         self._follower = follower
 
     def accepts(self, machine: ShardStateMachine, group: WritingGroup) -> bool:
-        """Whether a full shard may write the group. Half of the limit is kept for batches that delete a row."""
+        """Whether a full shard may write the group. Half of the limit is kept for the batches of deletions."""
         shard, shard_map = machine.descriptor.shard, self._follower.map
         if shard not in self.debts and needs_no_space(group):
             return True
@@ -58,6 +58,7 @@ class FullDisk:
             if None in costs:
                 return False
             cost, (freed, deletes) = sum(filter(None, costs)), _deleted(machine, layout, operations)
+            deletes = deletes or _precedes_deletion(layout, operations)
             if cost > freed and others + debt + cost > limits.FULL_DISK_BOOKKEEPING_BYTES // (1 if deletes else 2):
                 return False
             debt = max(debt + cost - freed, 0)
@@ -89,6 +90,10 @@ def _deleted(machine: ShardStateMachine, layout: Layout, operations: Sequence[At
         if stored is not None
     ]
     return sum(sizes), bool(sizes)
+
+
+def _precedes_deletion(layout: Layout, operations: Sequence[AtomicOperation]) -> bool:
+    return all(type(put) is PutWithTtl and layout.precedes_deletion(put.key, put.value) for put in operations)
 
 
 def _is_auxiliary(layout: Layout, key: bytes, value: bytes) -> bool:

@@ -235,7 +235,7 @@ def commit(
     `is_cut`: a bucket is in several shards, although `collection` has no heads.
     """
     without_row = [(one.write, one.key) for one in recorded if not one.write.has_row(one.key)]
-    if without_row and not (yield from store_placeholders(without_row)):
+    if without_row and not (yield from store_placeholders(without_row, only_deletes=_only_deletes(operations))):
         return AGAIN
     conditions = [check(collection, bucket) for bucket in buckets]
     rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
@@ -283,6 +283,12 @@ def commit(
             state.catalogue.forget(collection.namespace)
         return failed.key if earlier is None else AGAIN if earlier.version else earlier.key
     return AGAIN
+
+
+def _only_deletes(operations: Sequence[AtomicOperation]) -> bool:
+    """Whether the operations delete documents, and store none."""
+    writes = [operation for operation in operations if isinstance(operation, PutIf | Delete)]
+    return {type(write) for write in writes if kind_of(write.key) == DOCUMENT} == {Delete}
 
 
 def _first_failed(operations: Sequence[AtomicOperation]) -> Steps[CheckVersion | PutIf | Delete | None]:

@@ -121,6 +121,11 @@ FAULTS = (
                 "if any(not view.is_up(voter.node) for voter in voters):",
             ),
         ),
+        seeds=0,
+        tests=(
+            "tests/core/coordinator/test_dead_nodes.py::test_shard_in_creation_is_kept_while_its_nodes_do_not_answer",
+        ),
+        why="few seeds stop a node between the first write of a shard and the end of its creation",
     ),
     Mutant(
         "id of a lost replica reused",

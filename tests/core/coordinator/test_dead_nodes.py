@@ -2,10 +2,11 @@
 
 import pytest
 
-from tests.core.coordinator.fake_cluster import HASH, FakeCluster
+from tests.core.coordinator.fake_cluster import HASH, FakeCluster, create
 from zkv.core.coordinator.schedulers.leaders import excess_leaders
 from zkv.core.placement.slices import at_once
 from zkv.core.protocol import messages as m
+from zkv.core.shard.descriptor import ShardState
 
 
 def replica_count(cluster: FakeCluster, node: str) -> int:
@@ -51,3 +52,24 @@ def test_shard_without_majority_does_not_block_balancing() -> None:
     cluster.join("n6")
     cluster.run(60_000)
     assert replica_count(cluster, "n6")
+
+
+def test_shard_in_creation_is_kept_while_its_nodes_do_not_answer() -> None:
+    """Two replicas serve before the third exists, so they can have acknowledged writes."""
+    cluster = FakeCluster("n1", "n2", "n3", "n4", "n5")
+    cluster.run(8_000)
+    ordered: dict[str, None] = {}
+
+    def obeys(node, order) -> bool:
+        if isinstance(order, m.CreateReplica):
+            ordered[node.name] = None
+        return node.name not in list(ordered)[2:]
+
+    cluster.on_order = obeys
+    cluster.ask(create(1, "t", shards=1))
+    cluster.run_until(lambda: cluster.serves("t"))
+    (before,) = cluster.shards_of("t")
+    for name in list(ordered)[:2]:
+        cluster.kill(name)
+    cluster.run(5_000)
+    assert [(info.shard, info.state) for info in cluster.shards_of("t")] == [(before.shard, ShardState.CREATING)]

@@ -1,6 +1,6 @@
 """A small bookshop with pymongo. It runs on zkv and on MongoDB: python bookshop.py mongodb://localhost:27017
 
-Customers order books at the same time. A transaction takes the books from the stock, and a change stream counts the sales.
+Customers order books at the same time. A transaction takes the books from the stock, and a change stream counts sales.
 """
 
 import sys

@@ -25,8 +25,9 @@ GATEWAYS = ("gateway1", "gateway2")
 def extract_release(commit: str, directory: Path) -> Path:
     """Write the package of a release into the directory, and return that. Skips the test without the git history."""
     archive = subprocess.run(["git", "archive", commit, "zkv"], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode:
+    if archive.returncode and (not (ROOT / ".git").exists() or (ROOT / ".git/shallow").exists()):
         pytest.skip("needs the git history")
+    assert archive.returncode == 0, archive.stderr
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(directory, filter="data")
     return directory

@@ -9,7 +9,7 @@ import pytest
 from zkv.net import machine
 
 
-@pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="the system has no clock with suspended time")
+@pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="no clock counts suspended time")
 def test_monotonic_clock_includes_suspended_time(monkeypatch: pytest.MonkeyPatch) -> None:
     suspended_s = 0.0
     monkeypatch.setattr(time, "monotonic", lambda: 5.0)

@@ -1,6 +1,8 @@
 """Which tests belong to a suite or to one of its parts, and which of them the full suite may skip."""
 
 import re
+import shutil
+import sys
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
@@ -21,6 +23,7 @@ _UNCITED_PROMISES = (
 )
 # The gateway of this test sometimes ends under its cap of memory. That must not stop unrelated merges.
 ONLY_IN_FULL_SUITE = frozenset({"tests/gateway/test_misuses.py::test_second_client_is_answered[all_protocols_at_once]"})
+_PROGRAM = re.compile(r"`([\w-]+)`")
 # No installation helps against these reasons of a skip.
 _UNAVOIDABLE_SKIP = re.compile(
     r"\bLinux\b|/proc\b|\broot\b|IPv6|namespaces|small disk|this C library|this system|other systems|no clock counts"
@@ -74,4 +77,5 @@ def divided(seconds_of_files: Mapping[str, float], count: int) -> list[list[str]
 
 def may_be_skipped(reason: str) -> bool:
     """Whether the full suite accepts this skip. It accepts none for a program or package that can be installed."""
-    return _UNAVOIDABLE_SKIP.search(reason) is not None
+    lacks_program = sys.platform == "linux" and not all(map(shutil.which, _PROGRAM.findall(reason)))
+    return _UNAVOIDABLE_SKIP.search(reason) is not None and not lacks_program

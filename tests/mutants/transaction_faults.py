@@ -45,7 +45,9 @@ FAULTS = (
                 "return newest if newest >= 0 else",
             ),
         ),
-        seeds=5,
+        seeds=0,
+        tests=("tests/core/shard/test_atomic_batch.py::test_range_fingerprint_covers_rows_of_engine_and_turn",),
+        why="few seeds write into a range between its read and the commit",
         include=("transactions",),
     ),
     Mutant(

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import redis
 import trustme
+import yaml
 
 from tests.cluster.waits import wait_until
 from tests.docs.pages import ROOT, blocks_of
@@ -50,6 +51,10 @@ def three_hosts(directory: Path) -> None:
     variables = {"ZKV_KEYS": "/etc/zkv/admin.keys", "ZKV_ADDRESS": "zkv1:7400"}
     assert host.start(["sh", "-c", add_user], variables, hosts[host]).wait() == 0
     wait_until(lambda: are_ready("gateway"), "the gateways are ready")
+    (scrape,) = [block.code for block in blocks_of(ROOT / "docs/operate/monitor.md") if block.language == "yaml"]
+    for target in yaml.safe_load(scrape)["scrape_configs"][0]["static_configs"][0]["targets"]:
+        name, port = target.split(":")
+        wait_until(lambda name=name, port=port: '"n3"' in get(int(port), "/metrics", name)[1], f"{target} reports n3")
     tls = {"ssl": True, "ssl_ca_data": authority.cert_pem.bytes().decode()}
     assert [redis.Redis(host.name, username="ann", password=PASSWORD, **tls).incr("n") for host in hosts] == [1, 2, 3]
     with pytest.raises(redis.AuthenticationError):

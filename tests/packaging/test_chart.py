@@ -36,6 +36,13 @@ EVERYTHING = (
     "--set=secrets.tls=tls,separateZones=true,node.storage.className=ssd,image.pullSecrets={registry}",
     "--set=node.extraArgs={--no-lease-reads},node.nodeSelector.disk=ssd,node.tolerations[0].operator=Exists",
     "--set=coordinator.replicas=5,gateway.ports.mongo=0,gateway.serviceType=LoadBalancer",
+    "--set=gateway.ports.sentinel=26379,gateway.serviceAnnotations.internal=yes,gateway.temporaryGiB=4",
+    "--set=networkPolicy.enabled=true,networkPolicy.monitoring[0].namespaceSelector.matchLabels.team=metrics",
+    *[
+        f"--set={role}.serviceAccountName={role},{role}.priorityClassName={role},{role}.podAnnotations.of={role},"
+        f"{role}.extraEnv[0].name=OF,{role}.extraEnv[0].value={role}"
+        for role in (*ROLES, "backup")
+    ],
 )
 
 
@@ -48,7 +55,7 @@ def test_chart_passes_helm_and_the_schemas_of_kubernetes(options: tuple[str, ...
     lint = helm("lint", "--strict", f"--kube-version={version}.0", *options)
     assert lint.returncode == 0, lint.stdout
     manifests = render(f"--kube-version={version}.0", *options)
-    assert len(manifests) == 10 + bool(options)
+    assert len(manifests) == 10 + bool(options) + (options == EVERYTHING)
     for manifest in manifests.values():
         kubernetes_validate.validate(manifest, version, strict=True)
     assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == zkv.__version__
@@ -63,12 +70,39 @@ def test_chart_passes_helm_and_the_schemas_of_kubernetes(options: tuple[str, ...
         ("backup.target=/backups/", "backup.claim"),
         ("backup.target=/backups/missing/,backup.claim=backups", "be /backups/"),
         ("image.repository=", "Containerfile"),
+        ("gateway.ports.sentinel=26379,gateway.ports.redis=0", "needs gateway.ports.redis"),
+        ("networkPolicy.enabled=true,monitoring.podMonitor=true", "networkPolicy.monitoring"),
         ("monitoring.rules=none", "zkv alerts"),
     ],
 )
 def test_wrong_values_are_refused(value: str, message: str) -> None:
     process = helm("template", f"--set={value}")
     assert (process.returncode, message in process.stderr) == (1, True)
+
+
+def test_each_role_gets_its_own_settings() -> None:
+    manifests = render(*EVERYTHING)
+    pods = {role: manifests["StatefulSet", f"{RELEASE}-{role}"]["spec"]["template"] for role in ROLES}
+    pods["backup"] = manifests["CronJob", f"{RELEASE}-backup"]["spec"]["jobTemplate"]["spec"]["template"]
+    for role, pod in pods.items():
+        assert pod["metadata"]["annotations"] == {"of": role}
+        assert pod["spec"]["serviceAccountName"] == pod["spec"]["priorityClassName"] == role
+        assert {"name": "OF", "value": role} in pod["spec"]["containers"][0]["env"]
+    assert manifests["Service", RELEASE]["metadata"]["annotations"] == {"internal": "yes"}
+    assert {"name": "scratch", "emptyDir": {"sizeLimit": "5Gi"}} in pods["gateway"]["spec"]["volumes"]
+    assert "--temporary-space=4GiB" in pods["gateway"]["spec"]["containers"][0]["args"]
+
+
+def test_network_policy_opens_the_metrics_only_to_the_monitoring() -> None:
+    def opened(*options: str) -> list[tuple[object, list[int]]]:
+        policy = render(*EVERYTHING, *options)["NetworkPolicy", f"{RELEASE}-network"]["spec"]
+        own, *others = policy["ingress"]
+        assert own == {"from": [{"podSelector": policy["podSelector"]}]}
+        return [(rule["from"], sorted(port["port"] for port in rule["ports"])) for rule in others]
+
+    monitoring = ([{"namespaceSelector": {"matchLabels": {"team": "metrics"}}}], [7490])
+    assert opened() == [([{"podSelector": {}}], [6379, 7400, 7401, 7410, 7480, 26379]), monitoring]
+    assert opened("--set-json=networkPolicy.clients=[]") == [monitoring]
 
 
 def test_no_pod_is_ready_while_caches_can_have_its_old_address() -> None:

@@ -23,6 +23,7 @@ TARGET = f"s3://{BUCKET}/shop/"
 BACKUP, GATEWAY = f"{RELEASE}-backup", f"{RELEASE}-gateway-0"
 VALUES = (
     "--set=coordinator.replicas=1,node.replicas=1,gateway.replicas=1,dnsSeconds=0,gateway.drainSeconds=0",
+    "--set=gateway.ports.sentinel=26379",
     f"--set=secrets.tls=zkv-tls,backup.secret=zkv-backup,backup.target={TARGET}",
 )
 
@@ -49,6 +50,12 @@ def count(service: str, authority: str) -> tuple[int, int]:
     with cache, pymongo.MongoClient(f"mongodb://admin:{PASSWORD}@{service}/?replicaSet=rs0", tlsCAFile=authority) as db:
         found = db.shop.counters.find_one_and_update({"_id": 1}, {"$inc": {"n": 1}}, upsert=True, return_document=True)
         return cache.incr("n"), found["n"]
+
+
+def count_by_sentinel(service: str, authority: str) -> int:
+    login = {"username": "admin", "password": PASSWORD, "ssl": True, "ssl_ca_certs": authority}
+    with redis.Sentinel([(service, 26379)], sentinel_kwargs=login, **login).master_for("mymaster") as master:
+        return master.incr("by-sentinel")
 
 
 def status_without_login(host: str, authority: str) -> int:
@@ -90,6 +97,7 @@ def backup_loss_and_restore(directory: Path) -> None:
         cluster.wait_until_available(*names)
         service = cluster.serve(RELEASE)
         assert (status_without_login(service, authority), count(service, authority)) == (401, (1, 1))
+        assert count_by_sentinel(service, authority) == 1
         assert cluster.run_job(BACKUP) == 0
 
         lose_cluster(cluster)

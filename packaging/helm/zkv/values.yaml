@@ -21,6 +21,8 @@ separateMachines: true
 separateZones: false
 logFormat: json
 
+# In each of the four sections below, `serviceAccountName` and `priorityClassName` name existing objects.
+# `extraEnv` has entries of a container's `env`, such as {name: ZKV_LOG_LEVEL, value: debug}.
 coordinator:
   replicas: 3  # 1, 3 or 5. Run `zkv coordinators remove` before you lower it, and `add` after you raise it.
   storage: {size: 2Gi, className: ""}
@@ -29,6 +31,10 @@ coordinator:
   extraArgs: []
   nodeSelector: {}
   tolerations: []
+  serviceAccountName: ""
+  priorityClassName: ""
+  podAnnotations: {}
+  extraEnv: []
 
 node:
   replicas: 3  # before you lower it, run `zkv nodes drain` for the last nodes
@@ -38,17 +44,27 @@ node:
   extraArgs: []
   nodeSelector: {}
   tolerations: []
+  serviceAccountName: ""
+  priorityClassName: ""
+  podAnnotations: {}
+  extraEnv: []
 
 gateway:
   replicas: 2
-  ports: {http: 7480, redis: 6379, mongo: 27017}  # 0: off
+  ports: {http: 7480, redis: 6379, mongo: 27017, sentinel: 0}  # 0: off; Sentinels usually have 26379
   serviceType: ClusterIP
+  serviceAnnotations: {}  # for example, to make a load balancer internal
+  temporaryGiB: 16  # for the temporary files of large queries, on the machine's disk; the volume's limit is 1 GiB more
   drainSeconds: 10  # a stopping gateway serves on until the Service has dropped it
   resources:
     requests: {cpu: "1", memory: 1Gi}
   extraArgs: []
   nodeSelector: {}
   tolerations: []
+  serviceAccountName: ""
+  priorityClassName: ""
+  podAnnotations: {}
+  extraEnv: []
 
 backup:
   target: ""  # s3://BUCKET/PREFIX/, or /backups/ with `claim`; "": no backups
@@ -64,6 +80,16 @@ backup:
   extraArgs: []
   nodeSelector: {}
   tolerations: []
+  serviceAccountName: ""
+  priorityClassName: ""
+  podAnnotations: {}
+  extraEnv: []
+
+# Admits only the pods of the release and these sources. Each list has entries of a NetworkPolicy's `from`; []: none.
+networkPolicy:
+  enabled: false
+  clients: [{podSelector: {}}]  # reach all ports but those of the metrics; default: the pods of the namespace
+  monitoring: []  # reach the ports of the metrics
 
 # For the Prometheus Operator.
 monitoring:

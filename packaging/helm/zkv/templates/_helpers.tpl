@@ -39,6 +39,14 @@ labels:
 {{- end -}}
 {{- end }}
 
+{{- define "zkv.podMetadata" -}}
+labels:
+  {{- include "zkv.selector" . | nindent 2 }}
+{{- with (get (first .).Values (last .)).podAnnotations }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{/* The fields that all pods have. */}}
 {{- define "zkv.pod" -}}
 {{- $values := (first .).Values -}}
@@ -58,6 +66,12 @@ imagePullSecrets:
   {{- range . }}
   - name: {{ . | quote }}
   {{- end }}
+{{- end }}
+{{- with $own.serviceAccountName }}
+serviceAccountName: {{ . | quote }}
+{{- end }}
+{{- with $own.priorityClassName }}
+priorityClassName: {{ . | quote }}
 {{- end }}
 {{- with $own.nodeSelector }}
 nodeSelector: {{ toJson . }}
@@ -90,6 +104,9 @@ resources: {{ toJson (get $root.Values (last .)).resources }}
 - {name: ZKV_KEYS, value: /keys/{{ include "zkv.keyFile" . }}}
 - {name: ZKV_LOG_FORMAT, value: {{ (first .).Values.logFormat }}}
 - {name: TMPDIR, value: /scratch}
+{{- range (get (first .).Values (last .)).extraEnv }}
+- {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{- define "zkv.mounts" -}}
@@ -104,7 +121,12 @@ resources: {{ toJson (get $root.Values (last .)).resources }}
     secretName: {{ (first .).Values.secrets.keys | quote }}
     defaultMode: 288  # 0440
     items: [{key: {{ include "zkv.keyFile" . }}, path: {{ include "zkv.keyFile" . }}}]
+{{- with (get (first .).Values (last .)).temporaryGiB }}
+# Kubernetes evicts a pod above this limit, so the gateway's own limit is lower.
+- {name: scratch, emptyDir: {sizeLimit: {{ add1 . }}Gi}}
+{{- else }}
 - {name: scratch, emptyDir: {}}
+{{- end }}
 {{- end }}
 
 {{- define "zkv.extraArgs" -}}
@@ -183,8 +205,7 @@ spec:
   {{- end }}
   template:
     metadata:
-      labels:
-        {{- include "zkv.selector" . | nindent 8 }}
+      {{- include "zkv.podMetadata" . | nindent 6 }}
     spec:
       {{- include "zkv.pod" . | nindent 6 }}
       {{- if $values.separateMachines }}

@@ -2,8 +2,7 @@
 {{- $role := list . "backup" }}
 {{- $backup := .Values.backup -}}
 metadata:
-  labels:
-    {{- include "zkv.selector" $role | nindent 4 }}
+  {{- include "zkv.podMetadata" $role | nindent 2 }}
 spec:
   {{- include "zkv.pod" $role | nindent 2 }}
   restartPolicy: {{ ternary "Always" "Never" (or $backup.continuous $backup.paused) }}

@@ -4,6 +4,7 @@
 {{- $ports := dict }}
 {{- range $protocol, $port := $gateway.ports }}{{ if $port }}{{ $_ := set $ports $protocol (int $port) }}{{ end }}{{ end }}
 {{- if not $ports }}{{ fail "all of gateway.ports are off: for a cluster without gateways, set gateway.replicas to 0" }}{{ end }}
+{{- if and $ports.sentinel (not $ports.redis) }}{{ fail "gateway.ports.sentinel needs gateway.ports.redis, which it names as the master" }}{{ end }}
 {{- include "zkv.statefulSet" $role }}
       terminationGracePeriodSeconds: {{ add $gateway.drainSeconds 20 }}
       initContainers:
@@ -33,6 +34,14 @@
             {{- end }}
             {{- with $ports.mongo }}
             - --advertise=$(POD_NAME).{{ include "zkv.domain" $role }}:{{ . }}
+            {{- end }}
+            {{- if $ports.sentinel }}
+            {{- range list $ports.redis $ports.sentinel }}
+            - --announce={{ . }}=$(POD_NAME).{{ include "zkv.domain" $role }}:{{ . }}
+            {{- end }}
+            {{- end }}
+            {{- with $gateway.temporaryGiB }}
+            - --temporary-space={{ int . }}GiB
             {{- end }}
             {{- if .Values.secrets.tls }}
             - --tls-cert=/tls/tls.crt
@@ -70,6 +79,9 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "zkv.selector" $role | nindent 4 }}
+  {{- with $gateway.serviceAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   type: {{ $gateway.serviceType }}
   selector:

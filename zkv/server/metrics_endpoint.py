@@ -4,11 +4,13 @@ Threads answer, so the port also works while the event loop of the process does 
 """
 
 import socket
+import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
-from threading import BoundedSemaphore, Thread
+from threading import BoundedSemaphore, Lock, Thread
 from typing import Any, Final
 
 import msgspec
@@ -22,7 +24,9 @@ from zkv.server.probes import AskReadiness
 
 _TIMEOUT_S: Final = 5.0
 _PROBE_TIMEOUT_S: Final = 4.0
-_CONNECTIONS_MAX: Final = 32  # each has a thread; further ones are closed
+_CONNECTIONS_MAX: Final = 64  # each has a thread
+_SCRAPES_MAX: Final = 32  # requests for the metrics that wait for the process; the other places remain for probes
+_TEXT: Final = "text/plain; charset=utf-8"
 _SILENT: Final = "the event loop does not answer"
 _status = msgspec.msgpack.Decoder(dict[str, Any])
 
@@ -59,54 +63,120 @@ def metrics_endpoint(address: str, metrics: ReadMetrics, readiness: AskReadiness
         server.server_close()
 
 
+class _Places:
+    """The open connections. One that waits for its client has a deadline, and gives its place to a new one."""
+
+    def __init__(self) -> None:
+        self._lock = Lock()
+        self._hosts: dict[socket.socket, str] = {}
+        self._deadlines_s: dict[socket.socket, float] = {}  # of those that wait for their clients; the oldest first
+
+    def admit(self, connection: socket.socket, host: str) -> bool:
+        """Whether the connection gets a place. If none is free, the host with the most loses its oldest."""
+        with self._lock:
+            if len(self._hosts) >= _CONNECTIONS_MAX:
+                if not self._deadlines_s:
+                    return False
+                counts = Counter(self._hosts.values())
+                self._disconnect(max(self._deadlines_s, key=lambda waiting: counts[self._hosts[waiting]]))
+            self._hosts[connection] = host
+            self._deadlines_s[connection] = time.monotonic() + _TIMEOUT_S
+            return True
+
+    def begin_work(self, connection: socket.socket) -> bool:
+        """The request is complete. Returns whether the connection still has its place."""
+        with self._lock:
+            return self._deadlines_s.pop(connection, None) is not None
+
+    def end_work(self, connection: socket.socket) -> None:
+        """The client must read the response now."""
+        with self._lock:
+            self._deadlines_s[connection] = time.monotonic() + _TIMEOUT_S
+
+    def disconnect_late(self) -> None:
+        """End the connections whose deadlines have passed."""
+        now_s = time.monotonic()
+        with self._lock:
+            for connection in [waiting for waiting, end_s in self._deadlines_s.items() if end_s <= now_s]:
+                self._disconnect(connection)
+
+    def release(self, connection: socket.socket) -> None:
+        """Free the place of a connection, before it is closed."""
+        with self._lock:
+            self._hosts.pop(connection, None)
+            self._deadlines_s.pop(connection, None)
+
+    def _disconnect(self, connection: socket.socket) -> None:
+        """Its thread then returns from its read or write, and ends."""
+        del self._hosts[connection], self._deadlines_s[connection]
+        with suppress(OSError):
+            connection.shutdown(socket.SHUT_RDWR)
+
+
 class _Server(ThreadingTCPServer):
     """A thread for each request, so that a slow client of the metrics delays no probe."""
 
     allow_reuse_address = True
     daemon_threads = True
-    request_queue_size = _CONNECTIONS_MAX
+    request_queue_size = 4 * _CONNECTIONS_MAX
 
     def __init__(self, address: str, metrics: ReadMetrics, readiness: AskReadiness) -> None:
         host, _, port = address.rpartition(":")
         self.address_family = socket.AF_INET6 if host.startswith("[") else socket.AF_INET
         self.metrics, self.readiness = metrics, readiness
-        self._places = BoundedSemaphore(_CONNECTIONS_MAX)
+        self.places = _Places()
+        self.scrapes = BoundedSemaphore(_SCRAPES_MAX)
         super().__init__(("" if host == "*" else host.strip("[]"), int(port)), _Handler)
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
         """Whether there is room for a further connection."""
-        return self._places.acquire(blocking=False)
+        return self.places.admit(request, client_address[0])
+
+    def service_actions(self) -> None:
+        """Called after each new connection, and twice a second."""
+        self.places.disconnect_late()
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         """Handle a connection, in its thread. Its client may leave at any time."""
-        try:
-            with suppress(ConnectionError):
-                super().finish_request(request, client_address)
-        finally:
-            self._places.release()
+        with suppress(ConnectionError):
+            super().finish_request(request, client_address)
+
+    def shutdown_request(self, request: Any) -> None:
+        """Close a connection."""
+        self.places.release(request)
+        super().shutdown_request(request)
 
 
 class _Handler(BaseHTTPRequestHandler):
-    """One request. A client that is slower than the timeout is disconnected."""
+    """One request. Its client has the timeout to send all of it, and again to read the response."""
 
-    timeout = _TIMEOUT_S
     server: _Server
 
     def do_GET(self) -> None:
         """Answer `/metrics`, `/healthz` or `/readyz`."""
         path = self.path.partition("?")[0]
-        if path in ("/healthz", "/readyz"):
-            reason = self.server.readiness(_PROBE_TIMEOUT_S)
-            problem = _SILENT if reason is None else reason if path == "/readyz" else ""
-            self._reply(503 if problem else 200, f"{problem or 'ok'}\n".encode())
-        elif path != "/metrics":
+        if path not in ("/metrics", "/healthz", "/readyz"):
             self.send_error(404, explain="The metrics are at /metrics, the probes at /healthz and /readyz")
-        elif (body := self.server.metrics(_TIMEOUT_S)) is not None:
-            self._reply(200, body, prometheus.CONTENT_TYPE)
-        else:
-            self._reply(503, b"the cluster does not answer\n")
+        elif self.server.places.begin_work(self.connection):
+            response = self._scrape() if path == "/metrics" else self._probe(path)
+            self.server.places.end_work(self.connection)
+            self._reply(*response)
 
-    def _reply(self, status: int, body: bytes, content_type: str = "text/plain; charset=utf-8") -> None:
+    def _probe(self, path: str) -> tuple[int, bytes, str]:
+        reason = self.server.readiness(_PROBE_TIMEOUT_S)
+        problem = _SILENT if reason is None else reason if path == "/readyz" else ""
+        return 503 if problem else 200, f"{problem or 'ok'}\n".encode(), _TEXT
+
+    def _scrape(self) -> tuple[int, bytes, str]:
+        if not self.server.scrapes.acquire(blocking=False):
+            return 503, b"too many requests for the metrics at the same time\n", _TEXT
+        try:
+            body = self.server.metrics(_TIMEOUT_S)
+        finally:
+            self.server.scrapes.release()
+        return (503, b"the cluster does not answer\n", _TEXT) if body is None else (200, body, prometheus.CONTENT_TYPE)
+
+    def _reply(self, status: int, body: bytes, content_type: str) -> None:
         self.send_response(status)
         self.send_header("Content-Type", content_type)
         self.send_header("Content-Length", str(len(body)))

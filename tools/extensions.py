@@ -29,7 +29,7 @@ _HOT: Final = (
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
     r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_"
-    r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness)\.py"
+    r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
 )
 _BASES: Final = re.compile(r"^ *class \w+\((.*?)\):", re.MULTILINE | re.DOTALL)

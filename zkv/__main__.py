@@ -12,6 +12,8 @@ def main() -> None:
     """Run the command line and exit with its status."""
     if os.getpid() == 1:  # in a container, where the system ignores each signal that has no handler
         signal.signal(signal.SIGTERM, lambda number, frame: os._exit(_TERMINATED))
+    if sys.argv[1:2] in (["node"], ["coordinator"], ["gateway"]):  # a reload during the start must not end a server
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         from zkv.cli.main import run  # slow import, inside `try` so that Ctrl-C is handled
 

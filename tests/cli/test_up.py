@@ -148,8 +148,8 @@ def test_nodes_are_added_stopped_killed_and_started(
     assert order("start", "node2") == (0, "node2 is up\n")
     pid = up.pid("node2")
     assert (order("start", "node2"), up.pid("node2")) == ((0, "node2 is up\n"), pid)
-    os.kill(pid, signal.SIGHUP)  # ends the node as a crash does
-    up.wait_for(lambda: any("killed by SIGHUP; restarting" in line for line in up.lines), "node2 restarts")
+    os.kill(pid, signal.SIGALRM)  # ends the node as a crash does
+    up.wait_for(lambda: any("killed by SIGALRM; restarting" in line for line in up.lines), "node2 restarts")
     assert order("kill", "coordinator")[1].startswith("zkv: `zkv up` has no node 'coordinator'")
     killed = up.pid("node4")
     assert not is_running(killed)

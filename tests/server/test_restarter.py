@@ -159,3 +159,17 @@ def test_command_missing_during_restart_is_retried(tmp_path: Path) -> None:
         assert starts.read_text() == "started\nstarted\n"
         process.terminate()
         assert process.wait(WITHIN_S) == 0
+
+
+def test_sighup_is_passed_on_and_ends_no_pause(tmp_path: Path) -> None:
+    code = "signal.signal(signal.SIGHUP, lambda *_: os._exit(70)); os.write(2, b'ready\\n'); time.sleep(WAIT)"
+    restarted = Restarted(tmp_path, code.replace("WAIT", str(WITHIN_S)))
+    try:
+        restarted.wait_until(lambda: "ready\n" in restarted.lines)
+        restarted.process.send_signal(signal.SIGHUP)
+        restarted.wait_until(lambda: any("not started again" in line for line in restarted.lines))
+        with pytest.raises(subprocess.TimeoutExpired):
+            restarted.process.wait(0.2)
+        assert restarted.stop(signal.SIGTERM) == 70
+    finally:
+        restarted.close()

@@ -24,8 +24,13 @@ def use_config_file(context: typer.Context, path: Path | None) -> Path | None:
 
     The error names all wrong keys, but no string that could have a password.
     """
-    if path is None:
-        return None
+    if path is not None:
+        context.default_map = file_settings(context, path)
+    return path
+
+
+def file_settings(context: typer.Context, path: Path) -> dict[str, object]:
+    """The file's settings for the command, by the names of its parameters. Raises BadParameter."""
     process = str(context.command.name)
     options = {name[2:]: one for one in context.command.params for name in one.opts if name.startswith("--")}
     options = {name: one for name, one in options.items() if name not in _ONLY_AS_OPTION}
@@ -43,8 +48,7 @@ def use_config_file(context: typer.Context, path: Path | None) -> Path | None:
             faults.append(f"`{key}`: {error.message}")
     if faults:
         raise typer.BadParameter(f"{path}: {'; '.join(faults)}")
-    context.default_map = defaults
-    return path
+    return defaults
 
 
 def _read(path: Path) -> dict[str, Any]:

@@ -1,5 +1,6 @@
 """`zkv coordinator`: run a coordinator."""
 
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -17,10 +18,12 @@ from zkv.cli.process_options import (
     MetricsOption,
     PlainOption,
     check_settings,
+    current_log_level,
 )
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.errors import StartError
 from zkv.server.logs import begin_logging
+from zkv.server.reloads import reloading
 from zkv.server.settings import VARIABLES, CoordinatorSettings, parse_group
 
 ExpectNodesOption = Annotated[
@@ -35,6 +38,7 @@ ExpectNodesOption = Annotated[
 
 
 def coordinator(
+    context: typer.Context,
     id: IdOption,
     data: DataOption,
     listen: Annotated[
@@ -106,7 +110,8 @@ def coordinator(
     # Imported here because the library of the storage engine would slow down `zkv --help`.
     from zkv.server.run import run_coordinator
 
-    raise typer.Exit(run_coordinator(settings))
+    with reloading(partial(current_log_level, context, config, log_level)):
+        raise typer.Exit(run_coordinator(settings))
 
 
 def _group(text: str) -> tuple[CoordinatorInfo, ...]:

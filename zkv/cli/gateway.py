@@ -1,16 +1,25 @@
 """The command `zkv gateway`: serves other protocols, such as HTTP, for a cluster."""
 
 import os
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.process_options import SLOW_MS, ConfigOption, LogFormatOption, LogLevelOption, SlowOption
+from zkv.cli.process_options import (
+    SLOW_MS,
+    ConfigOption,
+    LogFormatOption,
+    LogLevelOption,
+    SlowOption,
+    current_log_level,
+)
 from zkv.core.protocol.addresses import invalid_listen_address
 from zkv.errors import StartError
 from zkv.server.logs import begin_logging
+from zkv.server.reloads import reloading
 from zkv.server.settings import GATEWAY_VARIABLES
 from zkv.server.slow_log import SLOW_LOG
 
@@ -118,6 +127,7 @@ TlsKeyOption = Annotated[
 
 
 def gateway(
+    context: typer.Context,
     address: o.AddressOption = o.ADDRESS,
     gateway_id: IdOption = None,
     http: HttpOption = None,
@@ -189,7 +199,8 @@ def gateway(
         supervision=Supervision(gateway_name(gateway_id, listeners), _checked_metrics(metrics), drain),
         options={"mongo": of_mongo, "redis": of_redis},
     )
-    run(serving)
+    with reloading(partial(current_log_level, context, config, log_level), certificate):
+        run(serving)
 
 
 def _certificate(chain: Path | None, key: Path | None) -> "Certificate | None":

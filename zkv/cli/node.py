@@ -1,5 +1,6 @@
 """`zkv node`: run a node."""
 
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -19,13 +20,16 @@ from zkv.cli.process_options import (
     PlainOption,
     SlowOption,
     check_settings,
+    current_log_level,
 )
 from zkv.server.logs import begin_logging
+from zkv.server.reloads import reloading
 from zkv.server.settings import VARIABLES, NodeSettings
 from zkv.server.slow_log import SLOW_LOG
 
 
 def node(
+    context: typer.Context,
     id: IdOption,
     data: DataOption,
     listen: Annotated[str, typer.Option(envvar=VARIABLES["listen"], metavar="HOST:PORT", help="Address for requests.")],
@@ -91,4 +95,5 @@ def node(
     # Imported here because the library of the storage engine would slow down `zkv --help`.
     from zkv.server.run import run_node
 
-    raise typer.Exit(run_node(settings))
+    with reloading(partial(current_log_level, context, config, log_level)):
+        raise typer.Exit(run_node(settings))

@@ -1,11 +1,11 @@
 """Options that `zkv node`, `zkv coordinator` and `zkv gateway` share."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, cast
 
 import typer
 
-from zkv.cli.config_file import use_config_file
+from zkv.cli.config_file import file_settings, use_config_file
 from zkv.errors import StartError
 from zkv.server.logs import FORMAT_VARIABLE, LEVEL_VARIABLE, LogFormat, LogLevel
 from zkv.server.settings import VARIABLES, CoordinatorSettings, EngineName, FlushPlace, NodeSettings
@@ -77,6 +77,17 @@ SlowOption = Annotated[
     ),
 ]
 SLOW_MS = 1_000
+
+
+def current_log_level(context: typer.Context, config: Path | None, at_start: LogLevel) -> LogLevel:
+    """The log level that a start would have now: only the file of `--config` can change. Raises StartError."""
+    source = context.get_parameter_source("log_level")
+    if config is None or (source is not None and source.name in ("COMMANDLINE", "ENVIRONMENT")):
+        return at_start
+    try:
+        return cast(LogLevel, file_settings(context, config).get("log_level", "info"))
+    except typer.BadParameter as error:
+        raise StartError(error.message) from None
 
 
 def check_settings(settings: CoordinatorSettings | NodeSettings) -> None:

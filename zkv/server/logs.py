@@ -31,14 +31,19 @@ def begin_logging(process: str, level: LogLevel | None = None, form: LogFormat |
 
     None: as the environment says. Libraries log no debug lines.
     """
-    name = level or os.environ.get(LEVEL_VARIABLE, "")
-    number = logging.getLevelNamesMapping()[name.upper()] if name in get_args(LogLevel) else logging.INFO
     is_json = (form or os.environ.get(FORMAT_VARIABLE)) == "json"
     formatter = _JsonLines(process) if is_json else _TextLines(process)
     queue_stderr(formatter)
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(formatter)
-    logging.basicConfig(level=max(number, logging.INFO), handlers=[handler], force=True)
+    logging.basicConfig(handlers=[handler], force=True)
+    set_level(level or os.environ.get(LEVEL_VARIABLE, ""))
+
+
+def set_level(name: str) -> None:
+    """Log from this level on. An unknown name means `info`."""
+    number = logging.getLevelNamesMapping()[name.upper()] if name in get_args(LogLevel) else logging.INFO
+    logging.root.setLevel(max(number, logging.INFO))
     log.setLevel(logging.DEBUG if number == logging.DEBUG else logging.NOTSET)
 
 

@@ -4,6 +4,7 @@ After a crash, the restarter starts the process again. The pause doubles with ea
 a final exit status (`zkv.server.exit_codes`) is not restarted: an operator must act first, for example after a failed
 flush (rule 4). The restarter then runs on until it is stopped, so that a supervisor does not stop the other processes.
 SIGTERM and SIGINT reach the process as SIGTERM, and the restarter ends after it. So does SIGUSR1, as SIGKILL.
+SIGHUP is passed on.
 
 `--until-killed` is for the nodes of `zkv up`, whose users try out failures: SIGKILL and SIGTERM are final, too, and
 the restarter ends at a final status.
@@ -54,6 +55,7 @@ class Restarter:
         signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
         for number in (signal.SIGTERM, signal.SIGINT, KILL_CHILD):
             signal.signal(number, self._stop)
+        signal.signal(signal.SIGHUP, self._pass_on)
 
     def run(self) -> int:
         """Run until a signal. Returns the exit status: 0, or the final status of the child."""
@@ -96,17 +98,24 @@ class Restarter:
         return status, _outcome(status)
 
     def _pause(self, seconds: float | None) -> None:
-        """Wait for the given time or a signal. None: wait only for a signal."""
-        if not self._stopping:
-            select.select([self._wakeup], [], [], seconds)
+        """Wait for the given time or a stop. None: wait only for a stop."""
+        end_s = time.monotonic() + (seconds or 0.0)
+        while not self._stopping:
+            left_s = None if seconds is None else max(end_s - time.monotonic(), 0.0)
+            if not select.select([self._wakeup], [], [], left_s)[0]:
+                return
+            self._wakeup.recv(4096)
+
+    def _pass_on(self, number: int, frame: FrameType | None) -> None:
+        del frame
+        if self._child is not None and self._child.returncode is None:
+            self._child.send_signal(number)
 
     def _stop(self, number: int, frame: FrameType | None) -> None:
-        del frame
         self._stopping = True
         if number == KILL_CHILD:
             self._end_signal = signal.SIGKILL
-        if self._child is not None and self._child.returncode is None:
-            self._child.send_signal(self._end_signal)
+        self._pass_on(self._end_signal, frame)
 
 
 def _outcome(status: int) -> str:

@@ -30,4 +30,5 @@ def test_a_renewal_shows_without_a_connection_and_a_broken_one_does_not(tmp_path
     assert certificate.expiry_s() == first_s
     for content in (second, second[:-200]):
         file.write_bytes(content)
+        certificate.refresh()
         assert certificate.expiry_s() == second_s

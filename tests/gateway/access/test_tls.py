@@ -104,6 +104,7 @@ def test_new_certificate_is_used_without_ending_connections(tmp_path: Path) -> N
         async with serving(certificate) as port, connected(port) as before:
             assert await echoed(*before, b"before") == b"before"
             write_certificate(tmp_path, "renewed.example")
+            certificate.refresh()
             async with connected(port, "renewed.example") as after:
                 assert await echoed(*after, b"after") == b"after"
                 assert await echoed(*before, b"still open") == b"still open"
@@ -120,6 +121,7 @@ def test_half_written_certificate_is_reported_and_the_old_one_stays(
         chain.write_text("half of a certificate")
         async with serving(certificate) as port:
             for _ in range(2):
+                certificate.refresh()
                 async with connected(port) as streams:
                     assert await echoed(*streams, b"x" * 100_000) == b"x" * 100_000
 

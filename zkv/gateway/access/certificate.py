@@ -16,7 +16,7 @@ _Stamp = tuple[tuple[int, int, int], ...]
 class Certificate:
     """A certificate chain with its private key, in PEM files. `key_file` None: `chain_file` has both.
 
-    Raises StartError if they cannot be used.
+    Raises StartError if they cannot be used. `refresh` and `reload` wait for the disk: call them in a thread.
     """
 
     def __init__(self, chain_file: Path, key_file: Path | None = None) -> None:
@@ -33,23 +33,28 @@ class Certificate:
             ) from error
 
     def context(self) -> ssl.SSLContext:
-        """What a new connection uses. Files that have changed and cannot be used are reported, and the old stay."""
-        stamp = self._look()
-        if stamp != self._stamp:
-            self._stamp = stamp
-            try:
-                self._context = self._load()
-            except (OSError, ValueError) as error:
-                what = "cannot use the new certificate %s: %s; the gateway keeps the one that it has"
-                log.warning(what, self._chain_file, reason_of(error))
-            else:
-                log.info("using the new certificate %s", self._chain_file)
+        """What a new connection uses."""
         return self._context
 
     def expiry_s(self) -> int | None:
         """When the chain that a new connection would get expires, in seconds since 1970."""
-        self.context()
         return self._expiry_s
+
+    def refresh(self) -> None:
+        """Reload the files if they have changed."""
+        if self._look() != self._stamp and self.reload():
+            log.info("using the new certificate %s", self._chain_file)
+
+    def reload(self) -> bool:
+        """Read the files, and return whether they can be used. If not, that is reported, and the old ones stay."""
+        self._stamp = self._look()
+        try:
+            self._context = self._load()
+        except (OSError, ValueError) as error:
+            what = "cannot use the new certificate %s: %s; the gateway keeps the one that it has"
+            log.warning(what, self._chain_file, reason_of(error))
+            return False
+        return True
 
     def _look(self) -> _Stamp:
         """What differs once a file has changed."""

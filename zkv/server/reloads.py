@@ -1,0 +1,64 @@
+"""SIGHUP reloads the log level and the certificate. A thread reads the files, so the event loop never waits for one."""
+
+import logging
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from queue import Empty, SimpleQueue
+from threading import Thread
+from typing import Final, Protocol
+
+from zkv.errors import StartError
+from zkv.server.logs import LogLevel, set_level
+
+REFRESH_S = 1.0  # between two looks at the files of the certificate
+
+log: Final = logging.getLogger("zkv.reload")
+log.setLevel(logging.INFO)  # an operator sees the outcome at each level of the process
+
+
+class Renewable(Protocol):
+    """A certificate."""
+
+    def refresh(self) -> None:
+        """Read its files if they have changed."""
+
+    def reload(self) -> bool:
+        """Read its files. Returns whether they can be used."""
+
+
+@contextmanager
+def reloading(read_level: Callable[[], LogLevel], certificate: Renewable | None = None) -> Iterator[None]:
+    """Handle SIGHUP, and follow the files of the certificate. `read_level` raises StartError."""
+    requests: SimpleQueue[bool] = SimpleQueue()  # its `put` is safe in a signal handler. False: end
+    Thread(target=_serve, args=(requests, read_level, certificate), name="reloads", daemon=True).start()
+    previous = signal.signal(signal.SIGHUP, lambda number, frame: requests.put(True))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGHUP, previous)
+        requests.put(False)
+
+
+def _serve(requests: SimpleQueue[bool], read_level: Callable[[], LogLevel], certificate: Renewable | None) -> None:
+    while True:
+        try:
+            if not requests.get(timeout=None if certificate is None else REFRESH_S):
+                return
+        except Empty:
+            assert certificate is not None
+            certificate.refresh()
+        else:
+            _reload(read_level, certificate)
+
+
+def _reload(read_level: Callable[[], LogLevel], certificate: Renewable | None) -> None:
+    try:
+        level = read_level()
+    except StartError as error:
+        log.warning("SIGHUP: the log level stays: %s", error.what)
+    else:
+        set_level(level)
+        log.info("SIGHUP: the log level is %s", level)
+    if certificate is not None:
+        log.info("SIGHUP: the certificate %s", "is reloaded" if certificate.reload() else "stays")

@@ -1,8 +1,9 @@
-"""Real processes at SIGHUP."""
+"""Real processes at SIGHUP, and without their data directories."""
 
 import os
 import pty
 import select
+import shutil
 import signal
 import subprocess
 import sys
@@ -13,6 +14,7 @@ import redis
 
 from tests.cluster.waits import wait_until
 from tests.processes import is_running
+from zkv.server.exit_codes import Exit
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 
@@ -29,6 +31,17 @@ def test_sighup_is_logged_and_ends_no_process() -> None:
             os.kill(cluster.pid(name), signal.SIGHUP)
         wait_until(lambda: all("SIGHUP: the log level is" in cluster.log(name) for name in names), "each has reloaded")
         assert (cache.incr("count"), cluster.died()) == (1, {})
+
+
+def test_lost_data_directory_is_a_message_and_a_final_status(tmp_path: Path) -> None:
+    with Cluster(nodes=1) as cluster:
+        for name in cluster.names:
+            shutil.move(cluster.folder_of(name), tmp_path / name)
+        wait_until(lambda: not cluster.running(), "both processes have ended")
+        assert cluster.died() == dict.fromkeys(cluster.names, Exit.STORAGE)
+        for name in cluster.names:
+            assert f"the data directory {cluster.folder_of(name)} was lost" in cluster.log(name).splitlines()[-1]
+            assert "Traceback" not in cluster.log(name)
 
 
 def test_closed_terminal_stops_all_processes_of_up(tmp_path: Path) -> None:

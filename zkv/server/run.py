@@ -32,7 +32,7 @@ def run_node(settings: NodeSettings) -> int:
         use_keys(settings.keys, settings.listen)
         probes = Probes()
         with metrics_endpoint(settings.metrics, partial(process_metrics, settings.id, settings.listen), probes.ask):
-            NodeProcess(settings).run(probes)
+            _run(NodeProcess(settings), probes)
 
     return run_to_end(serve)
 
@@ -45,9 +45,17 @@ def run_coordinator(settings: CoordinatorSettings) -> int:
         use_keys(settings.keys, settings.listen, settings.publish)
         probes = Probes()
         with metrics_endpoint(settings.metrics, partial(process_metrics, settings.id, settings.listen), probes.ask):
-            CoordinatorProcess(settings).run(probes)
+            _run(CoordinatorProcess(settings), probes)
 
     return run_to_end(serve)
+
+
+def _run(process: NodeProcess | CoordinatorProcess, probes: Probes) -> None:
+    try:
+        process.run(probes)
+    except Exception:
+        process.store.data_dir.check_present()  # if it is lost, that is the cause of whatever has failed first
+        raise
 
 
 def exit_status(error: Exception) -> Exit:

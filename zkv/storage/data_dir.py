@@ -148,12 +148,28 @@ class DataDir:
         self._identity = identity
 
     def free_bytes(self) -> int:
-        """Free bytes on its disk that this process may use."""
-        return shutil.disk_usage(self.path).free
+        """Free bytes on its disk that this process may use. Raises StorageError if the directory is lost."""
+        return self._space()[1]
 
     def total_bytes(self) -> int:
-        """Size of its disk."""
-        return shutil.disk_usage(self.path).total
+        """Size of its disk. Raises StorageError if the directory is lost."""
+        return self._space()[0]
+
+    def check_present(self) -> None:
+        """Raise StorageError if the directory was deleted, emptied, moved or unmounted since `open`."""
+        try:
+            os.stat(self.path / _IDENTITY)
+        except OSError as error:
+            raise _lost_error(self.path, error) from error
+
+    def _space(self) -> tuple[int, int]:
+        """The total and the free bytes of its disk."""
+        self.check_present()
+        try:
+            usage = shutil.disk_usage(self.path)
+        except OSError as error:
+            raise _lost_error(self.path, error) from error
+        return usage.total, usage.free
 
     def count_start(self) -> int:
         """Count a start of the process in the file `starts`. Returns the number of earlier ones. Best effort."""
@@ -194,6 +210,13 @@ def _unusable_error(path: Path, error: OSError) -> StorageError:
     if type(found) is StorageError:
         found.advice = "choose another directory"
     return found
+
+
+def _lost_error(path: Path, error: OSError) -> StorageError:
+    return StorageError(
+        f"the data directory {path} was lost while this process used it: {error.strerror}",
+        advice="mount it or move it back, and restart; if it is gone for good, see docs/operate/recover.md",
+    )
 
 
 def _acquire_lock(path: Path) -> int:

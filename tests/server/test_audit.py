@@ -3,11 +3,23 @@
 import json
 import os
 from pathlib import Path
+from random import Random
 
 import pytest
 
+from tests.server.stalled_output import WITHIN_S, StalledOutput
+from zkv import limits
+from zkv.core.protocol.client_access import AccessEvent, ClientAccess
 from zkv.errors import StartError
+from zkv.server import audit as audit_module
+from zkv.server import line_writer
 from zkv.server.audit import AuditLog
+
+
+@pytest.fixture(autouse=True)
+def _waits_for_the_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(line_writer, "PATIENCE_S", WITHIN_S)
+    monkeypatch.setattr(line_writer, "CLOSE_S", WITHIN_S)
 
 
 def lines(path: Path) -> list[dict[str, object]]:
@@ -59,3 +71,50 @@ def test_long_names_are_cut_and_a_rotated_log_stays_private(tmp_path: Path, lett
     assert json.loads(path.read_text())["user"].endswith(f"{letter}...")
     assert path.stat().st_size < 1_000
     assert [one.stat().st_mode & 0o777 for one in tmp_path.iterdir()] == [0o600, 0o600]
+
+
+def test_hanging_disk_stops_no_caller_and_its_gap_is_stated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    disk = StalledOutput()
+    monkeypatch.setattr(audit_module, "write_all", lambda file, data: disk.write(data))
+    monkeypatch.setattr(line_writer, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(limits, "LOG_QUEUE_BYTES_MAX", 1)
+    audit = AuditLog(tmp_path / "audit", "n1", clock=lambda: 0.0)
+    for user in "abcde":
+        audit.write("login", user, "")
+        assert disk.is_waiting.wait(WITHIN_S)
+    assert (audit.lost, caplog.text.count("lacks 1 events")) == (3, 1)
+    disk.flows.set()
+    audit.close()
+    written = [
+        (entry["event"], entry["user"] or entry["count"]) for entry in map(json.loads, disk.written.splitlines())
+    ]
+    assert written == [("login", "a"), ("events lost", 3), ("login", "e")]
+    assert "lacks 2 events" in caplog.text
+
+
+def test_event_that_cannot_be_written_goes_to_the_log(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    (folder := tmp_path / "logs").mkdir()
+    audit = AuditLog(folder / "audit", "n1")
+    folder.rename(tmp_path / "moved")
+    audit.write("login", "ann", "")
+    assert (audit.lost, '"event": "login", "user": "ann"' in caplog.text) == (1, True)
+    folder.mkdir()
+    audit.write("login", "bob", "")
+    audit.close()
+    assert [(entry["event"], entry.get("count")) for entry in lines(folder / "audit")] == [
+        ("events lost", 1),
+        ("login", None),
+    ]
+
+
+def test_events_beyond_those_that_one_turn_keeps_are_counted(tmp_path: Path) -> None:
+    audit, clients = AuditLog(tmp_path / "audit", "n1", clock=lambda: 0.0), ClientAccess(Random(1), lambda: 0.0)
+    for _ in range(1_005):
+        clients.record(AccessEvent(b"", "refused", "ann", {}))
+    for _ in range(2):
+        audit.write_events(clients)
+    audit.close()
+    written = [(entry["event"], entry.get("count")) for entry in lines(tmp_path / "audit")]
+    assert (written, audit.lost) == ([("events lost", 5), ("refused", None)], 5)

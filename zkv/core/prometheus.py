@@ -30,6 +30,7 @@ FIELDS: Final = (
     _Field("cpu_s", "zkv_cpu_seconds_total", "counter", "CPU time of all threads."),
     _Field("memory_bytes", "zkv_memory_bytes", "gauge", "Resident memory."),
     _Field("dropped_log_lines", "zkv_dropped_log_lines_total", "counter", "Log lines that stderr has not taken."),
+    _Field("lost_audit_events", "zkv_lost_audit_events_total", "counter", "Events that the audit log lacks."),
     _Field("failed_logins", "zkv_failed_logins_total", "counter", "Refused logins, with any protocol."),
     _Field(
         "certificate_expiry_s",

@@ -64,7 +64,7 @@ class Reporter:
 
     def report(self) -> GatewayReport:
         """The present state of this gateway."""
-        certificate = self._access.options.certificate
+        certificate, audit = self._access.options.certificate, self._access.options.audit
         return GatewayReport(
             self._name,
             __version__,
@@ -76,6 +76,7 @@ class Reporter:
             failed_logins=self._access.logins.refused,
             certificate_expiry_s=certificate.expiry_s() if certificate is not None else None,
             dropped_log_lines=dropped_log_lines(),
+            lost_audit_events=audit.lost if audit is not None else 0,
         )
 
     def start(self) -> None:

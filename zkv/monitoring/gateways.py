@@ -41,6 +41,7 @@ class GatewayReport(msgspec.Struct, frozen=True):
     certificate_expiry_s: Annotated[int, msgspec.Meta(ge=-_TIME_MAX // 100, le=_TIME_MAX)] | None = None
     is_stopped: bool = False
     dropped_log_lines: _Count = 0
+    lost_audit_events: _Count = 0
 
     def ports(self) -> dict[str, set[tuple[str, bool]]]:
         """The ports by protocol, and whether each is on loopback. A gateway that replaces another has the same ones."""

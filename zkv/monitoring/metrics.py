@@ -32,7 +32,7 @@ def _status_of(gateway: Gateway) -> Status | None:
     if not gateway.is_up:
         return None
     names = ["version", "uptime_s", "cpu_s", "memory_bytes", "failed_logins", "certificate_expiry_s"]
-    names += ["dropped_log_lines"]
+    names += ["dropped_log_lines", "lost_audit_events"]
     return {"role": "gateway"} | {name: getattr(report, name) for name in names}
 
 

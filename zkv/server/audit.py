@@ -1,4 +1,8 @@
-"""The audit log: one JSON object a line for each login, refusal and administrative command. It contains no secrets."""
+"""The audit log: one JSON object a line for each login, refusal and administrative command. It contains no secrets.
+
+A thread writes it, and the process serves on if that fails: otherwise any client that fills the log could stop it. Each
+missing event is counted in a metric, in the log of the process, and in the file as soon as that takes lines again.
+"""
 
 import json
 import logging
@@ -10,7 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from zkv import limits
+from zkv.core.protocol.client_access import ClientAccess
 from zkv.errors import StartError
+from zkv.server.line_writer import LineWriter, write_all
 
 log = logging.getLogger("zkv")
 
@@ -34,6 +40,10 @@ class AuditLog:
         except OSError as error:
             advice = "choose a writable file"
             raise StartError(f"cannot write the audit log {path}: {error.strerror}", advice=advice) from error
+        self._writer = LineWriter(self._append, self._gap)
+        self._lost_events = 0  # before they reached this object
+        self._logged_lost = 0
+        self._log_at_s = 0.0
 
     def write(self, event: str, user: str, source: str, **fields: object) -> None:
         """Write an event. `user` "": a client with an administrator's key. `source`: the address of the client."""
@@ -44,23 +54,64 @@ class AuditLog:
         if len(self._written_s) >= _EVENTS_MAX:
             self._written_s.clear()
         self._written_s[text] = now_s
-        line = f'{{"time": "{datetime.now(UTC).isoformat(timespec="milliseconds")}", {text[1:]}\n'
-        try:
-            self._follow_rotation()
-            os.write(self._file, line.encode())
-        except OSError as error:
-            log.error("cannot write the audit log %s: %s", self._path, error.strerror)
+        line = f'{{"time": "{_now()}", {text[1:]}\n'
+        self._writer.put(line.encode())
+        if self._writer.dropped > self._logged_lost and now_s >= self._log_at_s:
+            self._log_at_s = now_s + _REPEATED_S
+            self._log_lost()
+
+    def write_events(self, clients: ClientAccess) -> None:
+        """Write the events that a node or coordinator has collected."""
+        if clients.lost_events > self._lost_events:
+            count, self._lost_events = clients.lost_events - self._lost_events, clients.lost_events
+            log.error("the audit log %s lacks %d events: too many have come at once", self._path, count)
+            self._writer.put(self._gap(count))
+        for source, event, user, fields in clients.take_events():
+            self.write(event, user, clients.host_of(source), **fields)
+
+    @property
+    def lost(self) -> int:
+        """The number of events that are missing in the file."""
+        return self._writer.dropped + self._lost_events
 
     def close(self) -> None:
-        """Close the file."""
-        if self._file >= 0:
-            os.close(self._file)
-            self._file = -1
+        """Write the events that wait, within a time limit, and close the file."""
+        if self._writer.close():  # otherwise the thread still uses the file
+            self._close_file()
+        if self._writer.dropped > self._logged_lost:
+            self._log_lost()
+
+    def _log_lost(self) -> None:
+        count, self._logged_lost = self._writer.dropped - self._logged_lost, self._writer.dropped
+        log.error("the audit log %s lacks %d events: its disk is too slow, or has failed", self._path, count)
+
+    def _gap(self, count: int) -> bytes:
+        entry = {"process": self._process, "event": "events lost", "user": None, "source": "", "count": count}
+        return json.dumps({"time": _now(), **entry}).encode() + b"\n"
+
+    def _append(self, lines: bytes) -> None:
+        """Runs in the thread. Events that the file does not take go to the log of the process."""
+        try:
+            self._follow_rotation()
+            write_all(self._file, lines)
+        except OSError as error:
+            for line in lines.decode().splitlines():
+                log.error("cannot write the audit log %s: %s; the event is %s", self._path, error.strerror, line)
+            raise
 
     def _follow_rotation(self) -> None:
         if self._file < 0 or not self._path.exists() or not os.path.samestat(self._path.stat(), os.fstat(self._file)):
-            self.close()
+            self._close_file()
             self._file = _open(self._path)
+
+    def _close_file(self) -> None:
+        if self._file >= 0:
+            file, self._file = self._file, -1
+            os.close(file)
+
+
+def _now() -> str:
+    return datetime.now(UTC).isoformat(timespec="milliseconds")
 
 
 def _open(path: Path) -> int:

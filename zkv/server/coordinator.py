@@ -129,7 +129,7 @@ class CoordinatorProcess:
     def _turn(self) -> None:
         self._transferred = run_turn(self.core, self, stopping=self._stopping_since is not None)
         if self._audit is not None:
-            self._write_audit(self._audit)
+            self._audit.write_events(self.core.driver.access.clients)
         self.receivers.maintain(self._now_ms)
         self._poll_ms = self._poll_timeout_ms(idle=not self._has_input)
 
@@ -207,9 +207,11 @@ class CoordinatorProcess:
         has_keys = self._access is not None and self._migration.step is KeyStep.ENFORCED
         self.core.driver.requests.users.has_keys = has_keys
 
-    def _write_audit(self, audit: AuditLog) -> None:
-        for source, event, user, fields in self.core.driver.access.clients.take_events():
-            audit.write(event, user, self.core.driver.access.clients.host_of(source), **fields)
+    def close_audit(self) -> None:
+        """Write the last events to the audit log, also after an error."""
+        if self._audit is not None:
+            self._audit.write_events(self.core.driver.access.clients)
+            self._audit.close()
 
     def log(self, events: Sequence[str]) -> None:
         """Write log lines."""
@@ -227,6 +229,7 @@ class CoordinatorProcess:
             "bad_frames": self.bad_frames,
             "unread_bytes": self.receivers.bytes,
             "unread_dropped": self.receivers.dropped,
+            "lost_audit_events": self._audit.lost if self._audit is not None else 0,
         }
 
     def _addresses(self) -> tuple[str, str, str]:
@@ -253,8 +256,7 @@ class CoordinatorProcess:
         self.peers.close(clean=True)
         self._poller.close()
         self._connections.close()
-        if self._audit is not None:
-            self._audit.close()
+        self.close_audit()
         if self._access is not None:
             self._access.close()
         sockets.close(self.router, clean=True)

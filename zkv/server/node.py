@@ -177,7 +177,7 @@ class NodeProcess:
             self.node.run_background_work(busy=True)
         self._is_counting_rows = idle and not self._needs_turn and self.node.run_background_work()
         if self._audit is not None:
-            self._write_audit(self._audit)
+            self._audit.write_events(self.node.access.clients)
         if self.node.snapshot_streams.worked:
             self._throttle.end()
         self._poll_ms = self._latencies.wait_ms(self._poll_timeout_ms(now, idle=idle))
@@ -323,10 +323,6 @@ class NodeProcess:
         self.peers.reconnect()
         self.link.reconnect()
 
-    def _write_audit(self, audit: AuditLog) -> None:
-        for source, event, user, fields in self.node.access.clients.take_events():
-            audit.write(event, user, self.node.access.clients.host_of(source), **fields)
-
     def log(self, events: Sequence[str]) -> None:
         """Write log lines."""
         log_lines(events)
@@ -365,7 +361,8 @@ class NodeProcess:
         return self.store.full, self.store.is_disk_stalled(now_ms)
 
     def _statistics(self) -> dict[str, object]:
-        return {**self.gauges.figures(), **self._latencies.statistics()}
+        lost = self._audit.lost if self._audit is not None else 0
+        return {**self.gauges.figures(), **self._latencies.statistics(), "lost_audit_events": lost}
 
     # Stopping --------------------------------------------------------------------------------------------------------
 
@@ -385,14 +382,19 @@ class NodeProcess:
             return False
         return self._transferred or now_ms() - self._stopping_since > _TRANSFER_TIMEOUT_MS
 
+    def close_audit(self) -> None:
+        """Write the last events to the audit log, also after an error."""
+        if self._audit is not None:
+            self._audit.write_events(self.node.access.clients)
+            self._audit.close()
+
     def close(self) -> None:
         """Flush the engine, and release the sockets and the data directory."""
         log.info("node %s is stopping", self.settings.id)
         self.peers.close(clean=True)
         self._poller.close()
         self._connections.close()
-        if self._audit is not None:
-            self._audit.close()
+        self.close_audit()
         if self._access is not None:
             self._access.close()
         self.link.close()

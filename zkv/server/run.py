@@ -54,6 +54,7 @@ def _run(process: NodeProcess | CoordinatorProcess, probes: Probes) -> None:
     try:
         process.run(probes)
     except Exception:
+        process.close_audit()
         process.store.data_dir.check_present()  # if it is lost, that is the cause of whatever has failed first
         raise
 

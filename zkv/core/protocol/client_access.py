@@ -66,6 +66,7 @@ class ClientAccess:
         self.failed_logins = 0  # since the start of the process
         self.host_of: Callable[[bytes], str] = lambda source: ""
         self._failures = FailedLogins(clock)
+        self.lost_events = 0  # dropped before `take_events`, since the start of the process
         self._events: deque[AccessEvent] = deque(maxlen=_EVENTS_MAX)
         self._logins = Logins(lambda: f"{rng.randrange(0, _NONCE_MAX):032x}")
 
@@ -115,6 +116,8 @@ class ClientAccess:
 
     def record(self, event: AccessEvent) -> None:
         """Keep an event for the audit log. The oldest ones are dropped if nothing reads them."""
+        if len(self._events) == _EVENTS_MAX:
+            self.lost_events += 1
         self._events.append(event)
 
     def take_events(self) -> list[AccessEvent]:

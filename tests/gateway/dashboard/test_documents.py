@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from threading import current_thread
 from typing import Any
 
 import pytest
@@ -42,7 +43,6 @@ def people() -> Iterator[People]:
     made = People()
     yield made
     assert (len(made.gateways[0].cursors), made.gateways[0].running) == (0, {})
-    made.loop.run_until_complete(made.loop.shutdown_default_executor())
     made.loop.close()
 
 
@@ -126,3 +126,19 @@ def test_the_commands_check_the_rights(people: People) -> None:
     people.user = "other"
     with pytest.raises(AccessDeniedError):
         people.pages("")
+
+
+def test_saves_are_converted_in_one_thread_beside_the_loop(people: People, monkeypatch: pytest.MonkeyPatch) -> None:
+    threads, encode_exactly = set(), documents.encode_exactly
+    monkeypatch.setattr(documents, "encode_exactly", lambda new: threads.add(current_thread()) or encode_exactly(new))
+    source = Documents(MongoCommands(people.gateways[0], login_of("writer", people.access.rules), ""), people.source)
+    people.insert("shop.people", {"_id": 0})
+
+    async def save_all() -> None:
+        texts = [f'{{"_id": {number}, "a": {[0] * 1_000}}}' for number in range(1, 5)]
+        await asyncio.gather(*[source.edit(Edit("set", "", "", text)) for text in texts])
+
+    people.loop.run_until_complete(save_all())
+    assert len(people.documents("shop.people")) == 5
+    assert len(threads) == 1
+    assert current_thread() not in threads

@@ -66,3 +66,14 @@ def test_filters_can_be_written_as_in_a_shell() -> None:
 def test_wrong_documents_are_refused(text: str) -> None:
     with pytest.raises(InvalidRequest):
         parsed(text)
+
+
+def test_depth_is_checked_before_anything_is_encoded(monkeypatch: pytest.MonkeyPatch) -> None:
+    deepest = '{"a": ' * 100 + '{"$date": {"$numberLong": "5"}}' + "}" * 100
+    assert "a" in parsed(deepest)
+    monkeypatch.setattr("zkv.gateway.dashboard.document_texts._line", None)
+    too_deep = '{"a": ' + "[" * 300 + "]" * 300 + "}"
+    with pytest.raises(InvalidRequest, match="more than 100 levels"):
+        parsed(too_deep)
+    with pytest.raises(InvalidRequest, match="more than 100 levels"):
+        edited(bson.encode({"a": [[1]]}), too_deep)

@@ -11,6 +11,8 @@ from bson import Int64, json_util
 from bson.codec_options import DatetimeConversion
 from bson.errors import BSONError
 
+from zkv.documents.errors import DocumentError
+from zkv.documents.scalars.depth import check_depth
 from zkv.documents.store.bson_codec import Document, encode_exactly
 from zkv.documents.store.exact_bson import decode_exactly
 from zkv.documents.values.order import Verbatim
@@ -30,6 +32,7 @@ _SHELL: Final = re.compile(
     rf'({"|".join(_OF_SHELL)})\(\s*+({_STRING})\s*+\)|"(?:[^"\\]|\\.)*+"?|(?<![\w$.])([A-Za-z_$][\w$.]*+)(?=\s*+:)'
 )
 _LINE_CHARACTERS: Final = 72  # a shorter part stays in one line
+_TYPE_LEVELS: Final = 3  # that Extended JSON can need for one value, as in {$dbPointer: {$id: {$oid: ...}}}
 _INVALID: Final = (ValueError, TypeError, LookupError, ArithmeticError, AttributeError, RecursionError, BSONError)
 
 
@@ -55,12 +58,23 @@ def edited(content: bytes, text: str) -> bytes:
 
 def _merged(stored: Document | None, text: str) -> Document:
     try:
-        document = _kept(stored, json.loads(_SHELL.sub(_as_json, text), object_pairs_hook=_without_repetitions))
+        document = _kept(
+            stored, _shallow(json.loads(_SHELL.sub(_as_json, text), object_pairs_hook=_without_repetitions))
+        )
     except _INVALID as error:
         raise InvalidRequest(f"this is no valid Extended JSON: {error}", advice="correct the text") from error
     if not isinstance(document, dict):
         raise InvalidRequest("this is no JSON object", advice='write it as {"name": "value"}')
     return document
+
+
+def _shallow(plain: Any) -> Any:
+    """Parsed JSON, unless it is too deep for a document. `_kept` can encode a value once for each level above it."""
+    try:
+        check_depth(plain, -_TYPE_LEVELS)
+    except DocumentError as error:
+        raise InvalidRequest(f"the text has {error.what}", advice="nest fewer values in each other") from None
+    return plain
 
 
 def _as_json(found: re.Match[str]) -> str:
@@ -79,7 +93,7 @@ def _kept(stored: Any, plain: Any) -> Any:
     if stored is not None and _line(_plain(stored)) == _line(plain):
         return stored
     if isinstance(plain, list):
-        sources = _sources(stored if isinstance(stored, list) else [], [*map(_line, plain)])
+        sources = _sources(stored, [*map(_line, plain)]) if isinstance(stored, list) else [None] * len(plain)
         return [_kept(source, one) for source, one in zip(sources, plain, strict=True)]
     if not isinstance(plain, dict):
         return plain

@@ -1,8 +1,9 @@
 """The documents of a collection in the console. The name of a document is the BSON of its `_id`, in hexadecimal."""
 
 import asyncio
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final, TypeVar
 
 from bson import ObjectId
 from bson.raw_bson import RawBSONDocument
@@ -18,6 +19,8 @@ from zkv.gateway.dashboard.texts import digest_of, too_large
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 
+T = TypeVar("T")
+_CONVERTER: Final = ThreadPoolExecutor(1, "zkv-console")  # only one, as each thread competes with the loop for the GIL
 _WINDOW: Final = 5_000  # documents that one command of a search without an index reads
 _PREVIEW_BYTES: Final = 4_096  # a larger document is not decoded for a list
 _PREVIEW_CHARACTERS: Final = 300
@@ -35,7 +38,7 @@ class Documents:
 
     async def page(self, search: str, cursor: str | None) -> Shown:
         """The documents that match a filter. Without a useful index, in the order of `_id` and a part at a time."""
-        spec = parsed(search) if search.strip() else {}
+        spec = await _converted(parsed, search) if search.strip() else {}
         if cursor is None:
             cursor = _FROM if await self._reads_all(spec) else f"{_SKIP}0"
         if not cursor.startswith(_SKIP):
@@ -51,8 +54,8 @@ class Documents:
             return None
         shown = listed(content) | {"seen": digest_of(content)}
         if len(content) > limits.CONSOLE_VALUE_BYTES_MAX:
-            return shown | {"value": await asyncio.to_thread(_beginning, content), "fixed": too_large()}
-        return shown | await asyncio.to_thread(_editable, content)
+            return shown | {"value": await _converted(_beginning, content), "fixed": too_large()}
+        return shown | await _converted(_editable, content)
 
     async def edit(self, edit: Edit) -> str:
         """Compare and write in a transaction. An edit without a name inserts a document."""
@@ -69,7 +72,7 @@ class Documents:
             if edit.action == "delete":
                 await self._run({"delete": self._collection, "deletes": [{"q": spec, "limit": 1}], **fields})
             else:
-                new = RawBSONDocument(await asyncio.to_thread(_replacement, content, edit.value))
+                new = RawBSONDocument(await _converted(_replacement, content, edit.value))
                 await self._run({"update": self._collection, "updates": [{"q": spec, "u": new}], **fields})
         return edit.name
 
@@ -111,8 +114,7 @@ class Documents:
         return found[0] if found else None
 
     async def _insert(self, text: str) -> str:
-        document = await asyncio.to_thread(parsed, text)
-        content = encode_exactly(document) if "_id" in document else with_id(encode_exactly(document), ObjectId())
+        content = await _converted(_new_content, text)
         async with self._commands.transaction() as fields:  # so that an error says whether it took effect
             insert = {"insert": self._collection, "documents": [RawBSONDocument(content)]}
             await self._run({**insert, **fields, "startTransaction": True})
@@ -175,6 +177,16 @@ def _id_of(name: str) -> Any:
         return decode(bytes.fromhex(name))["_id"]
     except (ValueError, KeyError, DocumentError) as error:
         raise InvalidRequest("this names no document", advice="use a name or cursor of a list") from error
+
+
+async def _converted(convert: Callable[..., T], *arguments: object) -> T:
+    """Convert between text and BSON off the loop, one document at a time."""
+    return await asyncio.get_running_loop().run_in_executor(_CONVERTER, convert, *arguments)
+
+
+def _new_content(text: str) -> bytes:
+    document = parsed(text)
+    return encode_exactly(document) if "_id" in document else with_id(encode_exactly(document), ObjectId())
 
 
 def _beginning(content: bytes) -> str:

@@ -69,7 +69,10 @@ def test_a_definition_needs_the_rights_to_all_that_it_reads(shop: Secured, name:
     definitions = [{"viewOn": "public", "pipeline": [stage]} for stage in READING_SECRETS]
     for definition in ({"viewOn": "secrets", "pipeline": []}, *definitions):
         command = {name: "own" if name == "collMod" else "own2", **definition}
-        assert shop.run("writer", command)["code"] == Code.Unauthorized
+        reply = shop.run("writer", command)
+        assert reply["code"] == Code.Unauthorized
+        assert "no read right" in reply["errmsg"]
+        assert "documents.shop.secrets" in reply["errmsg"]
     assert found(shop, {"find": "own"}, "writer") == [{"_id": 1}, {"_id": 2}]
 
 

@@ -27,6 +27,10 @@ class Authority:
         """Raise AccessDeniedError unless the operation has the right. The error depends only on the name."""
         raise AccessDeniedError(f"the operation has no user, so it has no {right} right on {namespace}")
 
+    def require_only(self, right: Right, namespace: Namespace) -> None:
+        """The same for a name that the operation does not open. For a command that writes, `require` asks for more."""
+        self.require(right, namespace)
+
 
 class _AllRights(Authority):
     __slots__ = ()
@@ -61,6 +65,10 @@ class StandIn(Authority):
     def require(self, right: Right, namespace: Namespace) -> None:
         """See Authority."""
         self._authority.require(right, self._names.get(namespace, namespace))
+
+    def require_only(self, right: Right, namespace: Namespace) -> None:
+        """See Authority."""
+        self._authority.require_only(right, self._names.get(namespace, namespace))
 
 
 NO_RIGHTS: Final = Authority()

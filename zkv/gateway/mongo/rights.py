@@ -60,6 +60,11 @@ class Rights(Authority):
         self._caller.require(right, *(_names(namespace) if namespace is ALL_DOCUMENTS else _checked_names(namespace)))
         self.opened[namespace] = right
 
+    def require_only(self, right: Right, namespace: Namespace) -> None:
+        """See Authority."""
+        if not self.may(right, namespace):
+            self._caller.require(right, *_checked_names(namespace))
+
     def require_cluster(self) -> None:
         """Raise AccessDeniedError unless the user may read the cluster. `confirm` repeats the check."""
         self._caller.require(Right.READ, CLUSTER)

@@ -121,8 +121,7 @@ def _check(state: StoreState, view: View) -> Steps[None]:
     authority = state.catalogue.authority
     for namespace in _reads(view):
         check_name(namespace)
-        if not authority.may(Right.READ, namespace):  # for a command that writes, `require` asks for more
-            authority.require(Right.READ, namespace)
+        authority.require_only(Right.READ, namespace)
     state = state._replace(catalogue=state.catalogue.acting_for(ALL_RIGHTS))
     level, depth = [view], 0
     while level:

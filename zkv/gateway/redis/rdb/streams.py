@@ -23,10 +23,10 @@ _NODE_ENTRIES, _NODE_BYTES = 100, 4_096
 
 
 def read_stream(reader: Reader, form: int) -> Items:
-    """Raises Damaged and Unsupported."""
+    """Raises Damaged, Unsupported and TooMuch."""
     entries: list[Entry] = []
     for _ in reader.repeats():
-        entries += _read_node(reader.string(), read_listpack(reader.string()))
+        entries += _read_node(reader, reader.string(), read_listpack(reader.string()))
     count, last = reader.length(), _read_id(reader)
     state: dict[str, Any] = {"last": last, "deleted": [0, 0], "added": count, "groups": {}}
     if form >= COUNTERS:
@@ -61,16 +61,18 @@ def _read_id(reader: Reader) -> list[int]:
     return [reader.length(), reader.length()]
 
 
-def _read_node(key: bytes, elements: list[bytes]) -> list[Entry]:
+def _read_node(reader: Reader, key: bytes, elements: list[bytes]) -> list[Entry]:
     """Ids are relative to `key`. Entries can share the fields at the start."""
     entries: list[Entry] = []
     try:
         (ms, number), shared = _ID.unpack(key), _count(elements[2])
         fields, at = elements[3 : 3 + shared], 4 + shared
+        shared_bytes = sum(map(len, fields))
         while at < len(elements):
             tick()
             flags, start = int(elements[at]), at
             if flags & _SAME_FIELDS:
+                reader.repeat(0 if flags & _DELETED else shared_bytes)
                 at += 4 + shared
                 pairs = [*chain.from_iterable(zip(fields, elements[start + 3 : at - 1], strict=True))]
             else:

@@ -22,7 +22,7 @@ class Unsupported(Exception):
 
 
 class TooMuch(Exception):
-    """The compressed strings are larger than the reader may expand."""
+    """The compressed or repeated strings are larger than the reader may expand."""
 
 
 @cache
@@ -56,7 +56,7 @@ class Reader:
 
     def __init__(self, data: bytes | mmap, at: int, end: int, room: float = inf) -> None:
         self._data, self.at, self._end = data, at, end
-        self._room = room
+        self._room = self._room_to_repeat = room
 
     @property
     def is_at_end(self) -> bool:
@@ -111,6 +111,12 @@ class Reader:
         if self._room < 0:
             raise TooMuch
         return _decompress(self.take(packed), size)
+
+    def repeat(self, size: int) -> None:
+        """Count bytes that the value has once more than the data. They have a `room` of their own. Raises TooMuch."""
+        self._room_to_repeat -= size
+        if self._room_to_repeat < 0:
+            raise TooMuch
 
     def _length(self, first: int) -> int:
         if first < 64:

@@ -22,6 +22,7 @@ SECTIONS = {
 # Limits that stand beside the format or the rule that they belong to: section, path, names.
 OTHERS = (
     ("All gateways", "zkv/core/access/failed_logins.py", ("FAILURES_MAX",)),
+    ("All gateways", "zkv/core/access/scram.py", ("PASSWORD_CHARACTERS_MAX",)),
     ("Redis", "zkv/gateway/redis/data/rows.py", ("KEY_BYTES_MAX",)),
     ("Stored documents", "zkv/documents/values/keys.py", ("EXACT_BYTES_MAX",)),
 )

@@ -147,3 +147,10 @@ def test_passwords_are_prepared_as_pymongo_prepares_them(password: str) -> None:
             prepare(password)
     else:
         assert prepare(password) == expected
+
+
+def test_only_a_plain_password_can_have_any_length() -> None:
+    assert prepare("a" * 10_000) == "a" * 10_000
+    assert prepare("\u00e9" * 2_000) == "\u00e9" * 2_000
+    with pytest.raises(InvalidRequest, match="can have 2000 characters"):
+        prepare("a" + "\u0301" * 2_000)

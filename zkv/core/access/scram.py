@@ -20,6 +20,7 @@ ITERATIONS_MIN: Final = 4_096  # RFC 7677; a client refuses less, for the proof 
 ITERATIONS_MAX: Final = 1_000_000  # a client refuses more, for a server could keep it busy
 SALT_BYTES: Final = 16
 MESSAGE_BYTES_MAX: Final = 4_096
+PASSWORD_CHARACTERS_MAX: Final = 2_000  # of a password that is not plain ASCII; a longer one is refused
 
 _PROHIBITED: Final = (  # RFC 4013, section 2.3
     stringprep.in_table_c12,
@@ -81,12 +82,14 @@ def verifier_of(password: str, verifiers: Sequence[Verifier]) -> Verifier | None
 def prepare(password: str) -> str:
     """Return the password as SASLprep (RFC 4013) writes it, so that it is the same on every keyboard.
 
-    Raises InvalidRequest if it is empty or has characters that SASLprep excludes.
+    Raises InvalidRequest if it is empty, too long, or has characters that SASLprep excludes.
     """
     if not password:
         raise InvalidRequest("the password is empty")
     if password.isascii() and password.isprintable():
         return password
+    if len(password) > PASSWORD_CHARACTERS_MAX:  # `normalize` keeps the GIL, and its time can grow with the square
+        raise InvalidRequest(f"a password that is not plain ASCII can have {PASSWORD_CHARACTERS_MAX} characters")
     mapped = "".join(
         " " if stringprep.in_table_c12(one) else one for one in password if not stringprep.in_table_b1(one)
     )

@@ -8,6 +8,7 @@ import re
 import unicodedata
 from typing import Final
 
+from zkv.documents.collation.normal_forms import composed, decomposed
 from zkv.documents.collation.options import Collation
 from zkv.documents.meter import each
 
@@ -51,7 +52,7 @@ def collation_key(text: str, collation: Collation) -> str:
     """Return the key of a string."""
     accents = ""
     if not text.isascii():
-        text, accents = _apart(unicodedata.normalize("NFC", text), is_spanish=collation.is_spanish)
+        text, accents = _apart(composed(text), is_spanish=collation.is_spanish)
     key = _letters(text, is_numeric=collation.is_numeric)
     if collation.strength >= _SECONDARY:
         key += _END + accents
@@ -65,7 +66,7 @@ def _apart(text: str, *, is_spanish: bool) -> tuple[str, str]:
     text = text.translate(_SPANISH) if is_spanish else text
     letters: list[str] = []
     accents: list[str] = []
-    for character in each(unicodedata.normalize("NFKD", text.translate(_WHOLE))):
+    for character in each(decomposed("NFKD", text.translate(_WHOLE))):
         if unicodedata.combining(character):
             accents.append(chr(ord(_PLAIN) + 1 + _ACCENTS.find(character) % 64))
         else:

@@ -1,0 +1,35 @@
+"""Unicode's normal forms of long texts.
+
+`unicodedata.normalize` cannot pause, and orders the accents of one letter in a time that grows with their square.
+"""
+
+from itertools import takewhile
+from typing import Final, Literal
+from unicodedata import combining, normalize
+
+from zkv.documents.meter import ordered, tick
+
+_PIECE_CHARACTERS: Final = 512
+
+
+def composed(text: str) -> str:
+    """Return the form NFC. The library needs only linear time for accents that are in order."""
+    return normalize("NFC", text if len(text) <= _PIECE_CHARACTERS else decomposed("NFD", text))
+
+
+def decomposed(form: Literal["NFD", "NFKD"], text: str) -> str:
+    """Return what `normalize` returns, with ticks."""
+    if len(text) <= _PIECE_CHARACTERS:
+        return normalize(form, text)
+    parts: list[str] = []
+    accents: list[str] = []  # after the last letter; the next piece can have more of them
+    for start in range(0, len(text), _PIECE_CHARACTERS):
+        tick()
+        piece = normalize(form, text[start : start + _PIECE_CHARACTERS])
+        leading = [*takewhile(combining, piece)]
+        accents += leading
+        if len(leading) < len(piece):
+            end = len(piece) - len([*takewhile(combining, reversed(piece))])
+            parts += "".join(ordered(accents, combining)), piece[len(leading) : end]
+            accents = [*piece[end:]]
+    return "".join(parts) + "".join(ordered(accents, combining))

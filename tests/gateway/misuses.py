@@ -1,18 +1,22 @@
 """Clients that exceed a limit of a gateway, or whose request never ends. Each returns when the gateway has ended it."""
 
+import http.client
 import json
 import socket
 import struct
 import uuid
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from itertools import repeat
 
 import bson
 import pymongo
+import pytest
 import redis
 
+from tests.documents.shapes import polygon, star
+from tests.gateway.redis.repeated_fields import stream_with_shared_field
 from zkv.gateway.redis.limits import SCRIPT_WALL_S_MAX
 from zkv.testing.gateway import Gateway
 
@@ -178,6 +182,12 @@ def redis_costly_commands(m: Misuser) -> None:
 
 
 @misuse
+def redis_restore_of_shared_fields(m: Misuser) -> None:
+    with pytest.raises(redis.ResponseError, match="the value"):
+        m.redis.restore("stream", 0, stream_with_shared_field(200_000, 500_000))
+
+
+@misuse
 def redis_endless_scripts(m: Misuser) -> None:
     m.ask(m.gateway.redis_port, command("EVAL", "while 1 do pcall(function() while 1 do end end) end", 0))
     m.ask(m.gateway.redis_port, command("EVAL", "return string.find(('a'):rep(99), ('a*'):rep(30) .. 'b')", 0))
@@ -249,6 +259,21 @@ def mongodb_long_patterns(m: Misuser) -> None:
 
 
 @misuse
+def mongodb_large_polygons(m: Misuser) -> None:
+    for vertices, refusal in ((60_000, "EDGE_PAIRS_MAX"), (120_000, "SHAPE_VERTICES_MAX")):
+        within = {"$geoWithin": {"$geometry": polygon(star(vertices))}}
+        with pytest.raises(pymongo.errors.OperationFailure, match=refusal):
+            m.mongo.aggregate([{"$documents": [{"at": [0, 0]}]}, {"$match": {"at": within}}])
+
+
+@misuse
+def mongodb_letter_with_many_accents(m: Misuser) -> None:
+    text = "a" + "\u0301" * 100_000 + "\u0323" * 100_000  # the normal form has them in the other order
+    found = m.mongo.aggregate([{"$documents": [{"text": text}]}, {"$match": {"text": "b"}}], collation={"locale": "en"})
+    assert list(found) == []
+
+
+@misuse
 def mongodb_unread_large_documents(m: Misuser) -> None:
     m.mongo.large.replace_one({"_id": 1}, {"text": "a" * 900_000}, upsert=True)
     m.ask(m.gateway.mongo_port, message({"find": "large"}) * 1_000, connections=20)
@@ -290,6 +315,18 @@ def http_huge_batches(m: Misuser) -> None:
     m.ask(m.gateway.http_port, request("PUT", _LARGE, b"x" * MB))
     body = json.dumps({"operations": [{"op": "get", "key": "large"}] * 1_000}).encode()
     m.ask(m.gateway.http_port, request("POST", "/v1/batch", body), connections=20)
+
+
+@misuse
+def http_deep_documents_in_the_console(m: Misuser) -> None:
+    text = '{"a":' + "[" * 300 + "0," * 900_000 + "0" + "]" * 300 + "}"
+    body = json.dumps({"action": "set", "name": "", "seen": "", "value": text})
+    path = "/v1/console/item?kind=documents&source=test.one"
+    links = [m.enter_context(closing(http.client.HTTPConnection("127.0.0.1", m.gateway.http_port))) for _ in range(6)]
+    for link in links:
+        link.request("POST", path, body, {"Content-Type": "application/json"})
+    for link in links:
+        assert "more than 100 levels" in link.getresponse().read().decode()
 
 
 @misuse

@@ -12,6 +12,14 @@ pytestmark = [pytest.mark.cluster, pytest.mark.skipif(sys.platform != "linux", r
 
 PEAK_BYTES_MAX = 896 * 2**20  # docs/operate/gateways.md states it
 STALL_S = 0.5  # see `SecondClient.stall_s`
+# These give a library in C its worst input. One run shows the stall, and it must be shorter.
+OF_LIBRARIES = (
+    "redis_restore_of_shared_fields",
+    "mongodb_large_polygons",
+    "mongodb_letter_with_many_accents",
+    "http_deep_documents_in_the_console",
+)
+LIBRARY_STALL_S = 0.2
 WAITS_MIN, REPEATS_MAX = 200, 15  # a short misuse is repeated, for enough waits
 QUICK = ("redis_huge_replies",)  # the others have the marker `release`
 
@@ -41,7 +49,7 @@ def test_second_client_is_answered(cluster, pid, name):
             SecondClient(pid, gateway.redis_port, command("GET", "second"), b"client\r\n") as second,
             SecondClient(pid, gateway.redis_port, command("PING"), b"PONG\r\n") as pings,  # they wait only for the loop
         ):
-            for _ in range(1 if name in QUICK else REPEATS_MAX):
+            for _ in range(1 if name in QUICK + OF_LIBRARIES else REPEATS_MAX):
                 if len(second.waits_s) < WAITS_MIN:
                     MISUSES[name](misuser)
         assert cluster.died() == {}, cluster.log("gateway1")[logged:][-3_000:]
@@ -49,6 +57,6 @@ def test_second_client_is_answered(cluster, pid, name):
     waits = f"{len(second.waits_s)} waits, p99 {second.p99_s * 1e3:.0f} ms, longest {max(second.waits_s) * 1e3:.0f} ms"
     sys.stdout.write(f"\n{name}: {waits}, stall {pings.stall_s * 1e3:.0f} ms; {peak >> 20} MiB ")
     assert (second.error, pings.error) == (None, None)
-    assert pings.stall_s < STALL_S
+    assert pings.stall_s < (LIBRARY_STALL_S if name in OF_LIBRARIES else STALL_S)
     assert peak < PEAK_BYTES_MAX
     assert [line for line in cluster.log("gateway1")[logged:].splitlines() if "unexpected error" in line] == []

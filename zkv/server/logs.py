@@ -50,9 +50,10 @@ def set_level(name: str) -> None:
 def queue_stderr(formatter: logging.Formatter) -> None:
     """Put a queue before stderr, also for tracebacks and messages. A stream that the program has replaced stays."""
     global _stderr
-    if sys.stderr is not None and sys.stderr is sys.__stderr__:
-        _stderr = LineWriter(partial(write_all, sys.stderr.fileno()), partial(_gap_line, formatter))
-        sys.stderr = queued_stream(_stderr, sys.stderr)
+    original = sys.__stderr__
+    if sys.stderr is original and original is not None:
+        _stderr = LineWriter(partial(write_all, original.fileno()), partial(_gap_line, formatter))
+        sys.stderr = queued_stream(_stderr, original)
         atexit.register(end_logging)
 
 

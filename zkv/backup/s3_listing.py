@@ -65,11 +65,16 @@ def _pages(client: S3Store, prefix: str) -> Iterator[ElementTree.Element]:
 
 def _signed_listing(client: S3Store, query: dict[str, str]) -> str:
     """The library signs only the URL ENDPOINT/NAME. So the query is in the endpoint, and the "/" is the delimiter."""
-    bucket = client.config["bucket"]
-    options = {"client_options": client.client_options, "retry_config": client.retry_config}
-    bucket_url = obstore.sign(S3Store(bucket, **options), "GET", "", _SIGNATURE_TIME).partition("?")[0]
-    endpoint = f"{bucket_url}?{urlencode(query, quote_via=quote)}&delimiter="
-    signer = S3Store(bucket, aws_endpoint_url_s3=endpoint, virtual_hosted_style_request=True, **options)
+    bucket, options, retries = client.config["bucket"], client.client_options, client.retry_config
+    whole_bucket = S3Store(bucket, client_options=options, retry_config=retries)
+    bucket_url = obstore.sign(whole_bucket, "GET", "", _SIGNATURE_TIME).partition("?")[0]
+    signer = S3Store(
+        bucket,
+        aws_endpoint_url_s3=f"{bucket_url}?{urlencode(query, quote_via=quote)}&delimiter=",
+        virtual_hosted_style_request=True,
+        client_options=options,
+        retry_config=retries,
+    )
     return obstore.sign(signer, "GET", "", _SIGNATURE_TIME)
 
 

@@ -274,6 +274,14 @@ def mongodb_letter_with_many_accents(m: Misuser) -> None:
 
 
 @misuse
+def mongodb_pipeline_that_decoding_changes(m: Misuser) -> None:
+    """With the BSON type undefined, the gateway must decode all values once more, in Python."""
+    stages = [{"$documents": [{"undefined": None, "many": {"$literal": [0] * 200_000}}]}, {"$count": "n"}]
+    sent = message({"aggregate": 1, "pipeline": stages, "cursor": {}})
+    m.ask(m.gateway.mongo_port, sent.replace(b"\x0aundefined\0", b"\x06undefined\0"))
+
+
+@misuse
 def mongodb_unread_large_documents(m: Misuser) -> None:
     m.mongo.large.replace_one({"_id": 1}, {"text": "a" * 900_000}, upsert=True)
     m.ask(m.gateway.mongo_port, message({"find": "large"}) * 1_000, connections=20)

@@ -17,6 +17,7 @@ OF_LIBRARIES = (
     "redis_restore_of_shared_fields",
     "mongodb_large_polygons",
     "mongodb_letter_with_many_accents",
+    "mongodb_pipeline_that_decoding_changes",
     "http_deep_documents_in_the_console",
 )
 LIBRARY_STALL_S = 0.2

@@ -73,11 +73,9 @@ def exact_documents(contents: Sequence[bytes]) -> Iterator[Document]:
         yield from decoded.values() if is_exact else map(exact_document, some)
 
 
-def with_exact_literals(command: Document, content: bytes) -> Document:
+def with_exact_literals(command: Inexact) -> Document:
     """Return a decoded `aggregate` command whose expressions have the values that were sent."""
-    exact = exact_form(command, content)
-    if exact is command:
-        return command
+    exact = decode_exactly(command.content)
     return command | {name: _literals(exact[name]) for name in ("pipeline", "let") if name in command}
 
 

@@ -2,13 +2,15 @@
 
 import asyncio
 from collections.abc import Awaitable, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final
 
 import bson
 from bson import Int64, Timestamp
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.exact_bson import Inexact, with_exact_literals
+from zkv.documents.store.parallel import at_once
 from zkv.errors import ZkvError
 from zkv.gateway.mongo.call import Call, Gateway, Peer, Reply
 from zkv.gateway.mongo.commands import (  # noqa: F401 - each module declares its commands
@@ -82,6 +84,8 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         call = Call(gateway, peer, request, command)
         gateway.running[call] = None
         try:
+            if isinstance(request.body, Inexact) and request.name == "aggregate":  # slow, so it runs with pauses
+                call.command = await call.run(at_once(partial(with_exact_literals, request.body)))
             reply = await _handle(call)
         finally:
             del gateway.running[call]

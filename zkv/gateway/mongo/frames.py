@@ -11,7 +11,7 @@ from bson.raw_bson import RawBSONDocument
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.bson_codec import encode
-from zkv.documents.store.exact_bson import with_bytes, with_exact_literals
+from zkv.documents.store.exact_bson import with_bytes
 from zkv.errors import BadFrame
 from zkv.gateway.mongo import limits
 
@@ -31,7 +31,7 @@ _MESSAGE: Final = Struct("<iiiiIB")  # the header, flags, kind of the section
 _LEGACY_REPLY: Final = Struct("<iiiiiqii")  # the header, flags, cursor, first document, number of documents
 _AWAIT_CAPABLE: Final = 8
 _EMPTY_DOCUMENT_BYTES: Final = 5
-_FIND_AND_MODIFY: Final = ("findAndModify", "findandmodify")
+_WITH_VALUES: Final = ("findAndModify", "findandmodify", "aggregate")  # these can store values of their bodies
 ENVELOPE_BYTES: Final = HEADER.size + _FLAGS.size
 
 # Dates that Python cannot represent stay as they are. `tz_aware` is False: a date is milliseconds in UTC.
@@ -147,10 +147,8 @@ def _request(request_id: int, raw: bytes, sequences: dict[str, list[bytes]], fla
         # Bytes that were stored and read again are those that the client sent.
         sequences["documents"] = _raw_documents(raw, name, "documents")
         del body["documents"]
-    elif name in _FIND_AND_MODIFY:
+    elif name in _WITH_VALUES:
         body = with_bytes(body, raw)
-    elif name == "aggregate":
-        body = with_exact_literals(body, raw)
     elif name == "update" and "updates" in body and not sequences and encode(body) != raw:
         sequences["updates"] = _raw_documents(raw, name, "updates")
         del body["updates"]

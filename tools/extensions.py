@@ -86,7 +86,8 @@ def extensions(scope: str) -> list[Extension]:
         for path in Path().rglob("*.py"):
             path.write_text(_SLOTS.sub(r"\1\2\3", path.read_text()))
         options = ["--no-warn-unused-ignores"]  # packages without a wheel for this Python are missing
-        found = mypycify([*options, *files], opt_level="2", debug_level="0", multi_file=True, target_dir="c")
+        level = os.environ.get("ZKV_COMPILE_LEVEL", "2")  # of the C compiler's optimization
+        found = mypycify([*options, *files], opt_level=level, debug_level="0", multi_file=True, target_dir="c")
     finally:
         os.chdir(_TREE)
     for extension in found:

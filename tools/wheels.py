@@ -31,8 +31,8 @@ for plan in (Plan(), Plan(elastic=True, coordinators=3)):
 
 
 def build_number(tree: Path = TREE) -> str:
-    """A checksum of all files of the package and of the list of compiled modules. It must begin with a digit."""
-    checksum = hashlib.sha256()
+    """A checksum of the package, the list of compiled modules and the optimization. It must begin with a digit."""
+    checksum = hashlib.sha256(os.environ.get("ZKV_COMPILE_LEVEL", "").encode())
     package = [path for path in (tree / "zkv").rglob("*") if path.is_file() and "__pycache__" not in path.parts]
     for path in [*sorted(package), tree / "tools/extensions.py"]:
         checksum.update(f"{path.relative_to(tree)}\0".encode() + path.read_bytes())

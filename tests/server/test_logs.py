@@ -1,8 +1,11 @@
 """Levels and formats of the log, and the log of slow requests."""
 
+import io
 import json
 import logging
+import sys
 from collections.abc import Iterator
+from threading import Thread
 
 import pytest
 
@@ -53,6 +56,21 @@ def test_text_of_a_client_begins_no_line(capsys: Captured, end: str) -> None:
         "message": f"table {end}{FORGED}",
         "traceback": "ValueError: why",
     }
+
+
+def test_thread_for_which_a_write_waits_can_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Waiting(io.StringIO):
+        def write(self, text: str) -> int:
+            if "caller" in text:
+                thread = Thread(target=log.error, args=("finalizer",), daemon=True)
+                thread.start()
+                thread.join(10.0)
+            return super().write(text)
+
+    monkeypatch.setattr(sys, "stderr", stream := Waiting())
+    begin_logging("n1", "info", "json")
+    log.info("caller")
+    assert [json.loads(line)["message"] for line in stream.getvalue().splitlines()] == ["finalizer", "caller"]
 
 
 def test_slow_lines_are_limited_and_quote_their_texts(capsys: Captured, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import partial
-from typing import Final, Literal, get_args
+from typing import Final, Literal, TextIO, get_args
 
 from zkv.core.log_lines import is_warning
 from zkv.server.line_writer import LineWriter, queued_stream, write_all
@@ -34,7 +34,7 @@ def begin_logging(process: str, level: LogLevel | None = None, form: LogFormat |
     is_json = (form or os.environ.get(FORMAT_VARIABLE)) == "json"
     formatter = _JsonLines(process) if is_json else _TextLines(process)
     queue_stderr(formatter)
-    handler = logging.StreamHandler(sys.stderr)
+    handler = _UnlockedHandler(sys.stderr)
     handler.setFormatter(formatter)
     logging.basicConfig(handlers=[handler], force=True)
     set_level(level or os.environ.get(LEVEL_VARIABLE, ""))
@@ -83,6 +83,20 @@ def log_lines(lines: Iterable[str]) -> None:
 def one_line(text: str) -> str:
     """The text with escapes in place of line ends and other characters that cannot be printed."""
     return text if text.isprintable() else "".join([one if one.isprintable() else ascii(one)[1:-1] for one in text])
+
+
+class _UnlockedHandler(logging.StreamHandler[TextIO]):
+    """Gives each record to the stream in one write, and holds no lock meanwhile.
+
+    The caller can wait for the thread of the queue, in which the garbage collector can run a finalizer that logs.
+    """
+
+    def handle(self, record: logging.LogRecord) -> bool:
+        self.emit(record)
+        return True
+
+    def flush(self) -> None:
+        self.stream.flush()
 
 
 class _Lines(logging.Formatter):

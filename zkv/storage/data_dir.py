@@ -159,15 +159,17 @@ class DataDir:
         """Raise StorageError if the directory was deleted, emptied, moved or unmounted since `open`."""
         try:
             os.stat(self.path / _IDENTITY)
-        except OSError as error:
+        except (FileNotFoundError, NotADirectoryError) as error:
             raise _lost_error(self.path, error) from error
+        except OSError:
+            return  # such an error can pass, and does not show that anything is lost
 
     def _space(self) -> tuple[int, int]:
         """The total and the free bytes of its disk."""
         self.check_present()
         try:
             usage = shutil.disk_usage(self.path)
-        except OSError as error:
+        except (FileNotFoundError, NotADirectoryError) as error:
             raise _lost_error(self.path, error) from error
         return usage.total, usage.free
 

@@ -33,10 +33,12 @@ def cluster():
 
 @pytest.fixture
 def pid(cluster):
-    cluster.start("gateway1")
-    cap_memory(cluster.pid("gateway1"))
-    yield cluster.pid("gateway1")
-    cluster.kill("gateway1")
+    try:
+        cluster.start("gateway1")
+        cap_memory(cluster.pid("gateway1"))
+        yield cluster.pid("gateway1")
+    finally:  # also after a slow start, or no later test could start it
+        cluster.kill("gateway1")
 
 
 @pytest.mark.parametrize(

@@ -65,6 +65,7 @@ def test_planted_bug_fails_availability_test(
 
 @pytest.mark.release  # takes 20 s, and a test of the pending writes counts the same bytes
 @pytest.mark.interpreted
+@pytest.mark.timeout(900)
 def test_leaked_bytes_of_pending_writes_fail_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """A write is answered before its commit, and then exceeds its deadline."""
     expired = ShardRequestQueue.expired

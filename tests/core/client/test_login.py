@@ -71,6 +71,8 @@ class Cluster:
                 if address == OTHER or (address == LEADER and not self.leader):
                     return [NotLeader(message.id, self.leader)]
                 return [self.access.login(address.encode(), message)]
+            case UserRequest(token=b""):
+                return self.access.refusals(b"", message)
             case UserRequest(request=m.MapRequest()):
                 self.requests.append(message)
                 return self.access.refusals(b"", message) or [m.MapAnswer(message.request.id, MAP)]
@@ -128,6 +130,18 @@ def test_a_client_logs_in_again_when_its_token_has_ended() -> None:
     assert len(cluster.logins) == 4
     assert cluster.router.user is not None
     assert cluster.router.user.token == cluster.access.rules.token("ann") != TOKEN
+
+
+def test_requests_after_a_refused_login_name_that_refusal() -> None:
+    cluster = Cluster(LEADER)
+    cluster.run(2 * PAUSE_MS)
+    changed = User("ann", (), make_verifier("changed", b"salt", 4_096))
+    cluster.access.adopt(msgspec.structs.replace(POLICY, version=2, users=(changed,)))
+    cluster.router.receive(LEADER, LoginReply(0, b"", error="the login has ended"), cluster.now_ms)
+    for _ in range(3):
+        cluster.router.submit(access_rules(), "rules", cluster.now_ms + 100, cluster.now_ms)
+        errors = cluster.run(200)
+    assert [str(error).partition(":")[0] for error in errors] == ["the login of ann is refused"]
 
 
 @pytest.mark.parametrize("reply", [LoginReply(2**62 + 1, b"r=x,s=c2FsdA==,i=1"), LoginReply(2**62 + 1, b"nonsense")])

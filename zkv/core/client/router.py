@@ -31,6 +31,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import LoginReply, PolicyAnswer
+from zkv.core.protocol.client_access import NO_LOGIN
 from zkv.core.protocol.connection_string import Credentials
 from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
@@ -172,6 +173,8 @@ class Router:
         if self.transfers.running:
             self.transfers.take_answers()
         finished, self._results.finished = self._results.finished, []
+        if self.user is not None and self.user.refusal:
+            return [(token, _with_refusal(result, self.user.refusal)) for token, result in finished]
         return finished
 
     def abandon(self) -> list[Finished]:
@@ -444,6 +447,15 @@ class Router:
         for part, _ in waiting:
             self._results.part_done(part, error)
         self._admin.end_unsent(error)
+
+
+def _with_refusal(result: object, refusal: str) -> object:
+    """A process only sees that a request has no login. The client knows why."""
+    if not isinstance(result, AccessDeniedError) or result.what != NO_LOGIN:
+        return result
+    error = AccessDeniedError(refusal, effect=result.effect, advice=LOGIN_ADVICE)
+    error.results = result.results
+    return error
 
 
 def _closed(result: object) -> object:

@@ -22,10 +22,11 @@ _NONCE_MAX: Final = 2**128
 
 
 class UserSession:
-    """Logs in one client. `token` b"": it is not logged in."""
+    """Logs in one client. `token` b"": it is not logged in. `refusal`: why the last login was refused, or ""."""
 
     def __init__(self, credentials: Credentials, rng: Rng) -> None:
         self.token = b""
+        self.refusal = ""
         self._credentials = credentials
         self._rng = rng
         self._is_needed = True  # a login
@@ -76,8 +77,10 @@ class UserSession:
         except LoginRefused as refused:
             self._ended(b"", now_ms)
             self._is_needed = True
-            return [], f"the login of {self._credentials.user} is refused: {refused}"
+            self.refusal = f"the login of {self._credentials.user} is refused: {refused}"
+            return [], self.refusal
         self._ended(reply.token, now_ms)
+        self.refusal = ""
         return [], ""
 
     def wrap(self, message: Message) -> Message:

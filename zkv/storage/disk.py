@@ -12,8 +12,8 @@ from zkv.errors import StorageError
 from zkv.storage.errors import DiskFull, FlushFailed, OutOfFiles
 from zkv.storage.flushing import flush_fully
 
-FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
-OUT_OF_FILES = frozenset({errno.EMFILE, errno.ENFILE})
+FULL: frozenset[int] = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+OUT_OF_FILES: frozenset[int] = frozenset({errno.EMFILE, errno.ENFILE})
 _NO_FALLOCATE = frozenset({errno.EOPNOTSUPP, errno.EINVAL})  # glibc writes zeros itself; musl returns these errors
 _ZEROS = bytes(1024 * 1024)
 _NEW_FILE = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC

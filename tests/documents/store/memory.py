@@ -133,7 +133,7 @@ class MemoryStore:
         if isinstance(command, SpreadRequest):
             return SpreadAnswer(0, self.spreads)
         if command is None:
-            return SimpleNamespace(nodes=(), tables=[SimpleNamespace(table=1, name=TABLE)], shards=())
+            return SimpleNamespace(nodes=(), tables=(SimpleNamespace(table=1, name=TABLE),), shards=())
         self.has_table = True
         return None
 

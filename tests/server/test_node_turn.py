@@ -102,7 +102,8 @@ def test_message_that_arrives_during_a_turn_is_received_next(
         received.append(len(frames))
         if frames and sum(received) == 1:
             client.send(codec.encode(StatsRequest(1)))
-            assert is_readable(socket.getsockopt(zmq.FD), 10)
+            # The descriptor signals a message only if the socket was found empty before.
+            assert is_readable(socket.getsockopt(zmq.FD), 10) if most > 1 else socket.poll(10_000)
         return frames
 
     receive_all_from_router = socket_io.receive_all_from_router

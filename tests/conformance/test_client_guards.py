@@ -6,6 +6,7 @@ import os
 import signal
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from statistics import median
 from typing import Any
@@ -17,6 +18,7 @@ from tests.client.client_adapters import AsyncAdapter, SyncAdapter
 from tests.client.fake_server import FakeServer
 from tests.conformance.forks import _DEADLINE_S, run_in_child
 from tests.core.client.fake_shards import REPLY_LOST
+from zkv.client import guards
 from zkv.core.shard.commands import ScanGroup
 from zkv.core.shard.groups import Group
 
@@ -200,6 +202,23 @@ def test_del_method_that_waits_in_io_thread_gets_error_at_once(server: FakeServe
             assert isinstance(error, zkv.InvalidRequest)
             assert (error.effect, "__del__" in str(error)) == ("none", True)
             assert client.get("n") is None
+
+
+@pytest.mark.parametrize(
+    "call",
+    [lambda client: client.put("k", "v"), lambda client: client.mput({"k": "v"}), lambda client: client.tables()],
+    ids=["one key", "batch", "steps"],
+)
+def test_call_that_cannot_wait_submits_nothing(server: FakeServer, monkeypatch: pytest.MonkeyPatch, call: Any) -> None:
+    with zkv.connect(server.coordinator) as client, monkeypatch.context() as patch:
+        patch.setattr(client._io, "_inbox", deque(maxlen=0))  # a submitted request could not be withdrawn
+        guards.io_thread_began()
+        try:
+            with pytest.raises(zkv.InvalidRequest, match="__del__") as error:
+                call(client)
+        finally:
+            guards.io_thread_ended()
+        assert error.value.effect == "none"
 
 
 def test_blocked_io_thread_ends_calls_soon_after_deadline(server: FakeServer) -> None:

@@ -52,6 +52,7 @@ def _request(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["Client",
         request, timeout_s = call(*args, **kwargs)
         if isinstance(request, KeyRequest):
             return self._call(cast("KeyRequest[T]", request), timeout_s)
+        guards.check_may_wait()
         return self.ask(request, timeout_s=timeout_s).result()
 
     return defined_by(call, method, calls.result_type(call))
@@ -370,6 +371,7 @@ class Client:
         deadline_ms = now + self._timeout_ms if timeout_s is None else deadline_after(timeout_s, now)
         outcome = self._io.lanes.call(request, deadline_ms, now)
         if outcome is UNUSUAL:
+            guards.check_may_wait()
             return self.ask(request, timeout_s=timeout_s).result()
         if isinstance(outcome, ZkvError):
             raise outcome

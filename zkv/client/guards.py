@@ -137,6 +137,12 @@ def is_io_thread() -> bool:
     return get_ident() in IO_THREADS
 
 
+def check_may_wait() -> None:
+    """Raise in an I/O thread. A waiting call checks before it submits, because another client would send at once."""
+    if is_io_thread():
+        raise waits_in_io_thread("none")
+
+
 class Collected:
     """Calls `release` when the owner of this object is garbage-collected, in any thread. Not at the program's end.
 

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
+from zkv.client import guards
 from zkv.client.future import ResultFuture
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import Request
@@ -121,6 +122,7 @@ def submit(ask: AsyncAsk, step: Request[Any], timeout_s: Duration | None = None)
 
 
 def _answer(ask: Ask, step: Request[Any], timeout_s: Duration | None) -> Any:
+    guards.check_may_wait()
     if isinstance(step, TimeLimited):
         return ask(step.request, timeout_s=step.timeout_s).result()
     if isinstance(step, Together):

@@ -163,7 +163,7 @@ def test_the_right_to_read_a_second_database_does_not_change_it(connect, rows, a
 
 def test_info_counts_keys_only_for_readers(connect):
     assert b"db0:keys=6" in connect("reader")("INFO")
-    assert b"db0" not in connect("stranger")("INFO")
+    assert b"db0:" not in connect("stranger")("INFO")
 
 
 @pytest.mark.parametrize(

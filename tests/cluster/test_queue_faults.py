@@ -10,7 +10,6 @@ import pytest
 import zkv
 from zkv.testing import Cluster
 
-JOBS = 5_000
 WORKERS = 4
 WORKER = """
 import sys, zkv
@@ -22,16 +21,18 @@ for job in client.queue("mail", codec=int, lease_s=2, max_attempts=100, backoff_
 """
 
 
-async def put_jobs(address: str) -> None:
+async def put_jobs(address: str, jobs: int) -> None:
     async with await zkv.connect_async(address, timeout_s=60) as client:
         queue = client.queue("mail", codec=int)
         await queue.put(0)
-        await asyncio.gather(*[queue.put(number, delay_s=number % 50 == 0) for number in range(1, JOBS)])
+        await asyncio.gather(*[queue.put(number, delay_s=number % 50 == 0) for number in range(1, jobs)])
 
 
 @pytest.mark.cluster
 @pytest.mark.release
-def test_each_job_is_acknowledged_once_although_workers_and_a_node_are_killed() -> None:
+@pytest.mark.timeout(900)  # a queue that stands still fails earlier, in one of the waits
+@pytest.mark.parametrize("jobs", [1_000, 5_000])
+def test_each_job_is_acknowledged_once_although_workers_and_a_node_are_killed(jobs: int) -> None:
     with Cluster() as cluster, cluster.client(timeout_s=30) as client, ExitStack() as stack:
 
         def start_worker() -> subprocess.Popen[bytes]:
@@ -39,11 +40,11 @@ def test_each_job_is_acknowledged_once_although_workers_and_a_node_are_killed() 
             stack.callback(worker.kill)
             return worker
 
-        asyncio.run(put_jobs(cluster.address))
+        asyncio.run(put_jobs(cluster.address, jobs))
         queue, sent = client.queue("mail"), client.table("default", codec=int)
-        assert sum(queue.counts()) == JOBS
+        assert sum(queue.counts()) == jobs
         workers = [start_worker() for _ in range(WORKERS)]
-        for turn, number in enumerate(range(500, JOBS, 500)):
+        for turn, number in enumerate(range(jobs // 10, jobs, jobs // 10)):
             assert sent.wait(f"sent/{number + 1}", version=0, timeout_s=120)
             assert workers[0].poll() is None, "no error ends a worker"
             workers.pop(0).kill()
@@ -52,8 +53,8 @@ def test_each_job_is_acknowledged_once_although_workers_and_a_node_are_killed() 
                 cluster.kill(leader := cluster.leader_of("mail/", "queues"))
             elif turn == 6:
                 cluster.start(leader)
-        once = {f"sent/{number}": 1 for number in range(JOBS)}
+        once = {f"sent/{number}": 1 for number in range(jobs)}
         for key in once.keys() - dict(sent.scan(prefix="sent/")):
-            assert sent.wait(key, version=0, timeout_s=120)
+            assert sent.wait(key, version=0, timeout_s=120), queue.counts()
         assert queue.counts() == (0, 0, 0, 0)
         assert dict(sent.scan(prefix="sent/")) == once

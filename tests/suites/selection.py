@@ -21,8 +21,15 @@ _UNCITED_PROMISES = (
     "tests/cluster/test_*restore*.py",
     "tests/together/**/test_*.py",
 )
-# The gateway of this test sometimes ends under its cap of memory. That must not stop unrelated merges.
-ONLY_IN_FULL_SUITE = frozenset({"tests/gateway/test_misuses.py::test_second_client_is_answered[all_protocols_at_once]"})
+ONLY_IN_FULL_SUITE = frozenset(
+    {
+        # The gateway of this test has once ended under its cap of memory. That must not stop unrelated merges.
+        "tests/gateway/test_misuses.py::test_second_client_is_answered[all_protocols_at_once]",
+        # This case needs both cores for a minute. The smaller case of the same test guards the promise.
+        "tests/cluster/test_queue_faults.py::"
+        "test_each_job_is_acknowledged_once_although_workers_and_a_node_are_killed[5000]",
+    }
+)
 _PROGRAM = re.compile(r"`([\w-]+)`")
 # No installation helps against these reasons of a skip.
 _UNAVOIDABLE_SKIP = re.compile(

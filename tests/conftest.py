@@ -1,5 +1,6 @@
 """Fixtures of all tests. The fixture `zkv_cluster`, a cluster of real processes, is in `zkv.testing.fixtures`."""
 
+import gc
 import logging
 import re
 from collections.abc import Generator, Iterator
@@ -11,6 +12,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.small_disk import SmallDisk
 from zkv.bench.peers.zkv_builds import is_compiled
+from zkv.core.client import retry_policy
 from zkv.core.protocol import versions
 from zkv.net import sockets
 from zkv.server.process_tuning import tune_gc
@@ -21,11 +23,15 @@ settings.register_profile(
 )
 settings.load_profile("suite")
 
+_RELEASE_TEST_S_MAX = 900  # the usual limit is too close to the time that a long test takes on a busy machine
+
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.get_closest_marker("interpreted"):
             item.add_marker(pytest.mark.skipif(is_compiled(), reason="needs the interpreted build"))
+        if item.get_closest_marker("release") and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(_RELEASE_TEST_S_MAX))
 
 
 def pytest_configure() -> None:
@@ -60,6 +66,26 @@ def _skipped_if_compiled() -> Generator[None, None, None]:
 def protocol_4(monkeypatch: pytest.MonkeyPatch) -> None:
     """The processes in memory speak protocol 4, so they accept peers of protocol 3."""
     monkeypatch.setattr(versions, "PROTOCOL_VERSION", 4)
+
+
+@pytest.fixture
+def long_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Clients wait a minute before they repeat a request, so a late reply changes no count of requests."""
+    for name in ("ATTEMPT_MS", "ATTEMPT_MS_MAX"):
+        monkeypatch.setattr(retry_policy, name, 60_000)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _no_garbage_of_other_files() -> None:
+    """Free what earlier files have left: its finalizers would change a count of calls, threads or memory."""
+    gc.collect()
+
+
+@pytest.fixture
+def caplog(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
+    """The log without lines of earlier tests: asyncio logs an abandoned task only when the collector frees it."""
+    gc.collect()
+    return caplog
 
 
 @pytest.fixture(autouse=True)

@@ -156,8 +156,6 @@ def test_abandoned_scan_logs_nothing(server: FakeServer, caplog: pytest.LogCaptu
             assert (await anext(rows))[1] == b"v"
             client.scan()  # never iterated
 
-    gc.collect()
-    caplog.clear()  # messages of earlier tests
     asyncio.run(work())
     gc.collect()
     assert caplog.messages == []

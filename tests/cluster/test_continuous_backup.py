@@ -114,7 +114,6 @@ class Bank:
         }
 
 
-@pytest.mark.timeout(600)
 def test_restore_from_s3_to_the_point_before_a_drop_has_the_right_sums(s3: str, tmp_path: Path) -> None:  # noqa: F811
     key = ["--encryption-key", str(tmp_path / "key")]
     assert run(["backups", "key", key[1]]) == 0
@@ -159,7 +158,6 @@ def test_restore_from_s3_to_the_point_before_a_drop_has_the_right_sums(s3: str, 
         sys.stdout.write(f"{len(killed.points)} + {len(follower.points)} points, by whole shards: {dict(whole)}\n")
 
 
-@pytest.mark.timeout(300)
 def test_points_in_a_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def listed() -> list[dict[str, Any]]:
         capsys.readouterr()

@@ -1,6 +1,7 @@
 """The read caches of two gateways: a write through one is seen at once through the other."""
 
 import asyncio
+import gc
 from collections.abc import Callable, Iterator
 from functools import partial
 from http.client import HTTPConnection
@@ -127,6 +128,7 @@ def test_cached_rows_count_for_the_process(shared: Simulation, monkeypatch: pyte
     monkeypatch.setattr(budget.PROCESS, "cached_bytes", int)
     reader("SET large " + "x" * 10_000)
     cached(shared, lambda: reader("GET large"))
+    gc.collect()  # the garbage of other tests also counts for the process
     left = budget.PROCESS.left()
     count_in_budget(client)
     assert left - budget.PROCESS.left() == client.cache_statistics().size_bytes > 10_000

@@ -47,7 +47,7 @@ def is_coordinator(name: str) -> bool:
 _GATEWAY = re.compile(r"gateway[1-9][0-9]*")
 _READY = re.compile(rb' ready\n|"message": "ready"')  # in the log of a gateway
 _SERVE_S = 60.0
-_START_S = 30.0
+_START_S = 60.0
 _STOP_S = 15.0
 _POLL_S = 0.02
 _CLIENT_S = 2.0

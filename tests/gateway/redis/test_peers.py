@@ -1,6 +1,7 @@
 """A message is delivered once and in order, or its subscriber is disconnected."""
 
 import asyncio
+import gc
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -321,6 +322,7 @@ def test_the_subscriptions_of_all_gateways_share_a_budget(gateway, monkeypatch):
 
 
 def test_the_subscriptions_of_another_gateway_count_for_the_process_until_it_has_ended():
+    gc.collect()  # the garbage of other tests also counts for the process
     others, before = OtherSubscribers(), PROCESS.size
     others.add(Report("a", 1, False, [("subscribe", bytes(4_000), 1)]), 0)
     assert PROCESS.size > before + 4_000

@@ -30,14 +30,14 @@ _CORES = os.cpu_count() or 1
 _SCENARIO_TEST = re.compile(r"tests/scenarios/test_scenarios\.py::\w+")
 
 
-def hunt_all(mutants: list[Mutant], seeds: int, jobs: int) -> Iterator[Catch]:
+def hunt_all(mutants: list[Mutant], seeds: int, jobs: int, *, confirms: bool) -> Iterator[Catch]:
     """Yield the results in the order of the mutants. Each job has its own copy of the tree."""
     recorded = json.loads(RECORD.read_text())
     job = threading.local()
 
     def hunt(mutant: Mutant) -> Catch:
         if not hasattr(job, "hunter"):
-            job.hunter = Hunter(Path(tempfile.mkdtemp(dir=copies)), seeds)
+            job.hunter = Hunter(Path(tempfile.mkdtemp(dir=copies)), seeds, confirms=confirms)
         return job.hunter.hunt(mutant, recorded.get(mutant.name, ""))
 
     with tempfile.TemporaryDirectory() as copies, ThreadPoolExecutor(jobs) as pool:
@@ -73,13 +73,13 @@ def main(
     names: Annotated[list[str] | None, typer.Argument(help="Names of mutants; default: all.")] = None,
     seeds: Annotated[int, typer.Option(help="Simulate this many seeds for each mutant, and run no tests.")] = 0,
     jobs: Annotated[int, typer.Option(min=1, help="Run this many mutants at a time.")] = _CORES,
-    record: Annotated[bool, typer.Option("--record", help="Write each catch into catches.json.")] = False,
+    record: Annotated[bool, typer.Option("--record", help="Write confirmed catches into catches.json.")] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print one line of JSON for each mutant.")] = False,
 ) -> None:
     """Apply deliberate faults to copies of the tree and report the seed or test that catches each."""
     mutants = named(names) if names else list(MUTANTS)
     catches = []
-    results = hunt_all(mutants, seeds, jobs)
+    results = hunt_all(mutants, seeds, jobs, confirms=record)
     for catch in track(results, "mutants", total=len(mutants), console=Console(stderr=True), disable=as_json):
         catches.append(catch)
         if record and catch.by:

@@ -34,13 +34,15 @@ class Catch:
 class Hunter:
     """Runs mutants one after the other in one copy of the tree, so that Python compiles each module only once.
 
-    A `seeds` above 0 replaces the number of seeds of every mutant, and no tests run.
+    A `seeds` above 0 replaces the number of seeds of every mutant, and no tests run. With `confirms`, a test must fail
+    with the fault a second time, after it has passed without it. That excludes a failure by chance.
     """
 
-    def __init__(self, copy: Path, seeds: int = 0) -> None:
+    def __init__(self, copy: Path, seeds: int = 0, *, confirms: bool = False) -> None:
         copy_tree(copy)
         self._copy = copy
         self._seeds = seeds
+        self._confirms = confirms
         self._passing: set[tuple[str, tuple[str, ...]]] = set()  # what has passed without a fault, and its kinds
 
     def hunt(self, mutant: Mutant, recorded: str = "") -> Catch:
@@ -51,6 +53,7 @@ class Hunter:
                 by, said = self._search(mutant, recorded)
             if by:
                 self._check_without_fault(by, mutant.kinds)
+                self._confirm(mutant, by)
         except OutdatedMutant as error:
             by, said = "", f"does not fit the tree: {error}"
         except (NoVerdict, subprocess.TimeoutExpired) as error:
@@ -77,6 +80,12 @@ class Hunter:
         if (by, kinds) not in self._passing and self._fails(by, kinds):
             raise NoVerdict(f"{by} also fails without the fault")
         self._passing.add((by, kinds))
+
+    def _confirm(self, mutant: Mutant, by: str) -> None:
+        if self._confirms and not by.startswith(_SEED):  # a seed always has the same result
+            with mutant.applied(self._copy):
+                if not self._failed_test(by):
+                    raise NoVerdict(f"{by} has failed by chance: it also passes with the fault")
 
     def _fails(self, by: str, kinds: tuple[str, ...]) -> bool:
         if by.startswith(_SEED):

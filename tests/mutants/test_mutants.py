@@ -58,6 +58,31 @@ def test_copy_is_restored_after_a_mutant_also_if_it_does_not_fit(tmp_path: Path)
     assert file.read_text() == "a = 1\n"
 
 
+@pytest.mark.parametrize(
+    ("confirms", "failures", "is_caught"),
+    [
+        (True, [True, False, True], True),
+        (True, [True, False, False], False),
+        (True, [True, True], False),
+        (False, [True, False], True),
+    ],
+)
+def test_confirmed_catch_needs_a_second_failure_with_the_fault(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, confirms: bool, failures: list[bool], is_caught: bool
+) -> None:
+    def failed_test(hunter: Hunter, test: str) -> str:
+        texts.append(file.read_text())
+        return test if failures[len(texts) - 1] else ""
+
+    file, texts = tmp_path / "file.py", list[str]()
+    file.write_text("right")
+    monkeypatch.setattr("tests.mutants.hunter.copy_tree", lambda copy: None)
+    monkeypatch.setattr(Hunter, "_failed_test", failed_test)
+    mutant = Mutant("wrong", "", "", (Edit("file.py", "right", "wrong"),))
+    catch = Hunter(tmp_path, confirms=confirms).hunt(mutant, recorded="tests/test_file.py::test_text")
+    assert (bool(catch.by), texts) == (is_caught, ["wrong", "right", "wrong"][: len(failures)])
+
+
 @pytest.fixture(scope="module")
 def hunter(tmp_path_factory: pytest.TempPathFactory) -> Hunter:
     return Hunter(tmp_path_factory.mktemp("copy"))

@@ -1,7 +1,8 @@
 """The recorder and the load loops: which requests count, with a closed and with an open loop."""
 
-import time
+import pytest
 
+from zkv.bench import loops
 from zkv.bench.histogram import Histogram
 from zkv.bench.loops import open_slots, send_at_rate
 from zkv.bench.plan import Plan, Workload
@@ -16,10 +17,30 @@ def next_request() -> Request[object]:
     return operations.get(b"key")
 
 
+class Clock:
+    """Replaces the module `time` for the loops. Only a sleep or a turn of the client moves it."""
+
+    def __init__(self) -> None:
+        self.now_s = 0.0
+
+    def perf_counter(self) -> float:
+        return self.now_s
+
+    def sleep(self, seconds: float) -> None:
+        self.now_s += seconds
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    monkeypatch.setattr(loops, "time", clock := Clock())
+    return clock
+
+
 class Stalling:
     """A fake client that answers no request before `until`, and then all of them at once."""
 
-    def __init__(self, until: float) -> None:
+    def __init__(self, clock: Clock, until: float) -> None:
+        self._clock = clock
         self._until = until
         self._waiting: list[Done] = []
         self.most_outstanding = 0
@@ -33,7 +54,8 @@ class Stalling:
         self.most_outstanding = max(self.most_outstanding, self.outstanding)
 
     def turn(self, *, most_ms: int = 100) -> None:
-        if time.perf_counter() >= self._until:
+        self._clock.sleep(0.0001)
+        if self._clock.now_s >= self._until:
             self.drain()
 
     def drain(self) -> None:
@@ -61,9 +83,9 @@ def test_recorder_discards_warmup_and_counts_seconds() -> None:
     assert Histogram(outcome.latencies).total == 701
 
 
-def test_closed_loop_counts_errors_and_continues() -> None:
-    recorder = LatencyRecorder(begin=0.0, end=time.perf_counter() + 60.0)
-    driver = Stalling(until=0.0)
+def test_closed_loop_counts_errors_and_continues(clock: Clock) -> None:
+    recorder = LatencyRecorder(begin=0.0, end=60.0)
+    driver = Stalling(clock, until=0.0)
     open_slots(driver.submit, next_request, Plan(workload=Workload.get, outstanding=2), recorder)
     failing, driver._waiting = driver._waiting, []
     failing[0](Overloaded("full"))
@@ -73,11 +95,10 @@ def test_closed_loop_counts_errors_and_continues() -> None:
     assert driver.outstanding == 2  # both slots have sent another request
 
 
-def test_open_loop_counts_requests_due_during_stall() -> None:
+def test_open_loop_counts_requests_due_during_stall(clock: Clock) -> None:
     """A closed loop with 10 requests in flight would count only 10 slow requests during the stall."""
-    begin = time.perf_counter()
-    recorder = LatencyRecorder(begin=begin, end=begin + 0.5)
-    driver = Stalling(until=begin + 0.3)
+    recorder = LatencyRecorder(begin=0.0, end=0.5)
+    driver = Stalling(clock, until=0.3)
     plan = Plan(workload=Workload.get, outstanding=10, rate=1_000.0)
     send_at_rate(driver, next_request, plan, recorder)
     outcome = recorder.outcome()
@@ -87,11 +108,10 @@ def test_open_loop_counts_requests_due_during_stall() -> None:
     assert slow >= 150
 
 
-def test_unsent_requests_count_as_errors() -> None:
-    begin = time.perf_counter()
-    recorder = LatencyRecorder(begin=begin, end=begin + 0.2)
+def test_unsent_requests_count_as_errors(clock: Clock) -> None:
+    recorder = LatencyRecorder(begin=0.0, end=0.2)
     send_at_rate(
-        Stalling(until=begin + 60.0), next_request, Plan(workload=Workload.get, outstanding=5, rate=1_000.0), recorder
+        Stalling(clock, until=60.0), next_request, Plan(workload=Workload.get, outstanding=5, rate=1_000.0), recorder
     )
     outcome = recorder.outcome()
     assert outcome.requests == 5

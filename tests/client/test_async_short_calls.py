@@ -37,6 +37,7 @@ def run(server: FakeServer, work: Callable[[zkv.AsyncClient], Awaitable[None]]) 
     asyncio.run(connected())
 
 
+@pytest.mark.usefixtures("long_attempts")
 def test_lone_requests_take_the_short_path_in_one_session(server: FakeServer) -> None:
     groups: list[WriteGroup] = []
 

@@ -75,6 +75,7 @@ def alarms(handler: Callable[[], object], every_s: float) -> Iterator[None]:
         signal.signal(signal.SIGUSR1, previous)
 
 
+@pytest.mark.usefixtures("long_attempts")
 def test_lone_calls_use_one_lane(server: Server, client: zkv.Client) -> None:
     version = client.put("n", "1")
     with pytest.raises(zkv.ConditionFailed):
@@ -120,13 +121,12 @@ def test_signals_do_not_postpone_the_deadline(server: Server, client: zkv.Client
     assert late.value.effect == "unknown"
 
 
+@pytest.mark.usefixtures("long_attempts")
 def test_close_in_another_thread_leaves_the_effect_unknown(server: Server, client: zkv.Client) -> None:
-    server.silent |= {node.address for node in server.nodes.values()}
-    frames = server.frames
+    server.lose = REQUEST_LOST
     with ThreadPoolExecutor(1) as pool:
         count = pool.submit(client.increment, "n")
-        while server.frames == frames:
-            time.sleep(0.001)
+        assert server.has_lost.wait(_DEADLINE_S)
         client.close()
         error = count.exception()
     assert isinstance(error, zkv.Unavailable)
@@ -135,6 +135,7 @@ def test_close_in_another_thread_leaves_the_effect_unknown(server: Server, clien
         client.get("n")
 
 
+@pytest.mark.usefixtures("long_attempts")
 def test_signal_handler_can_call_and_close_during_a_call(server: Server, client: zkv.Client) -> None:
     server.lose = REPLY_LOST
     read: list[bytes | None] = []

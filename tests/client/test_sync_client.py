@@ -23,7 +23,8 @@ from zkv.client.future import ResultFuture
 from zkv.core.client import operations as ops
 from zkv.core.client.request import READ, KeyRequest
 from zkv.core.protocol.messages import MapAnswer, Welcome
-from zkv.core.shard.commands import ReadGroup, WriteGroup
+from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected, ScanGroup, WriteGroup
+from zkv.core.shard.groups import Group
 from zkv.net import sockets
 from zkv.testing.ports import ClaimedPorts
 
@@ -102,14 +103,14 @@ def test_close_ends_call_in_flight_and_rejects_later_calls(server: FakeServer) -
 
 
 def test_garbage_collected_client_stops_its_thread(server: FakeServer) -> None:
-    before = threading.active_count()
+    before = set(threading.enumerate())
     clients = [zkv.connect(server.coordinator)]
     thread = clients[0]._io._thread
     with pytest.warns(ResourceWarning, match="never closed"):
         clients.clear()
     thread.join(5)
     assert not thread.is_alive()
-    assert threading.active_count() == before
+    assert set(threading.enumerate()) <= before
 
 
 def test_request_during_close_ends_with_unavailable(client: zkv.Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -271,9 +272,14 @@ def test_failed_scan_can_resume_from_cursor(server: FakeServer, client: zkv.Clie
     keys = [b"%05d" % number for number in range(2_500)]
     for start in range(0, len(keys), 1_000):
         client.mput(dict.fromkeys(keys[start : start + 1_000], b"v"), table="log")
-    rows = client.scan(table="log", timeout_s=0.3)
+
+    def refuse_last_page(address: str, group: Group) -> Rejected | None:
+        is_last = isinstance(group, ScanGroup) and group.start >= keys[1_500]
+        return Rejected(group.id, Reason.BAD_REQUEST, EFFECT_NONE, "injected") if is_last else None
+
+    server.fault = refuse_last_page
+    rows = client.scan(table="log")
     seen = [next(rows)[0] for _ in range(1_200)]
-    server.fault = lambda address, group: None if isinstance(group, ReadGroup | WriteGroup) else REPLY_LOST
     with pytest.raises(zkv.ZkvError):
         seen.extend(key for key, _ in rows)
     server.fault = lambda address, group: None

@@ -1,5 +1,6 @@
 """The synchronous, the asyncio and the pipeline client return the same results and errors."""
 
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 import zkv
 from tests.client.client_adapters import ADAPTERS, ClientAdapter, check_errors, check_keys, check_tables
 from tests.client.fake_server import FakeServer
-from tests.core.client.fake_shards import REPLY_LOST, REQUEST_LOST
+from tests.core.client.fake_shards import REPLY_LOST
 from zkv.client.callback_client import CallbackClient
 from zkv.core.client import operations as ops
 from zkv.core.shard.commands import WriteGroup
@@ -44,8 +45,9 @@ def test_status_is_equal_in_all_clients(adapter: ClientAdapter) -> None:
 
 def test_lost_reply_is_timeout_with_unknown_effect(adapter: ClientAdapter, server: FakeServer) -> None:
     server.fault = lambda address, group: REPLY_LOST if isinstance(group, WriteGroup) else None
+    adapter.call("get", "k")  # a write has no effect while its connection is still missing
     with pytest.raises(zkv.Timeout) as late:
-        adapter.call("put", "k", "w", timeout_s=0.2)
+        adapter.call("put", "k", "w", timeout_s=0.5)
     assert late.value.effect == "unknown"
 
 
@@ -76,14 +78,12 @@ def test_callback_client_returns_equal_results(server: FakeServer) -> None:
     assert isinstance(error, zkv.ConditionFailed)
 
 
-def test_callback_client_works_after_long_pause(server: FakeServer) -> None:
+def test_callback_client_works_after_long_pause(server: FakeServer, monkeypatch: pytest.MonkeyPatch) -> None:
     results: list[object] = []
-    with CallbackClient(server.coordinator, timeout_s=0.5) as client, zkv.connect(server.coordinator) as elsewhere:
+    read_clock = time.clock_gettime_ns
+    with CallbackClient(server.coordinator, timeout_s=20) as client:
         client.ready()
-        server.fault = lambda address, group: REQUEST_LOST
-        with pytest.raises(zkv.Timeout):
-            elsewhere.get("k", timeout_s=0.6)
-        server.fault = lambda address, group: None
+        monkeypatch.setattr(time, "clock_gettime_ns", lambda clock: read_clock(clock) + 30 * 10**9)
         client.submit(ops.put("k", "v"), results.append)
         client.drain()
     assert results == [1]

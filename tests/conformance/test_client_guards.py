@@ -261,6 +261,7 @@ def test_signal_handler_can_submit_request_at_any_point(adapter: Adapter) -> Non
 # Scans ----------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.usefixtures("long_attempts")
 def test_unread_scan_requests_two_pages_and_delays_no_call(adapter: Adapter, server: FakeServer) -> None:
     keys = server.keys_in(1, 3_500)
     for start in range(0, len(keys), 1_000):

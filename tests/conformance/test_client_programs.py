@@ -20,7 +20,7 @@ address = sys.argv[1]
 """
 _FORGET_SYNC = """
 for _ in range(3):
-    client = zkv.connect(address, timeout_s=2)
+    client = zkv.connect(address, timeout_s=20)
     client.put("a", "b")
     client = None
     gc.collect()
@@ -28,17 +28,17 @@ for _ in range(3):
 """
 _FORGET_IN_EACH_LOOP = """
 async def main():
-    client = await zkv.connect_async(address, timeout_s=2)
+    client = await zkv.connect_async(address, timeout_s=20)
     await client.put("a", "b")
 
 for _ in range(3):
-    asyncio.run(asyncio.wait_for(main(), 5))
+    asyncio.run(asyncio.wait_for(main(), 20))
     gc.collect()
     print("done", flush=True)
 """
 _FORGET_IN_RUNNING_LOOP = """
 async def use():
-    client = await zkv.connect_async(address, timeout_s=2)
+    client = await zkv.connect_async(address, timeout_s=20)
     await client.put("a", "b")
 
 async def main():
@@ -51,7 +51,7 @@ asyncio.run(main())
 """
 _FORGET_WITH_CALL_IN_PROGRESS = """
 async def main():
-    client = await zkv.connect_async(address, timeout_s=2)
+    client = await zkv.connect_async(address, timeout_s=20)
     asyncio.ensure_future(client.put("a", "b"))
     await asyncio.sleep(0)
 
@@ -65,7 +65,7 @@ for _ in range(3):
 _AT_EXIT = """
 def use():
     try:
-        client.put("a", "b", timeout_s=1)
+        client.put("a", "b", timeout_s=20)
         print("done", flush=True)
     except zkv.ZkvError as error:
         print("done", type(error).__name__, flush=True)

@@ -7,6 +7,7 @@ import pytest
 import zmq
 from zmq.utils import z85
 
+from tests.cluster.waits import wait_until
 from zkv.net import socket_io, sockets
 from zkv.net.access import access_control, answer_request
 from zkv.net.keys import ClusterKeys, KeyClass, Keys, make_keys
@@ -112,7 +113,10 @@ def test_other_clients_do_not_connect(server: Server, keys: ClusterKeys, port: i
     assert not reaches(server, None, port, SILENT_MS)
     assert not reaches(server, foreign, port, SILENT_MS)
     assert server.lines == []
-    assert not reaches(server, replace(foreign, servers=keys[1].servers), port, SILENT_MS)
+    stranger = replace(foreign, servers=keys[1].servers)
+    with sockets.context(stranger) as context, sockets.dealer(context, f"127.0.0.1:{port}") as dealer:
+        wait_until(lambda: server.receives(dealer, 10) or bool(server.lines), "the server has checked the key")
+        assert not server.receives(dealer, SILENT_MS)
     assert server.lines == ["refused a connection from 127.0.0.1: its key is not one of this cluster"]
 
 

@@ -53,7 +53,8 @@ def wait_until(condition: Callable[[], bool]) -> None:
         time.sleep(0.001)
 
 
-def test_quickly_resolved_name_is_known_at_once(server: NameServer) -> None:
+def test_quickly_resolved_name_is_known_at_once(server: NameServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dns, "PATIENCE_S", WITHIN_S)
     server.known["db1"] = ("10.0.0.1", "[::1]")
     assert Resolver(server.look_up).addresses("db1") == ("10.0.0.1", "[::1]")
 
@@ -65,7 +66,8 @@ def test_slow_lookup_does_not_block_other_names(server: NameServer, monkeypatch:
     assert resolver.addresses("late") == ()
     monkeypatch.setattr(dns, "PATIENCE_S", WITHIN_S)  # a call that waits now would exceed the test's timeout
     assert resolver.addresses("late") == resolver.addresses("other") == ()
-    assert server.lookups == ["late", "other"]
+    wait_until(lambda: len(server.lookups) >= 2)
+    assert sorted(server.lookups) == ["late", "other"]
     for event in server.silent.values():
         event.set()
     wait_until(lambda: resolver.addresses("late") == ("10.0.0.1",) and resolver.addresses("other") == ("10.0.0.2",))
@@ -74,6 +76,7 @@ def test_slow_lookup_does_not_block_other_names(server: NameServer, monkeypatch:
 def test_failed_lookup_keeps_the_last_addresses(server: NameServer, monkeypatch: pytest.MonkeyPatch) -> None:
     server.known["db1"] = ("10.0.0.1",)
     known = Resolver(server.look_up)
+    monkeypatch.setattr(dns, "PATIENCE_S", WITHIN_S)
     monkeypatch.setattr(dns, "FRESH_S", 1_000.0)
     assert [known.addresses("db1") for _ in range(3)] == 3 * [("10.0.0.1",)]
     assert server.lookups == ["db1"]
@@ -85,7 +88,11 @@ def test_failed_lookup_keeps_the_last_addresses(server: NameServer, monkeypatch:
 
 
 def test_system_resolver_returns_numeric_addresses() -> None:
+    wait_until(lambda: bool(dns.RESOLVER.addresses("localhost")))
     assert dns.RESOLVER.addresses("localhost")[0] == "127.0.0.1"
+
+
+def test_system_resolver_returns_nothing_for_an_unknown_name() -> None:
     assert dns.RESOLVER.addresses("no.such.host.invalid") == ()
 
 

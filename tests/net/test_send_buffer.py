@@ -38,13 +38,13 @@ class Server:
         self.clients.append(client)
         return self.socket.recv_multipart()[0], client
 
-    def fill_buffer(self, receiver: bytes, body: bytes) -> None:
-        """Send until the limit is reached and a reply is dropped."""
+    def fill_buffer(self, receiver: bytes, body: bytes) -> int:
+        """Send until the limit is reached and a reply is dropped. Returns the number of the replies before it."""
         before = self.receivers.dropped
-        for _ in range((IN_THE_SYSTEM + limits.SEND_BUFFER_BYTES_PER_CLIENT_MAX) // len(body)):
+        for count in range((IN_THE_SYSTEM + limits.SEND_BUFFER_BYTES_PER_CLIENT_MAX) // len(body)):
             self.receivers.send(receiver, body)
             if self.receivers.dropped > before:
-                return
+                return count
         raise AssertionError("nothing was dropped")
 
     def unread_bytes(self, receiver: bytes) -> int:
@@ -74,16 +74,13 @@ def server() -> Iterator[Server]:
 @pytest.mark.parametrize("body", [SMALL, LARGE], ids=["small", "large"])
 def test_unread_replies_of_a_client_are_bounded(server: Server, body: bytes) -> None:
     receiver, client = server.client()
-    server.fill_buffer(receiver, body)
+    count = server.fill_buffer(receiver, body)
     assert server.receivers.bytes <= limits.SEND_BUFFER_BYTES_PER_CLIENT_MAX
     assert receiver in server.receivers.slow_clients
-    poller = zmq.Poller()
-    poller.register(client, zmq.POLLIN)
-    taken = 0
-    while poller.poll(200):
+    for _ in range(count):
+        assert client.poll(10_000)
         assert client.recv() == body, "replies arrive complete and in order"
-        taken += 1
-    assert taken * len(body) > limits.SEND_BUFFER_BYTES_PER_CLIENT_MAX // 2
+    assert count * len(body) > limits.SEND_BUFFER_BYTES_PER_CLIENT_MAX // 2
     server.wait_until(lambda: server.receivers.bytes == 0)
     assert server.receivers.slow_clients == set()
     dropped = server.receivers.dropped

@@ -15,7 +15,7 @@ from zkv.server.key_migration import KeyMigration
 from zkv.testing.ports import ClaimedPorts
 from zkv.wire import codec
 
-ROUNDS = 100  # of 10 ms
+ROUNDS, SILENT_ROUNDS = 3_000, 100  # of 10 ms; until a message must have arrived, and counts as refused
 
 
 class Process:
@@ -45,12 +45,12 @@ class Process:
     def take(self, step: KeyStep | None) -> KeyStepAnswer | None:
         return self.migration.answer(codec.encode(SetKeyStep(7, step)))
 
-    def accepts(self, address: str, keys: Keys | None) -> bool:
+    def accepts(self, address: str, keys: Keys | None, rounds: int = ROUNDS) -> bool:
         """Whether a message of a new client arrives."""
         context = sockets.context(keys)
         dealer, own = sockets.dealer(context, address), uuid4().bytes  # those of an earlier client can still arrive
         try:
-            for _ in range(ROUNDS):
+            for _ in range(rounds):
                 socket_io.send_nowait(dealer, own)
                 ready = self.poller.ready(10)
                 check = None
@@ -92,7 +92,7 @@ def test_each_step_changes_what_the_process_accepts(address: str, keys: ClusterK
     assert process.accepts(address, None)
     assert process.accepts(secured_address(address), keys.node)
     process.take(KeyStep.CLOSE)
-    assert not process.accepts(address, None)
+    assert not process.accepts(address, None, SILENT_ROUNDS)
     assert process.accepts(address, keys.node)
     assert process.accepts(secured_address(address), keys.node)
     assert process.take(KeyStep.PLAIN) == KeyStepAnswer(7, KeyStep.CLOSE, ("h:1",), ("h2",))
@@ -101,7 +101,7 @@ def test_each_step_changes_what_the_process_accepts(address: str, keys: ClusterK
     process.close()
     restarted = Process(keys.node, tmp_path, address)
     assert restarted.migration.step is KeyStep.ENFORCED
-    assert not restarted.accepts(address, None)
+    assert not restarted.accepts(address, None, SILENT_ROUNDS)
     restarted.close()
 
 
@@ -120,7 +120,7 @@ def test_a_cluster_with_users_accepts_no_connections_without_keys(
     process = Process(keys.node, tmp_path, address)
     assert process.access is not None
     process.access.has_users = lambda: True
-    assert not process.accepts(address, None)
+    assert not process.accepts(address, None, SILENT_ROUNDS)
     assert process.accepts(secured_address(address), keys.node)
     process.close()
 

@@ -42,11 +42,18 @@ class Owner:
         return LOGGED
 
 
+def wait_for_engine(store: Store) -> None:
+    """Wait for the thread that flushes the engine, so that the number of turns does not depend on the disk."""
+    if store.engine._flushing is not None:
+        store.engine._flushing[1].result()
+
+
 def work_until(store: Store, owner: Owner, call: str, times: int = 1) -> None:
     now_ms = 0
     while owner.calls.count(call) < times:
         now_ms += 1
         assert now_ms < 20_000, owner.calls
+        wait_for_engine(store)
         store.flushed()
         store.run_background_work(owner, now_ms)
 
@@ -139,6 +146,7 @@ def test_checkpoints_continue_under_constant_load(tmp_path: Path) -> None:
     while owner.calls.count("checkpoint") < 3:
         now_ms += 1
         assert now_ms < 20_000, owner.calls
+        wait_for_engine(store)
         while store._in_flight is not None and not store.flushed():
             store.flusher.signal()
             is_readable(store.flusher, 1)

@@ -11,7 +11,7 @@ import pytest
 
 import zkv
 from tests.cluster.waits import wait_until
-from zkv.core.client.transactions.commits import Commits
+from tests.together.commit_faults import killed_before_the_commit
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -52,15 +52,7 @@ def move_while_final_fails(cluster: Cluster, client: zkv.Client) -> str:
     client.put("order", "paid", table="staging")
     node = cluster.leader_of("order", "final")
     assert node != cluster.leader_of("order", "staging")
-    send = Commits._send
-
-    def kill_before_the_commit(commits, part, now_ms):
-        if part.participants:
-            cluster.kill(node)
-        send(commits, part, now_ms)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Commits, "_send", kill_before_the_commit)
+    with killed_before_the_commit(cluster, node):
         move(client)
     return node
 

@@ -1,13 +1,12 @@
 """`zkv restore --replace` of the table with a commit record does not undo the commit in another table."""
 
-from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 from pathlib import Path
 
 import pytest
 
 import zkv
-from tests.cluster.waits import wait_until
+from tests.together.commit_faults import killed_before_the_commit
 from zkv.cli.main import run
 from zkv.testing import Cluster
 
@@ -19,17 +18,9 @@ def move(txn: zkv.Transaction) -> None:
     txn.put("order", "paid", table="final")
 
 
-def is_locked(client: zkv.Client, table: str) -> bool:
-    """A read of a locked row waits for the commit shard."""
-    try:
-        client.get("order", table=table, timeout_s=0.2)
-    except (zkv.Timeout, zkv.Unavailable):
-        return True
-    return False
-
-
+@pytest.mark.interpreted
 def test_restore_waits_for_the_node_of_the_other_table(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with Cluster(nodes=3) as cluster, cluster.client(timeout_s=20) as client, ThreadPoolExecutor(1) as thread:
+    with Cluster(nodes=3) as cluster, cluster.client(timeout_s=20) as client:
         client.create_table("staging", "range", replicas=1)
         client.put("order", "paid", table="staging")
         deciding = cluster.leader_of("order", "staging")
@@ -43,13 +34,8 @@ def test_restore_waits_for_the_node_of_the_other_table(tmp_path: Path, capsys: p
         path, address = str(tmp_path / "staging.zkv"), ["--address", cluster.address]
         assert run(["backup", path, "--table", "staging", *address]) == 0
 
-        cluster.pause(deciding)  # so that the other node fails between the two phases
-        commit = thread.submit(client.transact, move)
-        wait_until(lambda: is_locked(client, "final"), "the write is prepared")
-        cluster.kill(other)
-        cluster.resume(deciding)
-        commit.result()
-
+        with killed_before_the_commit(cluster, other):
+            client.transact(move)
         restore = ["restore", path, "--replace", *address]
         assert run([*restore, "--timeout", "8"]) != 0
         assert "the same command with --replace" in capsys.readouterr().err

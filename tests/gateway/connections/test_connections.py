@@ -423,7 +423,8 @@ async def test_a_streamed_hello_waits(monkeypatch, wait, code):
     gateway = MemoryGateway()
     client = gateway.connect("mongo")
     await client.send(command(EXHAUST_ALLOWED, hello=1, topologyVersion={}, **wait))
-    await asyncio.sleep(0.02)
+    await until(lambda: client.written)
+    await asyncio.sleep(0.02)  # a stream without a wait would send further replies
     assert [reply.get("code") for reply in documents(client.written)] == [code]
     client.close()
     await settle()

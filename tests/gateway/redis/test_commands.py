@@ -33,6 +33,7 @@ def test_types(redis, steps):
     assert [redis(*command.split()) for command, _ in steps] == [reply for _, reply in steps]
 
 
+@pytest.mark.usefixtures("clock")
 def test_a_key_with_a_ttl_expires(redis, rows):
     redis("SET", "session", "x", "EX", "30")
     assert redis("TTL", "session") == 30

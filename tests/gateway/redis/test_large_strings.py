@@ -62,7 +62,7 @@ def test_commands_reply_alike_with_and_without_pieces(loop, request):
     assert rows.large.read_bytes > 10_000
 
 
-@pytest.mark.usefixtures("tiny")
+@pytest.mark.usefixtures("tiny", "clock")
 def test_commands_without_the_content_neither_read_nor_copy_it(redis, rows):
     redis("SET", "k", TEXT)
     uploaded = rows.large.uploaded_bytes

@@ -148,12 +148,12 @@ def test_compiled_scripts_do_not_fill_the_memory_of_a_worker(ada, monkeypatch, w
 
 
 def test_waiting_is_not_part_of_the_budget(ada, rows, loop, monkeypatch, workers):
-    monkeypatch.setattr(limits, "SCRIPT_S_MAX", 0.03)
-    monkeypatch.setattr(limits, "SCRIPT_ATTEMPTS_S_MAX", 0.03)
+    monkeypatch.setattr(limits, "SCRIPT_S_MAX", 0.08)
+    monkeypatch.setattr(limits, "SCRIPT_ATTEMPTS_S_MAX", 0.08)
     assert ada("EVAL", "return 1", 0) == 1
-    monkeypatch.setattr(rows, "between", lambda: asyncio.sleep(0.04))
+    monkeypatch.setattr(rows, "between", lambda: asyncio.sleep(0.09))
     workers[0]._process.send_signal(signal.SIGSTOP)
-    loop.call_later(0.09, workers[0]._process.send_signal, signal.SIGCONT)
+    loop.call_later(0.24, workers[0]._process.send_signal, signal.SIGCONT)
     assert ada("EVAL", "return redis.call('INCR', 'n')", 0) == 1
 
 

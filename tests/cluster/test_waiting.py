@@ -105,6 +105,7 @@ def test_asyncio_client_waits(client: zkv.Client, zkv_cluster: Cluster) -> None:
 
 
 @pytest.mark.release
+@pytest.mark.timing  # beside other tests, the leader needs so long for these waits that it counts as failed
 def test_waits_that_reach_their_deadline_together_return_false(client: zkv.Client, zkv_cluster: Cluster) -> None:
     async def main() -> list[object]:
         async with await zkv.connect_async(zkv_cluster.address, timeout_s=20) as own:

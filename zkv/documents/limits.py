@@ -26,6 +26,9 @@ RESULT_LEVELS_MAX = 200  # of objects and arrays in a computed document, and par
 DATE_FORMAT_CHARACTERS_MAX = 2_000  # of the format of a date; above it, error 2
 SORT_FIELDS_MAX = 32  # of one sort order; above it, error 13103
 TEXT_SEARCH_BYTES_MAX = 64 * 1024  # of the `$search` of `$text`; above it, error 2
+# Of a string that a collation of ICU compares or indexes, in the normal form NFKD. Of many accents on one letter, n
+# count as n * n / 2 more. Above it, error 146.
+ICU_CHARACTERS_MAX = 500_000
 PIPELINE_STAGES_MAX = 1_000  # of one pipeline; above it, error 7749501
 
 # Lines and polygons on the sphere

@@ -6,8 +6,8 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any, Final
 
+from zkv.documents.collation.icu_effort import require_bounded
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.meter import CURRENT
 
 Options = tuple[tuple[str, Any], ...]  # of MongoDB, with the locale
 
@@ -23,7 +23,6 @@ _ATTRIBUTES: Final[dict[str, tuple[str, Mapping[Any, str]]]] = {
     "backwards": ("FRENCH_COLLATION", _SWITCH),
 }
 _ALIASES: Final = {"nb": "no", "nn": "no"}  # MongoDB's ICU lists these by themselves
-_LONG_CHARACTERS: Final = 50_000
 
 
 def version() -> str:
@@ -43,8 +42,8 @@ def defaults(locale: str) -> dict[str, Any]:
 
 def icu_key(text: str, options: Options) -> str:
     """Return the key of a string. Raises DocumentError."""
-    compute = _collator(options).getSortKey
-    key: bytes = compute(text) if len(text) < _LONG_CHARACTERS else CURRENT.get().run_long(lambda: compute(text))
+    require_bounded(text)
+    key: bytes = _collator(options).getSortKey(text)
     return key.rstrip(b"\0").decode("latin-1")
 
 

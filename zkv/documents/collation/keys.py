@@ -6,11 +6,12 @@ digits and frequent punctuation is that of the Unicode collation algorithm. Othe
 
 import re
 import unicodedata
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from zkv.documents.collation.normal_forms import composed, decomposed
 from zkv.documents.collation.options import Collation
-from zkv.documents.meter import each
+from zkv.documents.meter import each, tick
 
 _SECONDARY: Final = 2
 _TERTIARY: Final = 3
@@ -46,6 +47,8 @@ _LETTERS: Final[dict[int, str | None]] = {
 }
 _CASES: Final = {code: _UPPER if chr(code).isupper() else _PLAIN for code in range(128)}
 _NUMBER: Final = re.compile("([0-9]+)")
+_REST_OF_NUMBER: Final = re.compile("[0-9]*")
+PIECE_CHARACTERS = 16 * 1024  # of a long text, between two ticks
 
 
 def collation_key(text: str, collation: Collation) -> str:
@@ -63,10 +66,10 @@ def collation_key(text: str, collation: Collation) -> str:
 
 def _apart(text: str, *, is_spanish: bool) -> tuple[str, str]:
     """The string without accents, and the accents by letter."""
-    text = text.translate(_SPANISH) if is_spanish else text
+    text = _translated(text, _SPANISH) if is_spanish else text
     letters: list[str] = []
     accents: list[str] = []
-    for character in each(decomposed("NFKD", text.translate(_WHOLE))):
+    for character in each(decomposed("NFKD", _translated(text, _WHOLE))):
         if unicodedata.combining(character):
             accents.append(chr(ord(_PLAIN) + 1 + _ACCENTS.find(character) % 64))
         else:
@@ -78,8 +81,28 @@ def _apart(text: str, *, is_spanish: bool) -> tuple[str, str]:
 def _letters(text: str, *, is_numeric: bool) -> str:
     if not text.isascii():
         text = text.lower()
-    if not is_numeric:
-        return text.translate(_LETTERS)
+    return _in_pieces(text, _with_numbers) if is_numeric else _translated(text, _LETTERS)
+
+
+def _translated(text: str, table: Mapping[int, str | None]) -> str:
+    if len(text) <= PIECE_CHARACTERS:
+        return text.translate(table)
+    return _in_pieces(text, lambda piece: piece.translate(table))
+
+
+def _in_pieces(text: str, change: Callable[[str], str]) -> str:
+    """Change a text in pieces, which divide no number."""
+    parts, start = [], 0
+    while len(text) - start > PIECE_CHARACTERS:
+        tick()
+        rest = _REST_OF_NUMBER.match(text, start + PIECE_CHARACTERS)
+        assert rest is not None
+        parts.append(change(text[start : rest.end()]))
+        start = rest.end()
+    return "".join(parts) + change(text[start:])
+
+
+def _with_numbers(text: str) -> str:
     # The length of a number comes before its digits, so the longer one is greater.
     parts = _NUMBER.split(text)
     parts[1::2] = [chr(_DIGITS) + _length(number.lstrip("0")) + number.lstrip("0") for number in each(parts[1::2])]

@@ -1,12 +1,13 @@
 """The entries of a document in an index."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from hashlib import blake2b
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import Collation, fold
+from zkv.documents.collation.icu_effort import CostlyText, permitting
 from zkv.documents.collation.scopes import filter_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, ordered, tick
@@ -54,6 +55,30 @@ def entries_of(index: Index, document: Document, replaced: Document | None = Non
     tick()
     if index.library:
         require_readable(index)
+    try:
+        return _entries(index, document, replaced)
+    except CostlyText:
+        if not index.is_ready:
+            raise
+    return _entries_of_stored_texts(index, document, replaced)
+
+
+def _entries_of_stored_texts(index: Index, document: Document, replaced: Document | None) -> Entries:
+    """An index of an earlier release can have texts above the limit of ICU. Their documents can still change."""
+    indexed: set[str] = set()
+
+    def note(text: str) -> bool:
+        indexed.add(text)
+        return True
+
+    if replaced is None:
+        return permitting(note, partial(_entries, index, document, None))
+    if replaced:
+        permitting(note, partial(_entries, index, replaced, None))
+    return permitting(indexed.__contains__, partial(_entries, index, document, replaced))
+
+
+def _entries(index: Index, document: Document, replaced: Document | None) -> Entries:
     if index.partial_filter is not None and not _filter_of(encode(index.partial_filter), index.collation).matches(
         document
     ):

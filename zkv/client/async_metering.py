@@ -2,12 +2,14 @@
 
 The code between two requests of an operation runs in a greenlet. When the meter finds that its slice is used up, the
 greenlet switches back to the loop. Paused computations continue one at a time, with turns of the loop between them, so
-their number does not matter to other clients. Only `run_long` uses a thread. The simulator runs this code as it is.
+their number does not matter to other clients. Only `run_long` and `run_in` use threads. The simulator runs this code
+as it is.
 """
 
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Executor
 from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -59,7 +61,7 @@ class _LoopMeter(Meter):
     request: Request[Any] | None = None
     slices = 0  # that ended with a pause
     _worker: greenlet | None = None  # while it is paused
-    _long: "asyncio.Task[Any] | None" = None  # the call of `run_long` for which it is paused
+    _long: "asyncio.Future[Any] | None" = None  # the call in a thread for which it is paused
 
     def __init__(self, steps: Steps[Any], check: Callable[[], object]) -> None:
         self._steps = steps
@@ -138,7 +140,16 @@ class _LoopMeter(Meter):
         """In the greenlet: pause until a thread has called the function."""
         if self.is_brief:
             raise NotBrief
-        self._long = call = asyncio.ensure_future(_turns().in_thread(function))
+        return self._result_of(asyncio.ensure_future(_turns().in_thread(function)))
+
+    def run_in(self, executor: Executor, function: Callable[[], T]) -> T:
+        """In the greenlet: pause until the executor has called the function."""
+        if self.is_brief:
+            raise NotBrief
+        return self._result_of(asyncio.get_running_loop().run_in_executor(executor, function))
+
+    def _result_of(self, call: "asyncio.Future[T]") -> T:
+        self._long = call
         try:
             self.pause()
             return call.result()

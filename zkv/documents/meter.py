@@ -9,6 +9,7 @@ Memory: `grow` counts what an evaluation allocates, before it does. Frees are no
 
 import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator
+from concurrent.futures import Executor
 from contextvars import ContextVar
 from itertools import chain, islice
 from math import inf
@@ -52,6 +53,13 @@ class Meter:
     def run_long(self, function: Callable[[], T]) -> T:
         """Call a pure function that takes a bounded but long time, and cannot tick. Others can run meanwhile."""
         return function()
+
+    def run_in(self, executor: Executor, function: Callable[[], T]) -> T:
+        """Let the executor call a function that waits, as for a disk. Others can run meanwhile.
+
+        If the operation must end, this raises ZkvError, and a call that has begun goes on.
+        """
+        return executor.submit(function).result()
 
     def grow(self, size: int) -> None:
         """Count bytes that the evaluation allocates. Raises DocumentError."""
@@ -104,6 +112,11 @@ class Hold:
 def held_bytes() -> int:
     """Return the memory that all operations and cursors of the process count."""
     return Hold.process.size
+
+
+def can_pause() -> bool:
+    """Return whether a tick can let other operations run."""
+    return CURRENT.get().end_s < inf
 
 
 def tick() -> None:

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from tests.gateway.mongo.deletions import wait_for_deletions
 from tests.gateway.mongo.secured import Document, Secured
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code
@@ -151,4 +152,5 @@ def test_a_killed_cursor_of_a_view_closes_its_temporary_file(shop: Secured, monk
     cursor = shop.ok("writer", find)["cursor"]["id"]
     assert not all(file.closed for file in files)
     shop.ok("writer", {"killCursors": "public", "cursors": [cursor]})
+    wait_for_deletions()
     assert all(file.closed for file in files)

@@ -4,6 +4,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.spilling.files import File
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.owners import Shares
+from zkv.gateway.threaded_files import ThreadedFile
 from zkv.net import machine
 
 
@@ -21,7 +22,7 @@ class TemporaryFiles:
 
     def new_file(self, account: str, *, has_rights: bool = True) -> File:
         """Create a file, whose `write` can also raise DocumentError. `has_rights`: the user may read some documents."""
-        return _CountedFile(machine.temporary_file(), self, account, has_rights=has_rights)
+        return _CountedFile(ThreadedFile(machine.temporary_file), self, account, has_rights=has_rights)
 
     def is_short(self, account: str) -> bool:
         """Whether the account has used more than half of its part."""

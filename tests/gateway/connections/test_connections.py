@@ -27,6 +27,7 @@ from zkv.gateway.http.connection import Pending
 from zkv.gateway.http.messages import Response
 from zkv.gateway.http.reader import RequestReader
 from zkv.gateway.mongo import connection as mongo_connection
+from zkv.gateway.mongo import large_commands
 from zkv.gateway.mongo import limits as mongo_limits
 from zkv.gateway.mongo.frames import EXHAUST_ALLOWED, MORE_TO_COME
 from zkv.gateway.redis import limits as redis_limits
@@ -210,14 +211,14 @@ async def test_a_command_of_many_small_documents_counts_with_its_objects(monkeyp
     data = command(ping=1, comment=[{}] * 20_000) + PING["mongo"]
     garbage = [[{} for _ in range(40_000)]]
     garbage.append(garbage)
-    parse = mongo_connection.parse_request
+    parse = large_commands.parse_request
 
     def parse_with_a_collection(frame):
         if gc.isenabled():
             gc.collect()
         return parse(frame)
 
-    monkeypatch.setattr(mongo_connection, "parse_request", parse_with_a_collection)
+    monkeypatch.setattr(large_commands, "parse_request", parse_with_a_collection)
     del garbage
     await client.send(data)
     assert [reply.get("code") for reply in documents(client.written)] == [146, None]

@@ -8,16 +8,17 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.errors import InvalidBSON, InvalidDocument
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.meter import each
+from zkv.documents.meter import can_pause, each
 from zkv.documents.scalars.sizes import check_result
-from zkv.documents.store import limits
+from zkv.documents.store import bson_pieces, limits
+from zkv.documents.store.bson_pieces import ARRAY_TYPE as ARRAY_TYPE
+from zkv.documents.store.bson_pieces import OBJECT_TYPE as OBJECT_TYPE
+from zkv.documents.store.bson_pieces import enclosed as enclosed
 from zkv.documents.values.order import Verbatim
 
 Document = dict[str, Any]
 # A date outside of the years 1 to 9999 becomes DatetimeMS.
 _OPTIONS: Final[CodecOptions[Document]] = CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO)
-OBJECT_TYPE: Final = 3
-ARRAY_TYPE: Final = 4
 _UNENCODABLE: Final = (InvalidDocument, OverflowError, RecursionError, TypeError, ValueError)
 
 
@@ -43,11 +44,23 @@ class Repeated(str):
 
 
 def decode(content: bytes) -> Document:
-    """Decode a document. Raises DocumentError."""
+    """Decode a document; on an event loop, a large one with ticks. Raises DocumentError."""
     try:
+        if len(content) > bson_pieces.WHOLE_BYTES_MAX and can_pause():
+            return bson_pieces.decode_in_pieces(content, _OPTIONS)
         return bson.decode(content, _OPTIONS)
     except (InvalidBSON, RecursionError) as error:
         raise DocumentError(f"invalid BSON: {error}", Code.InvalidBSON) from error
+
+
+def encodes_to(decoded: Document, content: bytes) -> bool:
+    """Whether the result of `decode(content)` surely encodes to the same bytes. Raises DocumentError."""
+    if len(content) <= bson_pieces.WHOLE_BYTES_MAX or not can_pause():
+        return encode(decoded) == content
+    try:
+        return bson_pieces.survives_decoding(content, _OPTIONS)
+    except (InvalidBSON, *_UNENCODABLE) as error:
+        raise _unencodable(error) from error
 
 
 def encode(document: Mapping[str, Any]) -> bytes:
@@ -83,11 +96,6 @@ def element(name: str, value: Any, *, keeps_all: bool = True) -> bytes:
         return bytes([kind]) + bson.encode({name: None})[5:-1] + content
     except _UNENCODABLE as error:
         raise _unencodable(error) from error
-
-
-def enclosed(elements: bytes) -> bytes:
-    """Return the document with these encoded fields."""
-    return (len(elements) + 5).to_bytes(4, "little") + elements + b"\0"
 
 
 def encode_result(document: Mapping[str, Any]) -> bytes:

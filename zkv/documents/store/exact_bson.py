@@ -23,14 +23,12 @@ from zkv.documents.store.bson_codec import (
     enclosed,
     encode,
     encode_exactly,
+    encodes_to,
 )
+from zkv.documents.store.bson_pieces import value_end
 from zkv.documents.values.order import Verbatim
 
 T = TypeVar("T")
-_REGEX: Final = 11
-# The bytes of a value by its type: always so many, or so many more than its first four say.
-_FIXED: Final = {1: 8, 6: 0, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8, 19: 16, 127: 0, 255: 0}
-_BESIDE_LENGTH: Final = {2: 4, OBJECT_TYPE: 0, ARRAY_TYPE: 0, 5: 5, 12: 16, 13: 4, 14: 4, 15: 0}
 _ITEM_HEADS: Final = [b"%c%d\0" % (OBJECT_TYPE, place) for place in range(100)]
 _TOGETHER_BYTES: Final = 64 * 1024
 _FILTERS: Final = ("$match", "restrictSearchWithMatch")
@@ -46,12 +44,12 @@ class Inexact(Document):
 
 def with_bytes(decoded: Document, content: bytes) -> Document:
     """Return the decoded document; as `Inexact` if it does not give these bytes again. Raises DocumentError."""
-    return decoded if encode(decoded) == content else Inexact(decoded, content)
+    return decoded if encodes_to(decoded, content) else Inexact(decoded, content)
 
 
 def exact_form(decoded: Document, content: bytes) -> Document:
     """Return a document that encodes to `content`: mostly `decoded` itself."""
-    return decoded if encode(decoded) == content else decode_exactly(content)
+    return decoded if encodes_to(decoded, content) else decode_exactly(content)
 
 
 def exact_document(content: bytes) -> Document:
@@ -149,6 +147,28 @@ def only_id(content: bytes) -> bytes:
     raise DocumentError("the document has no _id")
 
 
+def single_fields(content: bytes) -> Iterator[tuple[str, bytes]]:
+    """Yield the name of each field of valid BSON, and a document with only this field."""
+    for kind, name, value in _elements(content):
+        yield name, enclosed(b"%c%b\0%b" % (kind, name.encode(), value))
+
+
+def documents_in(content: bytes, field: str) -> list[bytes] | None:
+    """Return the BSON of each item of a field of valid BSON. None: the field is no array of documents."""
+    kind, array = 0, b""
+    for own_kind, name, value in _elements(content):
+        if name == field:
+            kind, array = own_kind, value
+    if kind != ARRAY_TYPE:
+        return None
+    documents = []
+    for item_kind, _, item in _elements(array):
+        if item_kind != OBJECT_TYPE:
+            return None
+        documents.append(item)
+    return documents
+
+
 def _literals(spec: Any) -> Any:
     """Return a part of an exact pipeline as stages take it: without repeated names, and with decoded filters."""
     if isinstance(spec, list):
@@ -168,12 +188,7 @@ def _elements(content: bytes) -> Iterator[tuple[int, str, bytes]]:
     while kind := content[position]:
         tick()
         start = content.index(0, position + 1) + 1
-        if kind == _REGEX:
-            end = content.index(0, content.index(0, start) + 1) + 1
-        elif kind in _FIXED:
-            end = start + _FIXED[kind]
-        else:
-            end = start + _BESIDE_LENGTH[kind] + int.from_bytes(content[start : start + 4], "little")
+        end = value_end(content, kind, start)
         yield kind, content[position + 1 : start - 1].decode(errors="replace"), content[start:end]
         position = end
 

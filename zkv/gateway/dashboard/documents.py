@@ -9,8 +9,8 @@ from bson import ObjectId
 from bson.raw_bson import RawBSONDocument
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.bson_codec import Document, decode, encode, encode_exactly
-from zkv.documents.store.exact_bson import decode_exactly, only_id, with_id
+from zkv.documents.store.bson_codec import Document, decode, encode_exactly
+from zkv.documents.store.exact_bson import decode_exactly, only_id, single_fields, with_id
 from zkv.errors import InvalidRequest, NotPossible, TooLarge
 from zkv.gateway.dashboard.document_texts import edited, line_of_value, parsed, text_of_document
 from zkv.gateway.dashboard.mongo_commands import RAW, MongoCommands
@@ -191,10 +191,8 @@ def _new_content(text: str) -> bytes:
 
 def _beginning(content: bytes) -> str:
     """The small fields of a large document. Others would take long to convert."""
-    fields = RawBSONDocument(content, RAW)
     lines, left = ["{"], limits.CONSOLE_SHOWN_BYTES
-    for name, value in fields.items():
-        part = encode({name: value})
+    for name, part in single_fields(content):
         text = line_of_value(decode(part)[name]) if len(part) <= left else f"… {len(part)} bytes"
         lines.append(f"  {line_of_value(name[:_PREVIEW_CHARACTERS])}: {text},")
         left -= len(lines[-1])

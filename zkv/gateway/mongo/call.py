@@ -14,15 +14,17 @@ from zkv.client.documents import new_store
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import tick
 from zkv.documents.scalars.types import type_name
 from zkv.documents.spilling.files import File
 from zkv.documents.store import limits as store_limits
 from zkv.documents.store.authority import ALL_RIGHTS, NO_RIGHTS, Authority
-from zkv.documents.store.bson_codec import decode
+from zkv.documents.store.bson_codec import Document, decode
 from zkv.documents.store.catalogue import check_name
 from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.exact_bson import with_bytes
+from zkv.documents.store.parallel import at_once
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.requests import Steps
 from zkv.documents.store.sessions import RetryId
@@ -54,6 +56,7 @@ from zkv.net import machine
 T = TypeVar("T")
 _NO_FIELDS: Final[Mapping[str, Any]] = {}
 _SESSION_BYTES: Final = 16
+_BRIEF_BYTES: Final = 64 * 1024  # of statements that are decoded without a pause
 
 
 def session_bytes(session: object) -> bytes:
@@ -62,6 +65,14 @@ def session_bytes(session: object) -> bytes:
     if not isinstance(identity, bytes) or len(identity) != _SESSION_BYTES:
         raise DocumentError("a session is given as {id: UUID}", Code.InvalidOptions)
     return bytes(identity)
+
+
+def _decoded_with_ticks(statements: Sequence[bytes]) -> list[Document]:
+    found = []
+    for content in statements:
+        tick()
+        found.append(with_bytes(decode(content), content))
+    return found
 
 
 @dataclass(slots=True)
@@ -79,6 +90,7 @@ class Gateway:
     """The state that all connections share. `is_stopping`: no command begins. `is_stopped`: none goes on.
 
     `store` has no rights: see `Call.store`. `store_without_users` has all. `running`: the commands in progress.
+    `parsing`: held while a large command is parsed.
     """
 
     client: AsyncClient
@@ -98,6 +110,7 @@ class Gateway:
     peers: dict[int, "Peer"] = field(init=False, default_factory=dict)
     activity: Activity = field(init=False, default_factory=Activity)
     stalls: Stalls = field(init=False, default_factory=Stalls)
+    parsing: asyncio.Lock = field(init=False, default_factory=asyncio.Lock)
 
     def __post_init__(self) -> None:
         self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
@@ -339,12 +352,15 @@ class Call:
             raise DocumentError(f"the field '{self.name}.{name}' must be {what}", Code.TypeMismatch)
         return value
 
-    def statements(self, name: str) -> Sequence[Mapping[str, Any]]:
+    async def statements(self, name: str) -> Sequence[Mapping[str, Any]]:
         """Documents that were sent in the body or beside it."""
         beside = self.request.sequences.get(name)
         if beside is None:
             return self.array(name)
-        found = [with_bytes(decode(content), content) for content in beside]
+        if sum(map(len, beside)) <= _BRIEF_BYTES:
+            found = [with_bytes(decode(content), content) for content in beside]
+        else:
+            found = await run_steps(self.gateway.client, at_once(partial(_decoded_with_ticks, beside)), self.allowance)
         check_value(f"{self.name}.{name}", found, self.declared.fields[name])
         return found
 

@@ -1,8 +1,6 @@
 """One connection of a driver: reads frames, runs their commands in order, and writes the replies."""
 
 import asyncio
-import gc
-import sys
 from typing import Final
 
 from zkv.documents.errors import Code, DocumentError
@@ -23,8 +21,10 @@ from zkv.gateway.mongo.frames import (
     encode_reply,
     envelope_of,
     frame_length,
+    has_large_body,
     parse_request,
 )
+from zkv.gateway.mongo.large_commands import parse_and_count, parse_in_turns
 from zkv.net import machine
 from zkv.server.slow_log import SLOW_LOG
 
@@ -165,7 +165,8 @@ class Connection(AnyConnection):
         """Run the command that begins the buffer. Raises BadFrame and CloseConnection."""
         start, request = self._buffer[:ENVELOPE_BYTES], None
         try:
-            request = self._running = self._take_request()
+            is_slow = self._length > _MEASURED_BYTES and has_large_body(self._buffer, self._length)
+            request = self._running = await self._take_large_request() if is_slow else self._take_request()
             reply = await self._reply_to(request)
             while self._is_stream(request, reply):
                 # The client gets each change of the replica set without asking again.
@@ -183,15 +184,26 @@ class Connection(AnyConnection):
             self._send(request or envelope_of(start), error_reply(self.unexpected(error)))
 
     def _take_request(self) -> Request:
-        """Parse the next frame, and count its memory: that of many small values is ten times their size."""
+        """Parse the next frame, and count its memory."""
+        frame = self._take_frame()
+        return parse_request(frame) if len(frame) <= _MEASURED_BYTES else self._counted(*parse_and_count(frame))
+
+    async def _take_large_request(self) -> Request:
+        """The same with pauses. Its objects count only at the end, so one connection at a time does this."""
+        async with self._gateway.parsing:
+            if not self._length:  # it was closed to free its memory
+                raise CloseConnection
+            return self._counted(*await parse_in_turns(self._take_frame()))
+
+    def _take_frame(self) -> bytes:
         length, self._length = self._length, 0
         frame = bytes(memoryview(self._buffer)[:length])
         del self._buffer[:length]
-        if len(frame) <= _MEASURED_BYTES:
-            self._running_bytes = len(frame)
-            return parse_request(frame)
-        request, objects = _parse_and_count(frame)
-        size = len(frame) + _OBJECT_BYTES * objects
+        self._running_bytes = length
+        return frame
+
+    def _counted(self, request: Request, objects: int) -> Request:
+        size = self._running_bytes + _OBJECT_BYTES * objects
         if size > limits.CONNECTION_BYTES_MAX:
             what = f"the command needs more than {limits.CONNECTION_BYTES_MAX} bytes of memory; send smaller batches"
             raise InvalidCommand(DocumentError(what, Code.ExceededMemoryLimit))
@@ -225,18 +237,6 @@ class Connection(AnyConnection):
             self.write(encode_legacy_reply(reply, request.id, reply_id=self._replies))
         elif request.wants_reply:
             self.write(encode_reply(reply, request.id, reply_id=self._replies, flags=flags))
-
-
-def _parse_and_count(frame: bytes) -> tuple[Request, int]:
-    """The request and the number of its objects. A garbage collection meanwhile would lower the count."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        objects = sys.getallocatedblocks()
-        return parse_request(frame), max(sys.getallocatedblocks() - objects, 0)
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 def _namespace(request: Request) -> str:

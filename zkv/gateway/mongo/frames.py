@@ -7,11 +7,12 @@ from typing import Any, Final, NamedTuple
 import bson
 from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.errors import BSONError
-from bson.raw_bson import RawBSONDocument
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.bson_codec import encode
-from zkv.documents.store.exact_bson import with_bytes
+from zkv.documents.meter import can_pause
+from zkv.documents.store import bson_pieces
+from zkv.documents.store.bson_codec import encode, encodes_to
+from zkv.documents.store.exact_bson import documents_in, with_bytes
 from zkv.errors import BadFrame
 from zkv.gateway.mongo import limits
 
@@ -36,7 +37,6 @@ ENVELOPE_BYTES: Final = HEADER.size + _FLAGS.size
 
 # Dates that Python cannot represent stay as they are. `tz_aware` is False: a date is milliseconds in UTC.
 OPTIONS: Final[CodecOptions[dict[str, Any]]] = CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO)
-_RAW_OPTIONS: Final = CodecOptions(document_class=RawBSONDocument)
 
 
 class Request(NamedTuple):
@@ -80,6 +80,19 @@ def envelope_of(frame: bytes | bytearray) -> Request:
     _, request_id, _, operation = HEADER.unpack_from(frame)
     flags = int.from_bytes(frame[HEADER.size : ENVELOPE_BYTES], "little") if operation == OP_MSG else 0
     return Request(request_id, "", {}, {}, flags, is_legacy=operation == OP_QUERY)
+
+
+def has_large_body(buffer: bytes | bytearray, length: int) -> bool:
+    """Whether parsing the frame that begins the buffer can take long. The documents beside its body are not decoded."""
+    if length <= bson_pieces.WHOLE_BYTES_MAX:
+        return False
+    at = ENVELOPE_BYTES if HEADER.unpack_from(buffer)[-1] == OP_MSG else length
+    for _ in range(limits.SEQUENCES_MAX + 1):
+        section_bytes = int.from_bytes(buffer[at + 1 : at + 1 + _LENGTH.size], "little")
+        if at < length and buffer[at] == 0:
+            return section_bytes > bson_pieces.WHOLE_BYTES_MAX
+        at += 1 + section_bytes
+    return True
 
 
 def parse_request(frame: bytes) -> Request:
@@ -149,7 +162,7 @@ def _request(request_id: int, raw: bytes, sequences: dict[str, list[bytes]], fla
         del body["documents"]
     elif name in _WITH_VALUES:
         body = with_bytes(body, raw)
-    elif name == "update" and "updates" in body and not sequences and encode(body) != raw:
+    elif name == "update" and "updates" in body and not sequences and not encodes_to(body, raw):
         sequences["updates"] = _raw_documents(raw, name, "updates")
         del body["updates"]
     return Request(request_id, name, body, sequences, flags)
@@ -159,14 +172,16 @@ def _decoded(raw: bytes) -> dict[str, Any]:
     if len(raw) > limits.COMMAND_BYTES_MAX:
         what = f"the command has {len(raw)} bytes; the maximum is {limits.COMMAND_BYTES_MAX}"
         raise DocumentError(what, Code.BSONObjectTooLarge)
+    if len(raw) > bson_pieces.WHOLE_BYTES_MAX and can_pause():
+        return bson_pieces.decode_in_pieces(raw, OPTIONS)
     return bson.decode(raw, OPTIONS)
 
 
 def _raw_documents(raw: bytes, name: str, field: str) -> list[bytes]:
-    documents = bson.decode(raw, _RAW_OPTIONS)[field]
-    if not isinstance(documents, list) or not all(isinstance(document, RawBSONDocument) for document in documents):
+    documents = documents_in(raw, field)
+    if documents is None:
         raise DocumentError(f"the field '{name}.{field}' must be an array of documents", Code.TypeMismatch)
-    return [bytes(document.raw) for document in documents]  # from 4 KiB on, `raw` can be a memoryview
+    return documents
 
 
 def _parse_query(frame: bytes, request_id: int) -> Request:

@@ -1,0 +1,57 @@
+"""Parses a large command and counts its objects: the memory of many small values is ten times their size."""
+
+import asyncio
+import gc
+import sys
+from functools import partial
+
+from zkv.client.async_metering import run_metered
+from zkv.documents.meter import CURRENT, Meter
+from zkv.documents.store.parallel import at_once
+from zkv.gateway.mongo.frames import Request, parse_request
+
+
+def parse_and_count(frame: bytes) -> tuple[Request, int]:
+    """Return the request and the number of its objects. Raises what `parse_request` raises."""
+    counter = _Counter(CURRENT.get())
+    token = CURRENT.set(counter)
+    counter.begin_slice()
+    try:
+        request = parse_request(frame)
+    finally:
+        counter.end_slice()
+        CURRENT.reset(token)
+    return request, max(counter.objects, 0)
+
+
+async def parse_in_turns(frame: bytes) -> tuple[Request, int]:
+    """As `parse_and_count`, while other connections are served."""
+    return await run_metered(at_once(partial(parse_and_count, frame)), lambda request: asyncio.sleep(0))
+
+
+class _Counter(Meter):
+    """Counts the objects that the slices of another meter add. A garbage collection in a slice would lower that."""
+
+    def __init__(self, outer: Meter) -> None:
+        self.objects = 0
+        self.clock = outer.clock
+        self._outer = outer
+        self._was_collecting = False
+
+    def begin_slice(self) -> None:
+        self.steps, self.end_s = self._outer.steps, self._outer.end_s
+        self._was_collecting = gc.isenabled()
+        gc.disable()
+        self.objects -= sys.getallocatedblocks()
+
+    def end_slice(self) -> None:
+        self.objects += sys.getallocatedblocks()
+        if self._was_collecting:
+            gc.enable()
+
+    def pause(self) -> None:
+        self.end_slice()
+        try:
+            self._outer.pause()
+        finally:
+            self.begin_slice()

@@ -14,9 +14,12 @@ import bson
 import pymongo
 import pytest
 import redis
+from bson.raw_bson import RawBSONDocument
 
 from tests.documents.shapes import polygon, star
 from tests.gateway.redis.repeated_fields import stream_with_shared_field
+from zkv.documents.limits import ICU_CHARACTERS_MAX
+from zkv.documents.store.bson_codec import enclosed
 from zkv.gateway.redis.limits import SCRIPT_WALL_S_MAX
 from zkv.testing.gateway import Gateway
 
@@ -279,6 +282,55 @@ def mongodb_pipeline_that_decoding_changes(m: Misuser) -> None:
     stages = [{"$documents": [{"undefined": None, "many": {"$literal": [0] * 200_000}}]}, {"$count": "n"}]
     sent = message({"aggregate": 1, "pipeline": stages, "cursor": {}})
     m.ask(m.gateway.mongo_port, sent.replace(b"\x0aundefined\0", b"\x06undefined\0"))
+
+
+@misuse
+def mongodb_text_with_many_numbers(m: Misuser) -> None:
+    stages = [{"$documents": [{"text": "a1" * 4 * MB}]}, {"$match": {"text": "b"}}]
+    collation = {"locale": "en", "numericOrdering": True}
+    query = {"aggregate": 1, "pipeline": stages, "cursor": {}, "collation": collation, "maxTimeMS": 1_000}
+    m.ask(m.gateway.mongo_port, message(query))
+
+
+@misuse
+def mongodb_costly_texts_for_icu(m: Misuser) -> None:
+    """Those just below the limit, and far above it."""
+
+    def matches(text: str) -> list[object]:
+        stages = [{"$documents": [{"text": text}]}, {"$match": {"text": "b"}}]
+        return list(m.mongo.aggregate(stages, collation={"locale": "pl", "strength": 5, "normalization": True}))
+
+    pytest.importorskip("icu")
+    assert matches("a" * ICU_CHARACTERS_MAX) == []
+    assert matches("a" + "\u0f73" * 990) == []
+    for text in ("a" + "\u0301" * 100_000 + "\u0323" * 100_000, "\ufdfa" * ICU_CHARACTERS_MAX):
+        with pytest.raises(pymongo.errors.OperationFailure, match="ICU_CHARACTERS_MAX"):
+            matches(text)
+
+
+def _many_values(size: int) -> RawBSONDocument:
+    """So many bytes of a type that `bson` decodes slowly: regular expressions."""
+    value = b"\x0b\0" + b"a" * 12 + b"\0\0"
+    return RawBSONDocument(enclosed(b"\x04many\0" + enclosed(value * (size // len(value)))))
+
+
+@misuse
+def mongodb_largest_command(m: Misuser) -> None:
+    m.ask(m.gateway.mongo_port, message({"ping": 1, "comment": _many_values(16 * MB)}))
+
+
+@misuse
+def mongodb_large_statement(m: Misuser) -> None:
+    assert m.mongo.absent.delete_one(_many_values(8 * MB)).deleted_count == 0
+
+
+@misuse
+def mongodb_temporary_files(m: Misuser) -> None:
+    """A sort and a group that write and read their files, and whose open cursors are then killed."""
+    documents = [{"$documents": [{"n": {"$range": [0, 600]}, "text": "x" * 100_000}]}, {"$unwind": "$n"}]
+    for stage in ({"$sort": {"n": -1}}, {"$group": {"_id": "$n", "text": {"$first": "$text"}}}):
+        with m.mongo.aggregate([*documents, stage], batchSize=1) as cursor:
+            assert len(cursor.next()["text"]) == 100_000
 
 
 @misuse

@@ -12,12 +12,17 @@ pytestmark = [pytest.mark.cluster, pytest.mark.skipif(sys.platform != "linux", r
 
 PEAK_BYTES_MAX = 896 * 2**20  # docs/operate/gateways.md states it
 STALL_S = 0.5  # see `SecondClient.stall_s`
-# These give a library in C its worst input. One run shows the stall, and it must be shorter.
+# These give a library in C its worst input, or use temporary files. One run shows the stall, and it must be shorter.
 OF_LIBRARIES = (
     "redis_restore_of_shared_fields",
     "mongodb_large_polygons",
     "mongodb_letter_with_many_accents",
     "mongodb_pipeline_that_decoding_changes",
+    "mongodb_text_with_many_numbers",
+    "mongodb_costly_texts_for_icu",
+    "mongodb_largest_command",
+    "mongodb_large_statement",
+    "mongodb_temporary_files",
     "http_deep_documents_in_the_console",
 )
 LIBRARY_STALL_S = 0.2

@@ -25,6 +25,11 @@ ONLY_IN_FULL_SUITE = frozenset(
     {
         # The gateway of this test has once ended under its cap of memory. That must not stop unrelated merges.
         "tests/gateway/test_misuses.py::test_second_client_is_answered[all_protocols_at_once]",
+        # Each of these takes some seconds. Other cases of the same test guard the promise.
+        *(
+            f"tests/gateway/test_misuses.py::test_second_client_is_answered[mongodb_{name}]"
+            for name in ("text_with_many_numbers", "costly_texts_for_icu", "large_statement")
+        ),
         # This case needs both cores for a minute. The smaller case of the same test guards the promise.
         "tests/cluster/test_queue_faults.py::"
         "test_each_job_is_acknowledged_once_although_workers_and_a_node_are_killed[5000]",

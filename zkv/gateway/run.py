@@ -24,6 +24,7 @@ from zkv.gateway.probes import GatewayProbes, Supervision
 from zkv.gateway.read_cache import count_in_budget
 from zkv.gateway.reporter import Reporter
 from zkv.gateway.service import ClosesServers, Listener, Service, load_service
+from zkv.net.dns import RESOLVER
 from zkv.server.metrics_endpoint import metrics_endpoint
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_malloc
 
@@ -80,6 +81,7 @@ async def serve(
             connecting.cancel()
             return
         client, access = await connecting
+        stack.enter_context(RESOLVER.without_waiting())
         reporter = Reporter(client, (await client.shard_map()).cluster, supervision.name, listeners, access)
         services: dict[str, Service | Reporter] = {"reporter": reporter}
         stack.push_async_callback(_stop_all, services)

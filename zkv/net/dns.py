@@ -9,7 +9,8 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from zkv.core.protocol.addresses import is_numeric_name
@@ -28,19 +29,29 @@ class Resolver:
         self._known: dict[str, tuple[str, ...]] = {}
         self._looked_up_s: dict[str, float] = {}
         self._lookups: dict[str, threading.Thread] = {}
+        self._serving: int = 0  # the open blocks of `without_waiting`
 
     def addresses(self, host: str) -> tuple[str, ...]:
         """The last known addresses of a host, IPv4 first, or () if none is known yet.
 
         Old entries are looked up again in the background. The first call for a name waits briefly, unless another
-        lookup is already slow.
+        lookup is already slow, or the process serves clients.
         """
         now_s, last_s = time.monotonic(), self._looked_up_s.get(host)
         if host not in self._lookups and (last_s is None or now_s - last_s >= FRESH_S):
-            wait_s = PATIENCE_S if last_s is None and not self._lookups else 0.0
+            wait_s = PATIENCE_S if last_s is None and not self._lookups and not self._serving else 0.0
             self._looked_up_s[host] = now_s
             self._start_lookup(host, wait_s)
         return self._known.get(host, ())
+
+    @contextmanager
+    def without_waiting(self) -> Iterator[None]:
+        """For the event loop of a server: no call waits within the block."""
+        self._serving += 1
+        try:
+            yield
+        finally:
+            self._serving -= 1
 
     def reset_after_fork(self) -> None:
         """For a forked process: the lookup threads do not exist in the child."""

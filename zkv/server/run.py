@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from zkv.errors import StartError, StorageError, ZkvError
+from zkv.net.dns import RESOLVER
 from zkv.server.coordinator import CoordinatorProcess
 from zkv.server.exit_codes import Exit
 from zkv.server.exposure import use_keys
@@ -52,7 +53,8 @@ def run_coordinator(settings: CoordinatorSettings) -> int:
 
 def _run(process: NodeProcess | CoordinatorProcess, probes: Probes) -> None:
     try:
-        process.run(probes)
+        with RESOLVER.without_waiting():
+            process.run(probes)
     except Exception:
         process.close_audit()
         process.store.data_dir.check_present()  # if it is lost, that is the cause of whatever has failed first

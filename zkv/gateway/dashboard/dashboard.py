@@ -30,12 +30,13 @@ class Dashboard:
     def __init__(self, statuses: Statuses, client: AsyncClient) -> None:
         self._client = client
         self._statuses = statuses
+        self._page = page()  # now, so that no request waits for the disk
         self._picture = SharedResult(self._look, _AGE_S)
 
     def page(self, call: Call) -> Response:
         """The page."""
         del call
-        return page()
+        return self._page
 
     async def events(self, call: Call) -> Response:
         """The state of the cluster, every two seconds until the page is closed."""

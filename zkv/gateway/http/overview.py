@@ -3,7 +3,7 @@
 import asyncio
 import json
 from collections.abc import Sequence
-from functools import cached_property
+from functools import cache, cached_property
 from importlib.resources import files
 from typing import Final
 
@@ -31,6 +31,11 @@ def shared_statuses(client: AsyncClient) -> Statuses:
     return SharedResult(lambda: client.ask(status(), timeout_s=_TIMEOUT_S), _AGE_S)
 
 
+@cache
+def _schemas() -> bytes:
+    return files(__package__).joinpath("openapi.json").read_bytes()
+
+
 def _has_node(statuses: dict[str, Statistics | None]) -> bool:
     return any(status is not None and status.get("role") == "node" for status in statuses.values())
 
@@ -43,6 +48,7 @@ class Overview:
         self._access = access
         self._routes = routes
         self._statuses = statuses
+        self._schemas = _schemas()  # now, so that no request waits for the disk
 
     async def health(self, call: Call) -> Response:
         """200 if a node of the cluster answers, so that a load balancer can use this gateway.
@@ -101,7 +107,7 @@ class Overview:
     @cached_property
     def _description(self) -> bytes:
         """The schemas of the file, with the help of each route."""
-        api = json.loads(files(__package__).joinpath("openapi.json").read_bytes())
+        api = json.loads(self._schemas)
         for route in self._routes:
             api["paths"][route.path][route.method.lower()]["summary"] = route.help
         return json.dumps(api, indent=2).encode() + b"\n"

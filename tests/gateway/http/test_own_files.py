@@ -1,0 +1,19 @@
+"""The gateway reads its own files before it serves, so no request waits for the disk."""
+
+import asyncio
+
+import pytest
+
+from tests.gateway.http.memory_gateway import MemoryGateway
+from zkv.gateway.dashboard import page
+from zkv.gateway.http import overview
+
+
+@pytest.mark.parametrize("path", ["/", "/openapi.json"])
+def test_request_reads_no_file(monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+    page.page.cache_clear()
+    overview._schemas.cache_clear()
+    gateway = MemoryGateway()
+    for module in (page, overview):
+        monkeypatch.setattr(module, "files", lambda package: pytest.fail("the event loop waits for the disk"))
+    assert asyncio.run(gateway.send(f"GET {path}")).status == 200

@@ -88,7 +88,7 @@ backup:
 # Admits only the pods of the release and these sources. Each list has entries of a NetworkPolicy's `from`; []: none.
 networkPolicy:
   enabled: false
-  clients: [{podSelector: {}}]  # reach all ports but those of the metrics; default: the pods of the namespace
+  clients: [{podSelector: {}}]  # reach the coordinators, the nodes and gateway.ports; default: the pods of the namespace
   monitoring: []  # reach the ports of the metrics
 
 # For the Prometheus Operator.

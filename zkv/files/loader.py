@@ -72,7 +72,7 @@ class Loader:
 
     def finish(self) -> None:
         """Send the remaining rows. Returns when every request has a reply."""
-        self.send()
+        self._send(may_stop=False)
         self._driver.drain()
 
     def stops(self) -> bool:
@@ -120,12 +120,17 @@ class Loader:
             self.send()
 
     def send(self) -> None:
-        """Submit a batch with the rows so far."""
+        """Submit a batch with the rows so far. Raises InputStopped if Ctrl-C ends its wait; `finish` then sends it."""
+        self._send(may_stop=True)
+
+    def _send(self, *, may_stop: bool) -> None:
+        while not self._in_flight.isdisjoint(self._batch.rows):
+            if may_stop and self._is_interrupted():
+                raise InputStopped
+            self._driver.turn()
         batch, self._batch = self._batch, _Batch()
         if not batch.rows:
             return
-        while not self._in_flight.isdisjoint(batch.rows):
-            self._driver.turn()
         while self._driver.outstanding >= _OUTSTANDING and not self._is_interrupted():
             self._driver.turn()
         self._in_flight.update(batch.rows)

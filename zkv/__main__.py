@@ -14,6 +14,8 @@ def main() -> None:
         signal.signal(signal.SIGTERM, lambda number, frame: os._exit(_TERMINATED))
     if sys.argv[1:2] in (["node"], ["coordinator"], ["gateway"]):  # a reload during the start must not end a server
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    if sys.argv[1:2] == ["bench"]:  # as after Ctrl-C, it ends its load processes and drops its table
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         from zkv.cli.main import run  # slow import, inside `try` so that Ctrl-C is handled
 

@@ -70,10 +70,12 @@ def test_task_resumes_before_next_send(server: FakeServer, monkeypatch: pytest.M
 def test_reply_arriving_during_send_is_processed_at_once(server: FakeServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """A send also reads what has arrived, without a signal of the descriptor. So the turn must check once more."""
 
-    async def work() -> float:
+    async def work() -> int:
         async with await zkv.connect_async(server.coordinator) as client:
             first, second = server.keys_in(1, 2)
             await client.get(first)
+            monkeypatch.setattr(client._io, "_set_timer", lambda now: None)  # a timer would also find the reply
+            client._io._timer.cancel()
 
             def fault(address: str, group: Group) -> str | None:
                 if isinstance(group, WriteGroup) and group.operations[0].key == second:
@@ -82,8 +84,6 @@ def test_reply_arriving_during_send_is_processed_at_once(server: FakeServer, mon
                 return None
 
             server.fault = fault
-            loop = asyncio.get_running_loop()
-            began = loop.time()
             answered = asyncio.ensure_future(client.put(first, b"v"))
             await asyncio.sleep(0)
             await asyncio.sleep(0)
@@ -95,11 +95,11 @@ def test_reply_arriving_during_send_is_processed_at_once(server: FakeServer, mon
 
             monkeypatch.setattr(client._io._sockets, "send", slow_send)
             lost = asyncio.ensure_future(client.put(second, b"v"))
-            await answered
+            version = await asyncio.wait_for(answered, 10)
             lost.cancel()
-            return loop.time() - began
+            return version
 
-    assert asyncio.run(work()) < 0.3  # the next timer fires after 0.4 s
+    assert asyncio.run(work()) == 1
 
 
 def test_client_works_after_cancelled_call(server: FakeServer) -> None:

@@ -144,7 +144,7 @@ FAULTS = (
         (
             Edit(
                 _LEADER,
-                "return {peer for peer in self.peers.values() if peer.disk_full}",
+                "return {peer for peer in self.peers.values() if peer.disk_full and peer.match >= peer.catch_up_to}",
                 "return set()",
             ),
         ),

@@ -47,6 +47,7 @@ class SnapshotStreams(Generic[M]):
         """`size_of`: the bytes of a shard; -1: unknown. `protocol_of`: the version that a node reported; 0: none."""
         self.pace = RateLimiter(turn_bytes=limits.SNAPSHOT_TURN_BYTES)
         self._engine_backlogged = False  # received chunks get no credit until the backlog is flushed
+        self._lacks_space: bool = False  # offers and chunks are dropped; their sender repeats them (rule 6)
         self.worked = False  # chunks were sent or received since the process last reset this
         self._host = host
         self._size_of = size_of
@@ -85,9 +86,18 @@ class SnapshotStreams(Generic[M]):
             "bytes_per_s": done * 1_000 // took_ms,
         }
 
-    def begin(self, now_ms: int, *, bytes_per_s: int = 0, paused: bool = False, backlogged: bool = False) -> None:
+    def begin(
+        self,
+        now_ms: int,
+        *,
+        bytes_per_s: int = 0,
+        paused: bool = False,
+        backlogged: bool = False,
+        lacks_space: bool = False,
+    ) -> None:
         """Begin a turn: start requested streams, resend lost messages, end streams without progress."""
         self._engine_backlogged = backlogged
+        self._lacks_space = lacks_space
         if self._requested:
             self._start_requested(now_ms)
         self.pace.tick(now_ms, bytes_per_s=bytes_per_s, paused=paused)
@@ -161,6 +171,8 @@ class SnapshotStreams(Generic[M]):
 
     def receive(self, message: SnapshotMessage) -> None:
         """Handle a message of a stream. The caller has checked that it is for this incarnation."""
+        if self._lacks_space and isinstance(message, SnapshotOffer | MergeSnapshotOffer | SnapshotChunk):
+            return
         match message:
             case SnapshotOffer():
                 self._on_offer(message, MergeState())

@@ -15,6 +15,7 @@ class NodeConditions(NamedTuple):
     engine_backlogged: bool = False  # incoming snapshots get no credit, so that memory is bounded
     write_stalled: bool = False  # the engine cannot keep up: client writes are refused
     snapshots_paused: bool = False  # send no snapshot chunks in this turn: other work needs the processor
+    refuses_snapshots: bool = False  # incoming snapshots would take the space that frees a full disk (rule 6)
 
 
 @dataclass(slots=True)

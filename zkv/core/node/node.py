@@ -22,6 +22,7 @@ from zkv.core.node.clients.user_access import UserAccess
 from zkv.core.node.conditions import NodeConditions, Turn
 from zkv.core.node.coordinator_orders import CoordinatorOrders
 from zkv.core.node.deleted_versions import DeletedVersions
+from zkv.core.node.full_followers import FullFollowers
 from zkv.core.node.leader_cache import LeaderCache
 from zkv.core.node.leader_drain import LeaderDrain
 from zkv.core.node.local_map import StoredMap, contains_node, local_map
@@ -145,7 +146,7 @@ class Node:
         self._short_until_ms = 0
         self._coordinator_spoke = True  # since the last turn, so its map or policy may be new
         self._hibernation_monitor = HibernationMonitor(self.links, timing)
-        self._leader_drain = LeaderDrain(self.host)
+        self._leader_drain, self._full_followers = LeaderDrain(self.host), FullFollowers(self.host, self.row_counter)
         self.merge_driver = MergeDriver(
             self.host,
             identity.node,
@@ -208,11 +209,13 @@ class Node:
                 bytes_per_s=self.follower.map.tuning.bytes_per_s if self.follower.map is not None else 0,
                 paused=conditions.snapshots_paused,
                 backlogged=conditions.engine_backlogged,
+                lacks_space=conditions.refuses_snapshots,
             )
         self.service.begin(conditions)
         if is_due or self.merge_driver.is_busy:
             self._out.events += self.merge_driver.tick()
         if is_due:
+            self._full_followers.run()
             events, messages = self.periodic_work.run(
                 self.cluster, self.row_counter, self.service.reads.changefeeds, self.snapshot_streams
             )

@@ -234,6 +234,11 @@ class LeaderState:
         with_space = sum(peer.is_active(since_ms) and not peer.disk_full for peer in self._voting_peers)
         return with_space + self._is_voter < majority(len(self._voting_peers) + self._is_voter)
 
+    @property
+    def has_full_peer(self) -> bool:
+        """Whether a peer has reported a full disk."""
+        return self._any_disk_full
+
     def peers_without_disk_space(self) -> list[ReplicaId]:
         """The peers that reported a full disk."""
         return [replica for replica, peer in self.peers.items() if peer.disk_full]
@@ -242,7 +247,7 @@ class LeaderState:
         """The peers that get no entries: their disks are full, and the others form a majority."""
         if not self._any_disk_full or self.lacks_disk_quorum(now_ms):
             return set()
-        return {peer for peer in self.peers.values() if peer.disk_full}
+        return {peer for peer in self.peers.values() if peer.disk_full and peer.match >= peer.catch_up_to}
 
     # Reads
 

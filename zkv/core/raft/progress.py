@@ -29,6 +29,7 @@ class Progress:
     """
 
     __slots__ = (
+        "catch_up_to",
         "disk_full",
         "held_before",
         "hibernating_round",
@@ -58,6 +59,7 @@ class Progress:
         self.stamp_ms = -1  # the peer's clock in that reply
         self.sent_commit = 0
         self.disk_full = False  # the peer's disk is full: send no entries that other replicas can hold
+        self.catch_up_to = 0  # despite that, send entries until it has this one, because they free its space
         self.last_index_max = 0  # index of the entry that removes the peer: send nothing after it; 0: no removal
         self.hibernating_round = 0  # the latest round that the peer answered while hibernating
 

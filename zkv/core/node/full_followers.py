@@ -1,0 +1,44 @@
+"""Lets a follower with a full disk catch up when that frees its space (rule 6).
+
+Such a follower gets no entries while the others form a majority. Without the deletions among them, it would stay full.
+"""
+
+from typing import Final
+
+from zkv.core.multiraft.multiraft import MultiRaft
+from zkv.core.node.stats.row_counter import RowCounter
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.ids import ReplicaId
+
+_SCAN_MS: Final = 1_000
+_SHRUNK_BYTES: Final = 1024 * 1024  # or an eighth of a smaller shard
+
+
+class FullFollowers:
+    """Decides for the shards that one node leads."""
+
+    def __init__(self, host: MultiRaft[ShardStateMachine], sizes: RowCounter) -> None:
+        self._host = host
+        self._sizes = sizes
+        self._held_bytes: dict[ReplicaId, int] = {}  # by full follower: the size of its shard when it last caught up
+        self._scan_at_ms: int = 0
+
+    def run(self) -> None:
+        """Send the present log to each full follower whose shard has become smaller than its copy."""
+        if self._host.now_ms < self._scan_at_ms:
+            return
+        self._scan_at_ms = self._host.now_ms + _SCAN_MS
+        before, self._held_bytes = self._held_bytes, {}
+        for hosted in self._host.hosted.values():
+            leader = hosted.replica.leader_state
+            if leader is None or not leader.has_full_peer or (size := self._sizes.bytes_of(hosted.shard)) < 0:
+                continue
+            for follower in leader.peers_without_disk_space():
+                peer, last = leader.peers[follower], hosted.replica.last.index
+                held = before.get(follower, size)
+                if peer.match == last:
+                    held = size
+                elif held - size >= min(_SHRUNK_BYTES, held // 8 + 1):
+                    peer.catch_up_to, held = last, size
+                    self._host.activate(hosted)
+                self._held_bytes[follower] = held

@@ -8,6 +8,8 @@ from typing import Literal, Self
 
 Effect = Literal["none", "done", "unknown"]
 
+DISK_FULL_ADVICE = "delete rows, drop a table or enlarge the disk; writes then resume by themselves"
+
 _EFFECT_WORDS: dict[Effect, str] = {
     "none": "nothing was written",
     "done": "the write took effect",
@@ -134,12 +136,15 @@ class AccessDeniedError(ZkvError):
 
 
 class Overloaded(ZkvError):
-    """A queue of the node is full, or its disk is. `retry_ms` is the node's hint when to retry."""
+    """A queue of the node is full, or its disk is: then the text begins with "disk full".
+
+    `retry_ms` is the node's hint when to retry.
+    """
 
     advice = "slow down and try again"
 
-    def __init__(self, what: str, *, effect: Effect = "none", retry_ms: int = 100) -> None:
-        super().__init__(what, effect=effect)
+    def __init__(self, what: str, *, effect: Effect = "none", retry_ms: int = 100, advice: str | None = None) -> None:
+        super().__init__(what, effect=effect, advice=advice)
         self.retry_ms = retry_ms
 
 

@@ -181,7 +181,7 @@ LOG_CHECKPOINT_BYTES = 64 * 1024 * 1024  # log size since the last checkpoint th
 DISK_STALL_MS = 1_000  # a flush that takes longer makes the node transfer its leaderships
 BOOKKEEPING_BYTES = 1024 * 1024  # a full table accepts bookkeeping on each node up to this plus its quota (rule 53)
 FULL_DISK_BOOKKEEPING_BYTES = 8 * 1024 * 1024  # of the reserve that renewals and bookkeeping can use (rule 6)
-DISK_RESERVE_BYTES = 64 * 1024 * 1024  # free space below which client writes are refused (rule 6)
+DISK_RESERVE_BYTES = 64 * 1024 * 1024  # the least free space that a node keeps; it grows with the data (rule 6)
 
 assert LEASE_MS + LEASE_DRIFT_MS < ELECTION_MS_MIN, "a lease must end before another leader can be elected (rule 8)"
 assert HEARTBEAT_MS * 3 < LEASE_MS, "one lost heartbeat must not cost the lease"

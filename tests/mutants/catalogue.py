@@ -20,6 +20,7 @@ from tests.mutants import (
     raft_faults,
     readiness_faults,
     request_faults,
+    space_faults,
     transaction_faults,
     turn_faults,
 )
@@ -30,6 +31,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *request_faults.FAULTS,
     *turn_faults.FAULTS,
     *disk_faults.FAULTS,
+    *space_faults.FAULTS,
     *cluster_faults.FAULTS,
     *expiry_faults.FAULTS,
     *quota_faults.FAULTS,

@@ -1,12 +1,12 @@
 """The order of writes to log and state engine, and the conditions of a checkpoint (rule 5)."""
 
+import shutil
 from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
 from tests.polling import is_readable
-from zkv import limits
 from zkv.core.multiraft.multiraft import Effects
 from zkv.core.raft.messages import HardState, LogBatch, LogItem
 from zkv.core.raft.ready import EntryId
@@ -16,6 +16,7 @@ from zkv.storage.data_dir import DataDir
 from zkv.storage.disk import Disk
 from zkv.storage.errors import CorruptionError, DiskFull, FlushFailed
 from zkv.storage.open_engine import Kind
+from zkv.storage.space import file_sizes
 
 ROWS = {b"r" + number.to_bytes(8, "big"): b"x" * 100 for number in range(5_000)}
 LOGGED = LogBatch((LogItem(ReplicaId(1), start=EntryId(1, 1), hard_state=HardState(1, ReplicaId(1)), commit=1),))
@@ -126,15 +127,14 @@ def test_close_raises_failed_last_flush(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 def test_checkpoint_thresholds_differ_between_stores(tmp_path: Path) -> None:
+    largest = file_sizes(shutil.disk_usage(tmp_path).total).checkpoint_bytes
     thresholds = set()
     for number in range(8):
         store = Store(tmp_path / str(number), name=f"n{number}", role="node", engine="rocksdb", threaded=False)
         thresholds.add(store.checkpoint_bytes)
         store.close()
     assert len(thresholds) > 4
-    assert all(
-        int(0.6 * limits.LOG_CHECKPOINT_BYTES) <= threshold <= limits.LOG_CHECKPOINT_BYTES for threshold in thresholds
-    )
+    assert all(int(0.6 * largest) <= threshold <= largest for threshold in thresholds)
 
 
 def test_checkpoints_continue_under_constant_load(tmp_path: Path) -> None:
@@ -213,15 +213,16 @@ def test_checkpoints_without_disk_space_are_rare(tmp_path: Path, monkeypatch: py
 def test_full_disk_is_logged_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    store = Store(tmp_path / "n1", name="n1", role="node", engine="sqlite", threaded=False)
     free = [3 << 20]
     monkeypatch.setattr(DataDir, "free_bytes", lambda _: free[0])
+    store = Store(tmp_path / "n1", name="n1", role="node", engine="sqlite", threaded=False)
     for now_ms in range(1_000, 4_000, 100):
         free[0] = (3 if now_ms < 3_000 else 3_000) << 20
         store.run_background_work(Owner(), now_ms)
     store.close()
     lines = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
-    assert lines == [f"the disk of {tmp_path / 'n1'} is full: 3 MiB are free; free some space"]
+    (line,) = lines
+    assert line.startswith(f"disk full: {tmp_path / 'n1'} has 3 MiB free, and its reserve is ")
     assert not store.full
 
 

@@ -12,7 +12,7 @@ import pytest
 import rocksdict
 
 from zkv.errors import StorageError
-from zkv.storage.errors import DiskFull, OutOfFiles
+from zkv.storage.errors import DiskFull, EngineWaits, OutOfFiles
 from zkv.storage.rocks import BLOCK_CACHE_BYTES, WRITE_BUFFER_BYTES, RocksEngine, storage_error
 
 ROWS = 240_000
@@ -89,16 +89,28 @@ def test_options_hold_after_reopening(tmp_path: Path) -> None:
         log = latest_log(tmp_path)
         assert re.findall(r"filter_policy: (\w+)", log) == ["bloomfilter"]
         assert re.findall(r"capacity : (\d+)", log) == [str(BLOCK_CACHE_BYTES)]
-        assert re.findall(r"Options.write_buffer_size: (\d+)", log) == [str(WRITE_BUFFER_BYTES)]
+        assert re.findall(r" write_buffer_size: (\d+)", log)[-1] == str(WRITE_BUFFER_BYTES)
         assert re.findall(r"format_version: (\d+)", log) == ["6"]
         assert re.findall(r"Options.(?:soft|hard)_pending_compaction_bytes_limit: (\d+)", log) == ["0", "0"]
 
 
 @pytest.mark.parametrize(
     ("number", "kind"),
-    [(errno.ENOSPC, DiskFull), (errno.EDQUOT, DiskFull), (errno.EFBIG, DiskFull), (errno.EMFILE, OutOfFiles)],
+    [(errno.ENOSPC, EngineWaits), (errno.EDQUOT, DiskFull), (errno.EFBIG, DiskFull), (errno.EMFILE, OutOfFiles)],
 )
 def test_lack_of_room_in_the_engine_is_temporary(number: int, kind: type[StorageError]) -> None:
     """RocksDB has no error numbers, only the message of the system."""
     text = f"IO error: {os.strerror(number)}: While appending to file: /rows/000012.sst"
     assert type(storage_error(Exception(text))) is kind
+
+
+def test_engine_does_not_go_on_after_a_failed_sync() -> None:
+    text = f"IO error: {os.strerror(errno.ENOSPC)}: While fdatasync: /rows/000012.sst"
+    assert type(storage_error(Exception(text))) is DiskFull
+
+
+def test_first_write_buffer_does_not_flush_at_its_size_of_the_opening(tmp_path: Path) -> None:
+    with closing(RocksEngine(tmp_path)) as engine:
+        for number in range(24):
+            engine.apply({b"%d" % number: bytes(1024 * 1024)})
+        assert engine._db.property_int_value("rocksdb.num-entries-active-mem-table") == 24

@@ -7,7 +7,7 @@ class Exit(IntEnum):
     """Why a process ended. The CLI defines further statuses for its commands (3: no such key, 4: unavailable)."""
 
     OK = 0
-    FAILED = 1  # a crash, or an error that may be temporary: a full disk, an address not yet assigned
+    FAILED = 1  # a crash, or an error that may be temporary: a disk quota, an address not yet assigned
     USAGE = 2
     STORAGE = 70  # the data directory is damaged, lost or of another process, or a flush failed (rule 4)
     START = 78  # a port is in use, or the settings are invalid

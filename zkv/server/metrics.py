@@ -10,6 +10,7 @@ from zkv import __version__
 from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.logs import dropped_log_lines
 from zkv.server.store import Store
+from zkv.storage.space import Pressure
 
 _RATE_INTERVAL_MS = 1_000
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -60,6 +61,8 @@ class NodeMetrics:
             "flushes": self._store.flushes,
             "flushed_bytes": self._store.log.position,
             "disk_full": self._store.full,
+            "disk_low": self._store.full or self._store.space.pressure is Pressure.LOW,
+            "disk_reserve_bytes": self._store.space.reserve_bytes,
             "bad_frames": self.bad_frames,
             "received": self.received,
             "received_bytes": self.received_bytes,

@@ -186,7 +186,12 @@ class NodeProcess:
         """Do the work that is not needed in each turn."""
         self._maintain_at_ms = now + _MAINTAIN_MS
         node, store = self.node, self.store
-        self._conditions = NodeConditions(client_id_birth_max(wall_ms()), store.backlogged, store.write_stalled)
+        self._conditions = NodeConditions(
+            client_id_birth_max(wall_ms()),
+            store.backlogged,
+            store.write_stalled,
+            refuses_snapshots=store.space.refuses_snapshots,
+        )
         self.log(self.peers.maintain(node.cluster, node.host.now_ms) + self.link.maintain())
         self.receivers.maintain(now)
         self._latencies.maintain(now)

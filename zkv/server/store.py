@@ -1,8 +1,8 @@
 """The storage of a process: its data directory, its log and its state engine, and the order of their writes."""
 
-import logging
 from collections.abc import Mapping
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -11,17 +11,17 @@ from zkv.core.multiraft.multiraft import Effects
 from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.ready import EntryId
 from zkv.ids import ReplicaId
+from zkv.server.disk_space import CHECK_MS, DiskSpace, when_space_allows
 from zkv.server.flusher import INLINE_BELOW_S, Flush, Flusher, InlineFlusher
 from zkv.storage.data_dir import DataDir
+from zkv.storage.disk import Disk
 from zkv.storage.engine import Engine
-from zkv.storage.errors import DiskFull, FlushFailed
+from zkv.storage.errors import DiskFull, EngineWaits, FlushFailed
 from zkv.storage.log import Log
-from zkv.storage.memtable import UNFLUSHED_BYTES, InlineExecutor, Memtable
+from zkv.storage.memtable import InlineExecutor, Memtable
 from zkv.storage.open_engine import Kind, open_engine, select_kind
+from zkv.storage.space import file_sizes
 
-log = logging.getLogger("zkv.store")
-
-_FREE_SPACE_CHECK_MS = 500
 _CONFIRM_MS = 1_000
 _MAINTAIN_MS = 10
 _DELETE_STEP_MS = 10  # between two steps that free obsolete log segments: at most 25 MB/s
@@ -41,19 +41,27 @@ class Owner(Protocol):
 
 
 class Store:
-    """Writes all durable data of one process. The constructor raises StorageError with a message for the operator."""
+    """Writes all durable data of one process.
+
+    The constructor waits while the disk has no space for a start. It raises StorageError with a message for the
+    operator.
+    """
 
     def __init__(self, path: Path, *, name: str, role: str, engine: Kind | None, threaded: bool) -> None:
-        self.data_dir = DataDir.open(path, name=name, role=role)
-        self.log, self.recovered = Log.open(self.data_dir.log_path)
-        kind = select_kind(self.data_dir.rows_path, engine)
+        data_dir = when_space_allows(path, lambda: DataDir.open(path, name=name, role=role))
+        self.data_dir = data_dir
+        sizes, disk = file_sizes(data_dir.total_bytes()), Disk()
+        self.log, self.recovered = when_space_allows(
+            path, lambda: Log.open(data_dir.log_path, segment_bytes=sizes.segment_bytes, disk=disk)
+        )
+        kind = select_kind(data_dir.rows_path, engine)
         self._executor = _executor(kind)
-        scale = _threshold_scale(self.data_dir.incarnation)
-        self.checkpoint_bytes = int(limits.LOG_CHECKPOINT_BYTES * scale)
-        self.engine = _with_memtable(open_engine(self.data_dir.rows_path, kind), kind, self._executor, scale)
+        scale = _threshold_scale(data_dir.incarnation)
+        self.checkpoint_bytes = int(sizes.checkpoint_bytes * scale)
+        rows = when_space_allows(path, lambda: open_engine(data_dir.rows_path, kind, sizes.level_bytes))
+        self.engine = _with_memtable(rows, kind, self._executor, int(sizes.unflushed_bytes * scale))
+        self.space = DiskSpace(data_dir, self.log, self.engine, rows.space, sizes)
         self.flusher: Flush = Flusher(self.log, inline_below_s=INLINE_BELOW_S) if threaded else InlineFlusher(self.log)
-        self.full = False
-        self._logged_full = False
         self.flushes = 0
         self._in_flight: tuple[int, bytes] | None = None  # ticket and batch
         self._held_back: bytes | None = None  # a batch that waits for a checkpoint, until the turn ends
@@ -66,7 +74,7 @@ class Store:
         self._host_wants_flush = False
         self._host_flush: int | None = None  # the engine flush for which the host waits
         self._maintain_at_ms = 0
-        self._space_checked_ms = 0
+        self._retried_ms = 0
         self._deleted_ms = 0
         self._deletion: Future[None] | None = None  # a step that frees obsolete log segments
         self._flushed_ms = 0
@@ -76,7 +84,12 @@ class Store:
     def busy(self) -> bool:
         """Whether `run_background_work` has unfinished work."""
         has_flush = self._engine_flush is not None or self._host_flush is not None or self._host_wants_flush
-        return self.engine.busy or has_flush or self._found_full is not None
+        return self.engine.busy or has_flush or self._found_full is not None or self.space.busy
+
+    @property
+    def full(self) -> bool:
+        """Whether the disk is full, so that client writes must be refused."""
+        return self.space.is_full or self._found_full is not None
 
     @property
     def backlogged(self) -> bool:
@@ -119,7 +132,7 @@ class Store:
         try:
             done = self.flusher.done()
         except DiskFull:
-            self.full = True
+            self.space.found_full()
             self._checkpointing = 0
             if self._in_flight is not None:
                 self._found_full, self._in_flight = self._in_flight[1], None
@@ -180,12 +193,11 @@ class Store:
         if now_ms - self._deleted_ms >= _DELETE_STEP_MS:
             self._deleted_ms = now_ms
             self._delete_obsolete()
-        if now_ms - self._space_checked_ms >= _FREE_SPACE_CHECK_MS:
-            self._space_checked_ms = now_ms
-            self._check_free_space()
-            if self._found_full is not None:
-                payload, self._found_full = self._found_full, None
-                self._submit(payload, now_ms)
+        self.space.maintain(now_ms)
+        if self._found_full is not None and now_ms - self._retried_ms >= CHECK_MS:
+            self._retried_ms = now_ms
+            payload, self._found_full = self._found_full, None
+            self._submit(payload, now_ms)
         if self._in_flight is not None or self._found_full is not None:
             return
         # The log must contain a deleted replica until the engine has flushed the deletion.
@@ -200,17 +212,6 @@ class Store:
             self._confirmed = True
             self.flusher.submit(self.log.encode(_NOTHING))
 
-    def _check_free_space(self) -> None:
-        free = self.data_dir.free_bytes()
-        self.full = free < limits.DISK_RESERVE_BYTES
-        if self.full == self._logged_full:
-            return
-        self._logged_full = self.full
-        if self.full:
-            log.warning("the disk of %s is full: %d MiB are free; free some space", self.data_dir.path, free >> 20)
-        else:
-            log.info("the disk of %s has free space again", self.data_dir.path)
-
     def _delete_obsolete(self) -> None:
         """Free a part of the obsolete log segments in another thread, since that can take as long as a flush."""
         if self._deletion is not None and self._deletion.done():
@@ -224,13 +225,16 @@ class Store:
         try:
             self.flusher.close()
         except DiskFull:  # the batch was never acknowledged
-            self.full = True
+            self.space.found_full()
         except FlushFailed as error:
             self.data_dir.mark_failed(error.what)
             raise
-        self.engine.flush()
+        with suppress(EngineWaits):  # the log has what the engine lacks
+            self.engine.flush()
+        self.space.close()
         self._executor.shutdown()
-        self.engine.close()
+        with suppress(EngineWaits):
+            self.engine.close()
         self.log.close()
         self.data_dir.close()
 
@@ -261,8 +265,8 @@ def _threshold_scale(incarnation: int) -> float:
     return 0.6 + 0.4 * (incarnation % 1_000) / 1_000
 
 
-def _with_memtable(engine: Engine, kind: Kind, executor: Executor, scale: float) -> Memtable:
+def _with_memtable(engine: Engine, kind: Kind, executor: Executor, unflushed_bytes: int) -> Memtable:
     """Put a memtable before the engine. SQLite commits each generation, so its generations are small and complete."""
     if kind == "rocksdb":
-        return Memtable(engine, executor, unflushed_bytes=int(UNFLUSHED_BYTES * scale))
+        return Memtable(engine, executor, unflushed_bytes=unflushed_bytes)
     return Memtable(engine, executor, generation_rows=_SQLITE_ROWS, piece_rows=0)

@@ -5,6 +5,7 @@
   pid             of that process, for operators and scripts
   starts          the number of starts of the process
   key_step        how far it has moved to keys (`zkv.server.key_migration`)
+  spare           space that a start needs; deleted if a start finds the disk full
   failed          the reason why the last process exited for good, if it did
   log/  rows/     the segments of the log, the files of the engine
 
@@ -25,7 +26,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from zkv.errors import StorageError
-from zkv.storage.disk import Disk, storage_error
+from zkv.storage.disk import FULL, Disk, storage_error
 from zkv.storage.errors import REJOIN_ADVICE, CorruptionError, DiskFull
 from zkv.storage.open_engine import stored_kind
 from zkv.storage.segment_file import SUFFIX
@@ -49,6 +50,7 @@ def _no_change(path: Path) -> None:
 # readable as the old format: it only adds files.
 MIGRATIONS: Final[dict[int, Migration]] = {1: _no_change, 2: _no_change, 3: _no_change, 4: _no_change}
 _IDENTITY, _LOCK, _PID, _FAILED, _STARTS = "identity.json", "lock", "pid", "failed", "starts"
+_SPARE, _SPARE_BYTES = "spare", 4 * 1024 * 1024
 _IDENTITY_TMP = _IDENTITY + ".new"
 _IGNORED_NAMES = frozenset({_LOCK, _PID, _IDENTITY_TMP, "lost+found"})  # in a directory without an owner
 
@@ -184,14 +186,25 @@ class DataDir:
             file.write_text(f"{earlier + 1}\n")
         return earlier
 
-    def write_pid(self) -> None:
-        """Write the id of this process to the file `pid`. Raises StorageError."""
+    def keep_spare(self) -> None:
+        """Allocate the file `spare`, if it is missing or short. Raises DiskFull."""
+        disk, path = Disk(), self.path / _SPARE
+        file = disk.open(path) if path.exists() else disk.create(path)
         try:
-            temporary = self.path / f"{_PID}.new"  # renamed when complete, so that a reader never sees a partial file
+            disk.allocate(file, _SPARE_BYTES)
+        finally:
+            disk.close(file)
+
+    def write_pid(self) -> None:
+        """Write the id of this process to the file `pid`, unless the disk is full. Raises StorageError."""
+        temporary = self.path / f"{_PID}.new"  # renamed when complete, so that a reader never sees a partial file
+        try:
             temporary.write_text(f"{os.getpid()}\n")
             temporary.replace(self.path / _PID)
         except OSError as error:
-            raise _unusable_error(self.path, error) from error
+            if error.errno not in FULL:
+                raise _unusable_error(self.path, error) from error
+            (self.path / _PID).unlink(missing_ok=True)  # it names an earlier process
 
     def mark_failed(self, reason: str) -> None:
         """Record a failed flush, so that `open` refuses these files from now on (rule 4). Best effort."""
@@ -205,6 +218,15 @@ class DataDir:
         """Release the directory."""
         (self.path / _PID).unlink(missing_ok=True)
         os.close(self._lock)
+
+
+def release_spare(path: Path) -> bool:
+    """Delete the file `spare` of a data directory. Returns whether it had one."""
+    try:
+        (path / _SPARE).unlink()
+    except OSError:
+        return False
+    return True
 
 
 def _unusable_error(path: Path, error: OSError) -> StorageError:
@@ -233,7 +255,8 @@ def _acquire_lock(path: Path) -> int:
             advice="stop that process, or choose another directory",
         ) from None
     os.ftruncate(lock, 0)
-    os.pwrite(lock, f"{os.getpid()}\n".encode(), 0)
+    with contextlib.suppress(OSError):  # a full disk must not prevent a start
+        os.pwrite(lock, f"{os.getpid()}\n".encode(), 0)
     return lock
 
 

@@ -4,10 +4,13 @@ An engine has no log. After a crash it contains all batches up to some point and
 The node replays later entries from its own log. Each batch contains the applied index at which the replay starts.
 """
 
-from collections.abc import Iterator
-from typing import Protocol
+from collections.abc import Callable, Iterator
+from typing import Final, Protocol
 
 from zkv.core.shard.key_layout import WriteBatch
+from zkv.storage.space import Pressure
+
+PRIVATE_PREFIX: Final = b"\xff" * 16  # of the keys that this package stores for itself, after all keys of the core
 
 
 class Engine(Protocol):
@@ -25,7 +28,7 @@ class Engine(Protocol):
         ...
 
     def apply(self, changes: WriteBatch) -> None:
-        """Apply all changes atomically. They are durable after `flush`. A StorageError is fatal."""
+        """Apply all changes atomically. They are durable after `flush`. A StorageError but EngineWaits is fatal."""
         ...
 
     def delete_range(self, start: bytes, end: bytes) -> None:
@@ -33,7 +36,7 @@ class Engine(Protocol):
         ...
 
     def flush(self) -> None:
-        """Returns once all applied changes are on disk. A StorageError is fatal."""
+        """Returns once all applied changes are on disk. A StorageError but EngineWaits is fatal."""
         ...
 
     def size_bytes(self) -> int:
@@ -42,4 +45,42 @@ class Engine(Protocol):
 
     def close(self) -> None:
         """Release files and locks. Does not flush."""
+        ...
+
+
+class EngineSpace(Protocol):
+    """The disk space of an engine. Used by the engine's thread; only the jobs run in another one."""
+
+    blocks_writes: bool  # the engine must not be written while a job runs
+
+    def needed_bytes(self) -> int:
+        """The free space that the engine needs to reorganize its files."""
+        ...
+
+    def reusable_bytes(self) -> int:
+        """The space inside the engine's files that new rows use before the files grow."""
+        ...
+
+    def adapt(self, free: int, pressure: Pressure) -> None:
+        """Take note of the state of the disk."""
+        ...
+
+    def next_job(self, now_ms: int) -> Callable[[], None] | None:
+        """Work that frees the space of deleted rows, if some is worth its cost. The last job must have ended.
+
+        A job may flush the engine at any time.
+        """
+        ...
+
+    def stop_job(self) -> None:
+        """Make the running job end soon. The engine must be closed next."""
+        ...
+
+
+class DiskEngine(Engine, Protocol):
+    """An engine with files."""
+
+    @property
+    def space(self) -> EngineSpace:
+        """Its disk space."""
         ...

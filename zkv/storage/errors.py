@@ -14,6 +14,10 @@ class DiskFull(StorageError):
     advice = "free some space on the disk of the data directory; the process then continues by itself"
 
 
+class EngineWaits(DiskFull):
+    """The engine found no space. It still serves reads, and accepts the same call once there is space."""
+
+
 class OutOfFiles(DiskFull):
     """The limit of open files is reached. Nothing was written or lost. The same call may be retried."""
 

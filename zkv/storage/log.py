@@ -31,7 +31,7 @@ from zkv.core.raft.messages import LogBatch
 from zkv.ids import ReplicaId
 from zkv.storage import recovery, segment_format
 from zkv.storage.disk import Disk
-from zkv.storage.errors import FlushFailed
+from zkv.storage.errors import DiskFull, FlushFailed
 from zkv.storage.replay import RecoveredReplica
 from zkv.storage.segment_file import UNFINISHED_SUFFIX, SegmentFile
 from zkv.storage.segment_format import SegmentHeader
@@ -97,7 +97,11 @@ class Log:
         disk.sync_directory(directory)  # the newest name must be durable before older segments are deleted
         while log._obsolete:
             log.delete_obsolete(whole=True)
-        log.write_durability_mark()
+        try:
+            log.write_durability_mark()
+        except DiskFull:
+            log.close()
+            raise
         return log, Recovered(found.replay.replicas, found.torn_bytes)
 
     @classmethod

@@ -6,7 +6,11 @@ so that no turn is delayed. A row that was overwritten meanwhile is written once
 
 After a crash, the engine must contain whole batches, in order. A memtable consists of whole batches, but a step does
 not. So the engine is flushed only between two memtables, and must not flush on its own before that. `RocksEngine` has
-write buffers of that size. An engine that commits each write gets a memtable in one step.
+write buffers of that size. An engine that commits each write gets a memtable in one step. So does RocksDB while it may
+flush on its own: during a job that frees space, and on a disk with little space. If it loses its space without that
+warning, its recovery can flush a part of a memtable. A mark among the rows then refuses a start from those files.
+
+While the engine has no space, all changes stay here. The log has them too, and its space limits them.
 
 Measured (RocksDB, rows of 110 bytes, random ones of 2 million): batches of 64 without a memtable take 1.7-1.9 us a row.
 Sorted steps of 256 rows take 0.9-1.0 us, including the sorting. A read takes 0.15 us from here and 2-5 us from the
@@ -21,19 +25,18 @@ from typing import Final, TypeVar
 
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.space_map import read_slice
-from zkv.storage.engine import Engine
+from zkv.storage.engine import PRIVATE_PREFIX, Engine
+from zkv.storage.errors import CorruptionError, EngineWaits
+from zkv.storage.space import MEMTABLE_BYTES, UNFLUSHED_BYTES
 
 MEMTABLE_ROWS: Final = 16_384
 SORTED_RUN_ROWS: Final = 1_024  # new keys are sorted in runs (0.4 ms each) and merged (2 ms); one sort takes 8 ms
-MEMTABLE_BYTES: Final = 8 * 1024 * 1024
 WRITE_STEP_ROWS: Final = 256
 DELETE_STEP_ROWS: Final = 1_000
-# Above this many unflushed bytes in the engine, a flush starts. RocksDB uses several times as much memory for the
-# smallest rows. Its write buffer must hold that and one memtable.
-UNFLUSHED_BYTES: Final = 32 * 1024 * 1024
 _HURRY_FACTOR: Final = 8  # factor for the step size, to 2 ms, if a caller waits for the flush
 _STALL_BACKLOG: Final = 3  # at this backlog, in memtables, client writes are throttled during a flush
 _BACKLOG_MAX: Final = 16  # at this backlog, the turn waits for the flush
+_INCOMPLETE_KEY: Final = PRIVATE_PREFIX + b"incomplete"  # exists while the engine has a part of a memtable
 
 Scan = Generator[tuple[bytes, bytes], None, None]
 T = TypeVar("T")
@@ -65,7 +68,19 @@ class Memtable:
         piece_rows: int = WRITE_STEP_ROWS,
         unflushed_bytes: int = UNFLUSHED_BYTES,
     ) -> None:
-        """`executor` runs the engine's flush. Rows are written during a flush only if it runs in this thread."""
+        """`executor` runs the engine's flush. Rows are written during a flush only if it runs in this thread.
+
+        Raises CorruptionError if the engine has a part of a memtable.
+        """
+        if engine.get(_INCOMPLETE_KEY) is not None:
+            raise CorruptionError(
+                "the state rows are incomplete: the process ended while it recovered from a full disk"
+            )
+        self.writes_whole: bool = False  # each memtable is one batch, because the engine may flush at any time
+        self.lacks_space: bool = False  # the last write or flush of the engine found no space
+        self._waits_for_space: bool = False  # until `try_again`
+        self._job: Future[None] | None = None  # of the engine, which takes no writes meanwhile
+        self._frozen_bytes: int = 0
         self._engine = engine
         self._executor = executor
         self._rows_max = generation_rows
@@ -117,12 +132,19 @@ class Memtable:
         if active.unordered >= SORTED_RUN_ROWS:
             active.add_run()
         if self._is_full():
-            self._drain_some(len(changes))
+            try:
+                self._drain_some(len(changes))
+            except EngineWaits:
+                self._found_no_space()
 
     def delete_range(self, start: bytes, end: bytes) -> None:
-        self._write_all()  # first, so that no older row is written after the deletion
+        try:
+            self._write_all()  # first, so that no older row is written after the deletion
+            self._engine.delete_range(start, end)
+        except EngineWaits:
+            self._found_no_space()
+            self.apply({key: None for key, _ in self.scan(start, end)})
         self._recent, self._older, self._recent_bytes = {}, {}, 0
-        self._engine.delete_range(start, end)
 
     def delete_range_later(self, start: bytes, end: bytes) -> None:
         """Delete start <= key < end in the background. The range is not read or written from now on."""
@@ -137,9 +159,37 @@ class Memtable:
         return self._engine.size_bytes() + self._active.size + self._immutable.size
 
     def close(self) -> None:
-        self._finish_flush(wait=True)
-        self._write(len(self._queue))  # an engine may flush when it is closed, so it must contain a whole memtable
+        try:
+            self._finish_flush(wait=True)
+            self._write(len(self._queue))  # an engine may flush when it is closed, so it must contain a whole memtable
+        except EngineWaits:
+            self._found_no_space()
         self._engine.close()
+
+    # Disk space ------------------------------------------------------------------------------------------------------
+
+    @property
+    def applied_bytes(self) -> int:
+        """The size of all changes so far."""
+        return self._frozen_bytes + self._active.size
+
+    @property
+    def may_reclaim(self) -> bool:
+        """Whether a job of the engine may begin: the engine has whole memtables, and nothing waits for it."""
+        is_awaited = self._flushing is not None or self._flushed < self._flush_requested or self._is_full()
+        return not (self._queue or self.lacks_space or is_awaited)
+
+    def wait_for(self, job: Future[None]) -> None:
+        """Write nothing to the engine until this job has ended."""
+        self._job = job
+
+    def try_again(self) -> None:
+        """The disk has some space, so the next step repeats what the engine has refused."""
+        self._waits_for_space = False
+
+    def _found_no_space(self) -> None:
+        """Only a flush shows that the engine works again. It also lets a checkpoint free the log."""
+        self.lacks_space = self._waits_for_space = True
 
     # Background work ------------------------------------------------------------------------------------------------
 
@@ -164,7 +214,7 @@ class Memtable:
     @property
     def backlogged(self) -> bool:
         """Whether the memtable is full during a flush, so that deferrable work should wait."""
-        return self._flushing is not None and self._is_full()
+        return (self._flushing is not None or self.lacks_space) and self._is_full()
 
     @property
     def write_stalled(self) -> bool:
@@ -176,17 +226,26 @@ class Memtable:
 
         `idle`: the process has no other work.
         """
-        if self._flushing is not None and not self._finish_flush(wait=False):
+        try:
+            return not self._waits_for_space and self._finish_flush(wait=False) and self._step(idle=idle)
+        except EngineWaits:
+            self._found_no_space()
             return False
+
+    def _step(self, *, idle: bool) -> bool:
         if self._queue:
             is_hurried = self._number - 1 <= self._hurried_until
             self._write(self._piece_rows * (_HURRY_FACTOR if is_hurried else 1) or len(self._queue))
-        elif self._unflushed_bytes >= self._unflushed_max or self._flushed < self._flush_requested <= self._written:
+        elif (
+            self._unflushed_bytes >= self._unflushed_max
+            or self._flushed < self._flush_requested <= self._written
+            or self.lacks_space
+        ):
             self._flushing = (self._written, self._executor.submit(self._engine.flush))
         elif self._range_deletes and self._range_deletes[0][0] <= self._written:
             self._delete_some()
         elif self._active.rows and (
-            idle or self._flush_requested > self._written or self._range_deletes or self._is_full()
+            idle or self.writes_whole or self._flush_requested > self._written or self._range_deletes or self._is_full()
         ):
             self._freeze()
         else:
@@ -210,7 +269,10 @@ class Memtable:
 
     def _drain_some(self, changed: int) -> None:
         """Writes arrive faster than background work drains them: write twice as many rows as were just added."""
-        if not self._finish_flush(wait=self._backlog() >= _BACKLOG_MAX):
+        if self._waits_for_space or not self._finish_flush(wait=self._backlog() >= _BACKLOG_MAX):
+            return
+        if not self._queue and self._unflushed_bytes >= self._unflushed_max:  # the reserve has room for one such flush
+            self._flushing = (self._written, self._executor.submit(self._engine.flush))
             return
         if not self._queue:
             self._freeze()
@@ -222,16 +284,21 @@ class Memtable:
         self._immutable, self._active = self._active, _MemtableRows()
         self._queue = self._immutable.in_order()[::-1]  # the next one to write is the last element
         self._number += 1
+        self._frozen_bytes += self._immutable.size
 
     def _write(self, count: int) -> None:
         """Write up to `count` rows of the immutable memtable to the engine."""
         queue, rows = self._queue, self._immutable.rows
         if not queue:
             return
-        step = queue[-count:]
+        step = queue[:] if self.writes_whole else queue[-count:]
         step.reverse()
-        del queue[-count:]
-        self._engine.apply({key: rows[key] for key in step})
+        changes = {key: rows[key] for key in step}
+        is_first, is_last = len(queue) == len(rows), len(step) == len(queue)
+        if is_first != is_last:
+            changes[_INCOMPLETE_KEY] = b"" if is_first else None
+        self._engine.apply(changes)
+        del queue[-len(step) :]
         if not queue:
             self._written = self._number - 1
             self._unflushed_bytes += self._immutable.size
@@ -245,10 +312,16 @@ class Memtable:
             self._write(len(self._queue))
 
     def _finish_flush(self, *, wait: bool) -> bool:
-        """Returns whether no flush is running, so that rows may be written.
+        """Returns whether no flush or blocking job is running, so that rows may be written.
 
         With `wait`, blocks until it ended. Raises the errors of the flush.
         """
+        job = self._job
+        if job is not None:
+            if not wait and not job.done():
+                return False
+            self._job = None
+            job.result()
         if self._flushing is None:
             return True
         covered, future = self._flushing
@@ -262,6 +335,7 @@ class Memtable:
     def _flush_finished(self, number: int) -> None:
         self._flushed = number
         self._unflushed_bytes = 0
+        self.lacks_space = False
 
     # Row cache ------------------------------------------------------------------------------------------------------
 

@@ -6,20 +6,21 @@ from pathlib import Path
 from typing import Literal
 
 from zkv.errors import StorageError
-from zkv.storage.engine import Engine
+from zkv.storage.engine import DiskEngine
+from zkv.storage.space import LEVEL_BYTES_MAX
 from zkv.storage.sqlite import FILE_NAME, SqliteEngine
 
 Kind = Literal["rocksdb", "sqlite"]
 
 if find_spec("rocksdict") is None:  # rocksdict has no wheel for this platform
-    _rocks: Callable[[Path], Engine] | None = None
+    _rocks: Callable[[Path, int], DiskEngine] | None = None
 else:
     from zkv.storage.rocks import RocksEngine
 
     _rocks = RocksEngine
 
 
-def open_engine(directory: Path, kind: Kind | None = None) -> Engine:
+def open_engine(directory: Path, kind: Kind | None = None, level_bytes: int = LEVEL_BYTES_MAX) -> DiskEngine:
     """Open or create the engine in `directory`, of the kind that `select_kind` returns.
 
     Raises StorageError if the directory has another kind, RocksDB is not installed, or the engine cannot open its
@@ -33,7 +34,7 @@ def open_engine(directory: Path, kind: Kind | None = None) -> Engine:
             advice="install zkv with Python 3.11 to 3.14, for which rocksdict has wheels; to change to SQLite, use "
             "`zkv backup` there, and `zkv restore` in a new cluster",
         )
-    return _rocks(directory)
+    return _rocks(directory, level_bytes)
 
 
 def select_kind(directory: Path, kind: Kind | None = None) -> Kind:

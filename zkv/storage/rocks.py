@@ -13,12 +13,16 @@ Known problems of rocksdict 0.3.29, and what is done about them:
   together.
 - A lower bound has no effect, so it is checked here.
 - A batch can be written only once.
+- It cannot resume after an error. RocksDB does so itself after ENOSPC, every 5 s, once the disk has as much space as
+  the write buffer had at the opening. So the buffer gets its size afterwards. All other errors need a restart.
 
 Measured (two cores, rows of 100 bytes): `flush` releases the GIL. It takes 2-3 ms for up to 1,000 rows, 14 ms for
 10,000, 70 ms for 100,000, and 15 us if there is nothing to flush. `get` takes 2 us, a scan 10 us and 1 us a row.
 """
 
+import errno
 import os
+import shutil
 import weakref
 from collections.abc import Generator, Iterator
 from contextlib import suppress
@@ -29,17 +33,21 @@ import rocksdict
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.errors import StorageError
 from zkv.storage import disk
-from zkv.storage.errors import CorruptionError, DiskFull, OutOfFiles
+from zkv.storage.errors import CorruptionError, DiskFull, EngineWaits, OutOfFiles
+from zkv.storage.rocks_space import LEVELS_PER_COMPACTION, RocksSpace, prioritize_compactions
+from zkv.storage.space import LEVEL_BYTES_MAX
 
 BLOCK_CACHE_BYTES = 32 * 1024 * 1024
 WRITE_BUFFER_BYTES = 1024 * 1024 * 1024  # never full: the owner decides when to flush (`memtable`)
 OPEN_FILES_MAX = 256
+_RESUME_BYTES = 8 * 1024 * 1024  # of free space; then RocksDB repeats a flush that found none
+_FILES_PER_LEVEL = 4  # in the first level
 _FLUSHES_PER_COMPACTION = 10  # each new replica needs a flush, and each compaction rewrites existing data
 _UNLIMITED_FILES = 1_000_000
 # RocksDB passes on the messages of the system, which depend on the C library.
 _DISK_FULL_TEXTS = tuple(map(os.strerror, sorted(disk.FULL)))
 _OUT_OF_FILES_TEXTS = tuple(map(os.strerror, sorted(disk.OUT_OF_FILES)))
-_COMPACTION_THREAD = "rocksdb:low\n"  # RocksDB's name of the compaction threads
+_FAILED_SYNC_TEXTS = ("While fsync", "While fdatasync")
 _SIZES = ("rocksdb.live-sst-files-size", "rocksdb.cur-size-all-mem-tables")
 
 Scan = Generator[tuple[bytes, bytes], None, None]
@@ -52,16 +60,27 @@ class RocksEngine:
     before.
     """
 
-    def __init__(self, directory: Path) -> None:
-        directory.mkdir(parents=True, exist_ok=True)
-        try:
-            options = _options()
-            self._db = rocksdict.Rdict(str(directory), options, {"default": options})
-        except Exception as error:  # rocksdict raises no narrower type, here and below
-            raise storage_error(error) from error
-        _deprioritize_compactions()
+    def __init__(self, directory: Path, level_bytes: int = LEVEL_BYTES_MAX) -> None:
+        """`level_bytes`: the size of the first level, which bounds the space that a compaction needs."""
+        disk.Disk().make_directory(directory)
         self._write = rocksdict.WriteOptions()
         self._write.disable_wal = True  # type: ignore[method-assign, assignment]  # the stub calls this property a method
+        try:
+            options = _options(level_bytes)
+            db = rocksdict.Rdict(str(directory), options, {"default": options})
+        except Exception as error:  # rocksdict raises no narrower type, here and below
+            raise storage_error(error) from error
+        try:
+            self.space = RocksSpace(db, self._write, level_bytes)
+            compactions = self.space.compaction_option(shutil.disk_usage(directory).free)
+            db.set_options({"write_buffer_size": str(WRITE_BUFFER_BYTES), **compactions})
+        except Exception as error:
+            with suppress(Exception):
+                db.close()
+            raise storage_error(error) from error
+        self._db = db
+        if level_bytes == LEVEL_BYTES_MAX:  # a small disk has no room for compactions that lag
+            prioritize_compactions(is_urgent=False)
         self._scans: weakref.WeakSet[Scan] = weakref.WeakSet()
 
     def get(self, key: bytes) -> bytes | None:
@@ -89,13 +108,16 @@ class RocksEngine:
 
     def apply(self, changes: WriteBatch) -> None:
         batch = rocksdict.WriteBatch(raw_mode=True)
-        put, delete = batch.put, batch.delete
+        put, deleted = batch.put, []
         for key, value in changes.items():
             if value is None:
-                delete(key)
+                batch.delete(key)
+                deleted.append(key)
             else:
                 put(key, value)
         try:
+            if deleted:
+                self.space.before_delete(deleted)
             self._db.write(batch, self._write)
         except Exception as error:
             raise storage_error(error) from error
@@ -104,12 +126,15 @@ class RocksEngine:
         if start >= end:
             return
         try:
+            self.space.before_delete_range(start, end)
             self._db.delete_range(start, end, self._write)
         except Exception as error:
             raise storage_error(error) from error
 
     def flush(self) -> None:
         try:
+            self.space.check_writable()
+            self.space.store_garbage()
             self._db.flush()
         except Exception as error:
             raise storage_error(error) from error
@@ -120,9 +145,12 @@ class RocksEngine:
     def close(self) -> None:
         for scan in list(self._scans):
             scan.close()
+        self.space.close()
         try:
             self._db.close()  # RocksDB without a log flushes its memtable on close, which may fail
         except Exception as error:
+            if self.space.is_stopped:  # that has flushed, and makes RocksDB refuse another flush
+                return
             raise storage_error(error) from error
 
 
@@ -159,6 +187,8 @@ def _scan_backward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, sta
 def storage_error(error: Exception) -> StorageError:
     """The error of zkv for an error of rocksdict: DiskFull and OutOfFiles are temporary."""
     what = f"the state engine failed: {error}"
+    if os.strerror(errno.ENOSPC) in what and not any(text in what for text in _FAILED_SYNC_TEXTS):
+        return EngineWaits(what)
     if any(text in what for text in _DISK_FULL_TEXTS):
         return DiskFull(what)
     if any(text in what for text in _OUT_OF_FILES_TEXTS):
@@ -166,21 +196,7 @@ def storage_error(error: Exception) -> StorageError:
     return CorruptionError(what) if "Corruption" in what else StorageError(what)
 
 
-def _deprioritize_compactions() -> None:
-    """Run compactions only when no other thread needs the processor, if the system supports it.
-
-    RocksDB's own low priority (nice 19) is not enough. A thread that wakes still waits for the rest of the running time
-    slice (3 ms), and a put is a chain of wake-ups. A thread of class SCHED_IDLE is preempted at once.
-    """
-    if not hasattr(os, "SCHED_IDLE"):
-        return
-    for thread in Path("/proc/self/task").iterdir():
-        with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended meanwhile
-            if (thread / "comm").read_text() == _COMPACTION_THREAD:
-                os.sched_setscheduler(int(thread.name), os.SCHED_IDLE, os.sched_param(0))
-
-
-def _options() -> rocksdict.Options:
+def _options(level_bytes: int) -> rocksdict.Options:
     blocks = rocksdict.BlockBasedOptions()
     blocks.set_block_cache(rocksdict.Cache(BLOCK_CACHE_BYTES))
     blocks.set_cache_index_and_filter_blocks(True)  # otherwise they grow with the data, outside the bound of the cache
@@ -194,13 +210,18 @@ def _options() -> rocksdict.Options:
     blocks.set_bloom_filter(10, False)
     blocks.set_format_version(6)  # RocksDB 11 writes 7 by default, which RocksDB 10 cannot read after a downgrade
     env = rocksdict.Env()
-    env.lower_thread_pool_cpu_priority()  # compactions use the time that requests and flushes leave
-    env.lower_thread_pool_io_priority()
+    if level_bytes == LEVEL_BYTES_MAX:
+        env.lower_thread_pool_cpu_priority()  # compactions use the time that requests and flushes leave
+        env.lower_thread_pool_io_priority()
     options = rocksdict.Options(raw_mode=True)
     options.set_env(env)
     options.create_if_missing(True)
     options.set_block_based_table_factory(blocks)
-    options.set_write_buffer_size(WRITE_BUFFER_BYTES)
+    options.set_write_buffer_size(_RESUME_BYTES)
+    options.set_disable_auto_compactions(True)  # until it is known that they fit
+    options.set_max_bytes_for_level_base(level_bytes)
+    options.set_target_file_size_base(level_bytes // _FILES_PER_LEVEL)
+    options.set_max_compaction_bytes(LEVELS_PER_COMPACTION * level_bytes)
     options.set_max_open_files(OPEN_FILES_MAX)
     options.set_max_background_jobs(2)
     # Spreads the writes of a new table, so that the next flush of the log does not wait for all of it. rocksdict 0.3.29

@@ -4,25 +4,34 @@ Each batch is one transaction in a write-ahead log that is not flushed (synchron
 the transactions up to some point and none after it (sqlite.org/wal.html, "Performance Considerations"). `flush` commits
 once with synchronous FULL. That flushes the write-ahead log with all earlier transactions.
 
+Deleted rows leave free pages, which new rows use first. A job gives them back to the file system. Files that were
+created without `auto_vacuum` cannot shrink.
+
 SQLite has no page checksums, so each value is stored with the CRC-32 of its key and value.
 """
 
 import sqlite3
 import weakref
-from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from zlib import crc32
 
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.errors import StorageError
-from zkv.storage.errors import CorruptionError, DiskFull
+from zkv.storage.disk import Disk
+from zkv.storage.errors import CorruptionError, EngineWaits
+from zkv.storage.space import Pressure
 
 CACHE_KIB = 32 * 1024
 WAL_BYTES = 32 * 1024 * 1024  # the file of the write-ahead log is truncated to this size after a full checkpoint
 FILE_NAME = "rows.sqlite"
 _CRC_BYTES = 4
 _IDLE_READERS_MAX = 4  # idle connections that are kept for scans
+_VACUUM_BYTES = 4 * 1024 * 1024  # that one job frees; writes wait for it
+_VACUUM_SHARE = 4  # a disk with room gets the free pages when they are a quarter of the file
+_VACUUM_RETRY_MS = 2_000
+_NO_SPACE = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE)
 
 Scan = Generator[tuple[bytes, bytes], None, None]
 
@@ -34,16 +43,17 @@ class SqliteEngine:
     """
 
     def __init__(self, directory: Path) -> None:
-        directory.mkdir(parents=True, exist_ok=True)
+        Disk().make_directory(directory)
         self._path = directory / FILE_NAME
         self._idle: list[sqlite3.Connection] = []
         self._scans: weakref.WeakSet[Scan] = weakref.WeakSet()
         self._failed = False
         try:
-            self._writer = self._connect()
+            self._writer = self._connect(is_new=not self._path.exists() or not self._path.stat().st_size)
             self._writer.execute(
                 f"CREATE TABLE IF NOT EXISTS rows (key BLOB PRIMARY KEY, value BLOB NOT NULL) {_table_options()}"
             )
+            self.space = SqliteSpace(self._writer, self._connect)
         except sqlite3.Error as error:
             raise _storage_error(error) from error
 
@@ -102,7 +112,8 @@ class SqliteEngine:
     def _transaction(self, *, flushed: bool = False) -> Iterator[None]:
         """Commit all changes of the block, or none.
 
-        After an error all further transactions are refused, because a missing batch would leave a gap.
+        After EngineWaits the caller repeats the batch. After any other error all further transactions are refused,
+        because a missing batch would leave a gap.
         """
         if self._failed:
             raise StorageError("the state engine failed earlier, so further writes are refused")
@@ -112,14 +123,17 @@ class SqliteEngine:
             yield
             self._writer.execute("COMMIT")
         except sqlite3.Error as error:
-            self._failed = True
+            failure = _storage_error(error)
+            self._failed = not isinstance(failure, EngineWaits)
             self._writer.rollback()
-            raise _storage_error(error) from error
+            raise failure from error
 
-    def _connect(self) -> sqlite3.Connection:
+    def _connect(self, *, is_new: bool = False) -> sqlite3.Connection:
         connection = sqlite3.connect(self._path, isolation_level=None, check_same_thread=False)
         for setting in (
+            *(["auto_vacuum = INCREMENTAL"] if is_new else []),  # it must precede the first write
             "journal_mode = WAL",
+            "secure_delete = FAST",  # some builds would write zeros to the log for each deleted page
             "synchronous = NORMAL",
             f"cache_size = -{CACHE_KIB}",
             f"journal_size_limit = {WAL_BYTES}",
@@ -145,6 +159,70 @@ class SqliteEngine:
             reader.close()
 
 
+class SqliteSpace:
+    """Implements `zkv.storage.engine.EngineSpace`. Each job has its own connection, and releases the GIL."""
+
+    blocks_writes = True
+
+    def __init__(self, writer: sqlite3.Connection, connect: Callable[[], sqlite3.Connection]) -> None:
+        self._writer = writer
+        self._connect = connect
+        self._page_bytes = self._pragma("page_size")
+        self._can_shrink = self._pragma("auto_vacuum") != 0
+        self._is_shrinking = False
+        self._is_hindered = False  # the last job has not shortened the file; set by its thread
+        self._retry_at_ms = 0
+
+    def needed_bytes(self) -> int:
+        return WAL_BYTES
+
+    def reusable_bytes(self) -> int:
+        return self._pragma("freelist_count") * self._page_bytes
+
+    def adapt(self, free: int, pressure: Pressure) -> None:
+        reusable = self.reusable_bytes()
+        if self._can_shrink and reusable >= 2 * _VACUUM_BYTES and not self._is_shrinking:
+            is_much = reusable * _VACUUM_SHARE >= self._pragma("page_count") * self._page_bytes
+            self._is_shrinking = is_much or pressure is not Pressure.NONE
+        self._is_shrinking = self._is_shrinking and free >= 2 * _VACUUM_BYTES
+
+    def next_job(self, now_ms: int) -> Callable[[], None] | None:
+        if self._is_hindered:
+            self._is_hindered, self._retry_at_ms = False, now_ms + _VACUUM_RETRY_MS
+        return self._vacuum if self._is_shrinking and now_ms >= self._retry_at_ms else None
+
+    def stop_job(self) -> None:
+        """A job is short."""
+
+    def _vacuum(self) -> None:
+        """Move pages from the end of the file into free ones. Only a complete checkpoint then shortens the file."""
+        try:
+            with closing(self._connect()) as connection:
+                if _checkpoint(connection):  # otherwise a scan holds the log, which each job would lengthen
+                    connection.executescript(f"PRAGMA incremental_vacuum({_VACUUM_BYTES // self._page_bytes})")
+                self._is_hindered = not _checkpoint(connection)
+                if not self._is_hindered and not connection.execute("PRAGMA freelist_count").fetchone()[0]:
+                    connection.executescript("PRAGMA busy_timeout = 0; PRAGMA wal_checkpoint(TRUNCATE)")
+                    self._is_shrinking = False
+        except sqlite3.Error as error:
+            self._is_hindered = True
+            failure = _storage_error(error)
+            if not isinstance(failure, EngineWaits) and error.sqlite_errorcode != sqlite3.SQLITE_CANTOPEN:
+                raise failure from error
+
+    def _pragma(self, name: str) -> int:
+        try:
+            return int(self._writer.execute(f"PRAGMA {name}").fetchone()[0])
+        except sqlite3.Error as error:
+            raise _storage_error(error) from error
+
+
+def _checkpoint(connection: sqlite3.Connection) -> bool:
+    """Copy the write-ahead log into the file, without a wait for scans. Returns whether all of it is copied."""
+    is_busy, pages, copied = connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
+    return not is_busy and pages == copied
+
+
 def _table_options() -> str:
     """STRICT only adds a check of the column types. SQLite has it since 3.37, and Python 3.11 accepts older ones."""
     return "WITHOUT ROWID, STRICT" if sqlite3.sqlite_version_info >= (3, 37) else "WITHOUT ROWID"
@@ -163,7 +241,7 @@ def _unseal(key: bytes, stored: bytes) -> bytes:
 
 def _storage_error(error: sqlite3.Error) -> StorageError:
     what = f"the state engine failed: {error}"
-    if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_FULL:
-        return DiskFull(what)
+    if getattr(error, "sqlite_errorcode", None) in _NO_SPACE:
+        return EngineWaits(what)
     damaged = isinstance(error, sqlite3.DatabaseError) and not isinstance(error, sqlite3.OperationalError)
     return CorruptionError(what) if damaged else StorageError(what)

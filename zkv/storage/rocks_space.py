@@ -1,0 +1,264 @@
+"""The disk space of RocksDB: what its next compaction needs, and compactions that free the space of deleted rows.
+
+RocksDB compacts only when writes fill its levels. A full disk gets no writes, so deletions must ask for compactions.
+"""
+
+import os
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from itertools import groupby
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import rocksdict
+
+from zkv.core.shard.key_layout import SPACE_BYTES
+from zkv.storage.engine import PRIVATE_PREFIX
+from zkv.storage.garbage import LARGE, Garbage, Span
+from zkv.storage.space import LEVEL_BYTES_MAX, Pressure
+
+LEVELS_PER_COMPACTION: Final = 3  # a compaction below the first level reads at most this multiple of its size
+_MIB: Final = 1024 * 1024
+_GARBAGE_KEY: Final = PRIVATE_PREFIX + b"garbage"
+_STORED_BYTES_MIN: Final = _MIB  # less garbage is forgotten at a restart
+_MARGIN_BYTES: Final = 16 * _MIB  # a compaction leaves this much free
+_MEASURED_BYTES_MAX: Final = 4 * _MIB  # a deleted range with more counts as large
+_MEASURE_ROWS: Final = 500  # in one step
+_MEASURE_BYTES: Final = _MIB // 2
+_SKIPPED_KEYS_MAX: Final = 10_000  # tombstones in a row; a range with more counts as large
+_SAMPLES: Final = 8  # of the deleted rows of one space in a batch, if the disk is low; otherwise one
+_DECIDE_MS: Final = 2_000
+_QUIET_MS: Final = 20_000  # without deletions; then a disk with room frees their space too
+_RETRY_MS: Final = 15_000  # after a compaction that failed
+_COMPACTION_THREAD: Final = "rocksdb:low\n"  # RocksDB's name of the compaction threads
+
+
+class _DeletedRange:
+    """The rows that a range had before its deletion, and the size of those that were read."""
+
+    def __init__(self, db: rocksdict.Rdict, start: bytes, end: bytes) -> None:
+        self.start = start
+        self.end = end
+        self.size = 0
+        self._bounds = rocksdict.ReadOptions()  # owns the upper bound of the iterator
+        self._bounds.set_iterate_upper_bound(end)
+        self._bounds.set_max_skippable_internal_keys(_SKIPPED_KEYS_MAX)
+        self._rows = db.iter(self._bounds)
+        self._rows.seek(start)
+
+    def measure(self) -> bool:
+        """Read some rows. Returns whether `size` is final."""
+        rows, stop = self._rows, self.size + _MEASURE_BYTES
+        for _ in range(_MEASURE_ROWS):
+            if not rows.valid() or self.size >= stop:
+                break
+            self.size += len(rows.key()) + len(rows.value())
+            rows.next()
+        if self.size >= _MEASURED_BYTES_MAX or not _succeeds(rows.status):  # it fails after too many tombstones
+            self.size = LARGE
+        return self.size == LARGE or not rows.valid()
+
+
+class RocksSpace:
+    """Implements `zkv.storage.engine.EngineSpace`. The engine reports its deletions to it."""
+
+    def __init__(self, db: rocksdict.Rdict, write: rocksdict.WriteOptions, level_bytes: int) -> None:
+        self.blocks_writes: bool = False
+        self._db = db
+        self._write = write
+        self._level_bytes = level_bytes
+        self._garbage = Garbage()
+        self._unmeasured: deque[_DeletedRange] = deque()
+        self._compacting: list[Span] = []
+        self._failed: bool = False  # the last job; set by its thread
+        self.is_stopped: bool = False
+        self._is_changed: bool = False  # the garbage, since it was stored
+        self._has_new_deletions: bool = False
+        self._deleted_ms = 0
+        self._decide_at_ms = 0
+        self._pressure = Pressure.NONE
+        self._may_compact: bool = False
+        stored = db.get(_GARBAGE_KEY)
+        self._is_stored: bool = stored is not None
+        for start, end, size, is_drop in msgspec.msgpack.decode(stored) if stored is not None else []:
+            self._garbage.add(Span(start, end, size), is_drop=is_drop)
+
+    # For the engine --------------------------------------------------------------------------------------------------
+
+    def before_delete(self, keys: list[bytes]) -> None:
+        """Note rows that are about to be deleted. Their size is estimated from a sample."""
+        for _, group in groupby(sorted([key for key in keys if key < PRIVATE_PREFIX]), lambda key: key[:SPACE_BYTES]):
+            neighbours = list(group)
+            stride = len(neighbours) if self._pressure is Pressure.NONE else max(len(neighbours) // _SAMPLES, 1)
+            sizes = [len(key) + len(self._db.get(key) or b"") for key in neighbours[stride // 2 :: stride]]
+            self._add(Span(neighbours[0], neighbours[-1], sum(sizes) * len(neighbours) // len(sizes)), is_drop=False)
+
+    def before_delete_range(self, start: bytes, end: bytes) -> None:
+        """Note a range that is about to be deleted. `next_job` measures what one step leaves."""
+        deleted = _DeletedRange(self._db, start, end)
+        if deleted.measure():
+            self._add_range(deleted, deleted.size)
+        else:
+            self._unmeasured.append(deleted)
+            self._is_changed = True
+
+    def check_writable(self) -> None:
+        """Raise the error of RocksDB if it has not recovered yet. Each flush meanwhile would delay that by a second."""
+        self._db.write(rocksdict.WriteBatch(raw_mode=True), self._write)
+
+    def store_garbage(self) -> None:
+        """Write the garbage to a row, so that the next flush has it beside the tombstones. Runs in any thread."""
+        if not self._is_changed:
+            return
+        self._is_changed = False
+        drops = [Span(deleted.start, deleted.end, LARGE) for deleted in self._unmeasured.copy()]
+        spans = [(span, True) for span in drops + self._compacting + self._garbage.drops]
+        spans += [(span, False) for span in self._garbage.deletions.copy()]
+        is_worth_storing = sum([span.size for span, _ in spans]) >= _STORED_BYTES_MIN
+        if is_worth_storing:
+            rows = [(span.start, span.end, span.size, is_drop) for span, is_drop in spans]
+            self._db.put(_GARBAGE_KEY, msgspec.msgpack.encode(rows), self._write)
+        elif self._is_stored:
+            self._db.delete(_GARBAGE_KEY, self._write)
+        self._is_stored = is_worth_storing
+
+    def compaction_option(self, free: int) -> dict[str, str]:
+        """The change of options that lets RocksDB begin compactions only while they fit into `free` bytes."""
+        may_compact = free >= self.needed_bytes() + _MARGIN_BYTES
+        if may_compact == self._may_compact:
+            return {}
+        self._may_compact = may_compact
+        return {"disable_auto_compactions": "false" if may_compact else "true"}
+
+    def close(self) -> None:
+        """Release the iterators, which would keep the directory locked."""
+        self._unmeasured.clear()
+
+    # EngineSpace interface -------------------------------------------------------------------------------------------
+
+    def needed_bytes(self) -> int:
+        levels = self._level_sizes()
+        return max(_first_compaction_bytes(levels), min(sum(levels), LEVELS_PER_COMPACTION * self._level_bytes))
+
+    def reusable_bytes(self) -> int:
+        return 0
+
+    def adapt(self, free: int, pressure: Pressure) -> None:
+        option = self.compaction_option(free)
+        if option:
+            with suppress(Exception):  # the option holds, also if RocksDB finds no space for its file of options
+                self._db.set_options(option)
+        is_urgent = pressure is not Pressure.NONE
+        if self._level_bytes == LEVEL_BYTES_MAX and (is_urgent or self._pressure is not Pressure.NONE):
+            prioritize_compactions(is_urgent=is_urgent)
+        self._pressure = pressure
+
+    def next_job(self, now_ms: int) -> Callable[[], None] | None:
+        if self._compacting:
+            self._end_job(now_ms)
+        if self._has_new_deletions:
+            self._has_new_deletions, self._deleted_ms = False, now_ms
+        if self._unmeasured:
+            self._measure()
+        if now_ms < self._decide_at_ms:
+            return None
+        self._decide_at_ms = now_ms + _DECIDE_MS
+        with_deletions = self._pressure is not Pressure.NONE or now_ms - self._deleted_ms >= _QUIET_MS
+        if not self._garbage.may_be_worth(self._pressure, with_deletions=with_deletions):
+            return None
+        fixed_bytes = _first_compaction_bytes(self._level_sizes())
+        spans = self._garbage.take(self._last_level(), fixed_bytes, self._pressure, with_deletions=with_deletions)
+        if not spans:
+            self._decide_at_ms += 0 if self._pressure is Pressure.FULL else _RETRY_MS  # the list of files can be long
+            return None
+        self._compacting = spans
+        while self._unmeasured:  # their iterators would keep the files that the job replaces
+            self._add_range(self._unmeasured.popleft(), LARGE)
+        return partial(self._compact, spans)
+
+    def stop_job(self) -> None:
+        self.is_stopped = True
+        self._db.cancel_all_background(False)
+
+    def _add(self, span: Span, *, is_drop: bool) -> None:
+        self._garbage.add(span, is_drop=is_drop)
+        self._is_changed = True
+        self._has_new_deletions = self._has_new_deletions or not is_drop
+
+    def _add_range(self, deleted: _DeletedRange, size: int) -> None:
+        if size:
+            self._add(Span(deleted.start, deleted.end, size), is_drop=deleted.start.startswith(b"r"))
+
+    def _measure(self) -> None:
+        deleted = self._unmeasured[0]
+        if self._pressure is Pressure.FULL:
+            self._add_range(self._unmeasured.popleft(), LARGE)
+        elif deleted.measure():
+            self._add_range(self._unmeasured.popleft(), deleted.size)
+
+    def _compact(self, spans: list[Span]) -> None:
+        """Runs in its own thread. `compact_range` releases the GIL, and reports no error."""
+        errors = self._db.property_int_value("rocksdb.background-errors")
+        for span in spans:
+            if not self.is_stopped and _succeeds(self.check_writable):
+                self._db.compact_range(span.start, span.end)
+        has_new_errors = self._db.property_int_value("rocksdb.background-errors") != errors
+        self._failed = has_new_errors or not _succeeds(self.check_writable)
+
+    def _end_job(self, now_ms: int) -> None:
+        spans, self._compacting = self._compacting, []
+        self._is_changed = True
+        if self._failed:
+            self._decide_at_ms = now_ms + _RETRY_MS
+            for span in spans:
+                self._add(span, is_drop=True)
+
+    def _level_sizes(self) -> list[int]:
+        """The bytes of each level. RocksDB states them in whole MiB, in a table with two lines of headings."""
+        lines = (self._db.property_value("rocksdb.levelstats") or "").splitlines()[2:]
+        return [int(line.split()[2]) * _MIB for line in lines]
+
+    def _last_level(self) -> list[Span]:
+        files = self._db.live_files()
+        last = max([1] + [file["level"] for file in files])
+        return sorted(
+            [Span(file["start_key"], file["end_key"], file["size"]) for file in files if file["level"] == last]
+        )
+
+
+def _succeeds(call: Callable[[], object]) -> bool:
+    with suppress(Exception):  # rocksdict raises no narrower type
+        call()
+        return True
+    return False
+
+
+def _first_compaction_bytes(levels: list[int]) -> int:
+    """Each flushed file spans all keys. So their compaction reads all of them, and the next level that has files."""
+    return levels[0] + next((size for size in levels[1:] if size), 0)
+
+
+def prioritize_compactions(*, is_urgent: bool) -> None:
+    """Run compactions only when no other thread needs the processor, unless they are urgent, if the system allows it.
+
+    RocksDB's own low priority (nice 19) is not enough. A thread that wakes still waits for the rest of the running time
+    slice (3 ms), and a put is a chain of wake-ups. A thread of class SCHED_IDLE is preempted at once. Only a process
+    with CAP_SYS_NICE or RLIMIT_NICE can raise the priority again.
+    """
+    if not hasattr(os, "SCHED_IDLE"):
+        return
+    with suppress(OSError):  # no descriptor is free
+        for thread in Path("/proc/self/task").iterdir():
+            _prioritize(thread, is_urgent=is_urgent)
+
+
+def _prioritize(thread: Path, *, is_urgent: bool) -> None:
+    with suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # the thread may have ended
+        if (thread / "comm").read_text() != _COMPACTION_THREAD:
+            return
+        os.sched_setscheduler(int(thread.name), os.SCHED_OTHER if is_urgent else os.SCHED_IDLE, os.sched_param(0))
+        if is_urgent:
+            os.setpriority(os.PRIO_PROCESS, int(thread.name), os.getpriority(os.PRIO_PROCESS, 0))

@@ -11,6 +11,7 @@ def node(rows: int = 1) -> dict[str, object]:
     return dict.fromkeys([field.key for field in FIELDS], 7) | {
         "role": "node",
         "disk_full": False,
+        "disk_low": False,
         "shards": {"1": {"role": "leader", "rows": rows}, "2": {"role": "follower", "rows": rows}},
         "latencies": dict.fromkeys(("read", "write", "flush", "loop_delay"), latencies.summary()),
         "round_trips": {"node2": latencies.summary()},

@@ -12,7 +12,7 @@ from zkv.core.prometheus import Metrics, add_statuses
 from zkv.errors import Unavailable
 from zkv.monitoring import cluster_view
 from zkv.monitoring.gateways import DOWN_S, replaced_by
-from zkv.monitoring.problems import all_missing, problems
+from zkv.monitoring.problems import all_missing, problems, warnings
 
 
 def test_healthy_cluster_misses_nothing() -> None:
@@ -125,3 +125,18 @@ def test_health_waits_for_a_cluster_that_does_not_answer(monkeypatch: pytest.Mon
     began_s = time.monotonic()
     assert run(["health", "--wait", "0.1"]) == 4
     assert time.monotonic() - began_s >= 0.1
+
+
+def test_low_disk_is_a_warning_and_a_full_one_is_not_healthy() -> None:
+    fake = serving_cluster(*NODES)
+    answers = answers_of(fake)
+    answers["n1"] |= {"disk_low": True, "disk_free_bytes": 300 << 20, "disk_reserve_bytes": 200 << 20}
+    view = view_with(fake, answers)
+    (warning,) = warnings(view)
+    assert warning.startswith("the disk of n1 fills up: 300 MiB are free, and writes end at 200 MiB; delete rows")
+    assert (all_missing(view), list(problems(view))) == ([], [warning])
+    answers["n1"]["disk_full"] = True
+    view = view_with(fake, answers)
+    (missing,) = all_missing(view)
+    assert missing.startswith("n1 has a full disk and accepts no writes except deletes; delete rows")
+    assert (warnings(view), list(problems(view))) == ([], [missing])

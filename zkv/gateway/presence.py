@@ -40,6 +40,7 @@ class Presence:
         renewal: Renewal,
         table: str = SETTINGS_TABLE,
     ) -> None:
+        self.failure: ZkvError | None = None  # of the last renewal
         self._client = client
         self._rows = rows
         self._renewal = renewal
@@ -63,19 +64,18 @@ class Presence:
 
     async def keep(self, name: str, then: Callable[[], Awaitable[None]] | None = None) -> None:
         """Renew the rows until the task is cancelled, and call `then` after each renewal. `name` is for the log."""
-        is_failing = False  # an outage is logged once
         while True:
             await asyncio.sleep(self._renewal.every_s)
             try:
-                if is_failing or self._rows() != self._written or not await self._extend():
+                if self.failure is not None or self._rows() != self._written or not await self._extend():
                     await self.announce()
                 if then is not None:
                     await then()
-                is_failing = False
+                self.failure = None
             except ZkvError as error:
-                if not is_failing:
+                if self.failure is None:  # an outage is logged once
                     log.warning("%s: cannot renew the entry of this gateway: %s", name, error)
-                is_failing = True
+                self.failure = error
 
     async def leave(self) -> None:
         """Delete the rows, after the end of `keep`."""

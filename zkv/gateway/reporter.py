@@ -79,6 +79,11 @@ class Reporter:
             lost_audit_events=audit.lost if audit is not None else 0,
         )
 
+    @property
+    def failure(self) -> ZkvError | None:
+        """Why the last report was not written."""
+        return self._presence.failure
+
     def start(self) -> None:
         """Report until `stop`."""
         REPORTERS[self._client] = self

@@ -19,7 +19,7 @@ groups:
         expr: max by (job, process) (zkv_disk_full) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.process }} has a full disk and refuses writes. Free space, or add a node."
+          summary: "{{ $labels.process }} has a full disk and refuses writes. Delete rows, drop a table or enlarge the disk."
       - alert: ZkvNoMetrics
         expr: count by (job) (up{job=~"zkv.*"}) unless on (job) zkv_up or absent(up{job=~"zkv.*"})
         for: 1m
@@ -51,11 +51,11 @@ groups:
         annotations:
           summary: "A replica on {{ $labels.process }} does not catch up. See `zkv health`."
       - alert: ZkvDiskFillsUp
-        expr: max by (job, process) (zkv_disk_free_bytes / zkv_disk_size_bytes) < 0.15
+        expr: max by (job, process) (zkv_disk_free_bytes / zkv_disk_size_bytes) < 0.15 or max by (job, process) (zkv_disk_low) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Less than 15% of the disk of {{ $labels.process }} is free."
+          summary: "Less than 15% of the disk of {{ $labels.process }} is left for rows. Delete rows, enlarge the disk or add a node."
       - alert: ZkvSlowDisk
         expr: >-
           histogram_quantile(0.99, sum by (job, process, le) (rate(zkv_log_flush_duration_seconds_bucket[5m]))) > 0.2

@@ -7,9 +7,11 @@ from zkv.core.coordinator.nodes.reachability import describe_unreachable
 from zkv.core.coordinator.operators.recovery import needs_recovery, recovery_advice
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.slow_nodes import Slowness
+from zkv.errors import DISK_FULL_ADVICE
 from zkv.ids import NodeId, ShardId
 from zkv.monitoring.cluster_view import ClusterView
 from zkv.monitoring.durations import human_duration
+from zkv.monitoring.process_status import NodeStatus
 
 _LISTED_MAX: Final = 10  # shards in one line of `problems`
 _SLOW: Final = {
@@ -20,8 +22,15 @@ _SLOW: Final = {
 
 
 def all_missing(view: ClusterView) -> list[str]:
-    """Return why the cluster is not healthy: missing leaders and copies of shards, coordinators and gateways."""
-    return [*missing_parts(view), *_silent_nodes(view), *_missing_coordinators(view), *_missing_gateways(view)]
+    """Return why the cluster is not healthy: full disks, and missing leaders, copies, coordinators and gateways."""
+    parts = [*missing_parts(view), *_silent_nodes(view), *_missing_coordinators(view), *_missing_gateways(view)]
+    return [_full_disk(name) for name, status in sorted(view.statuses.items()) if status.disk_full] + parts
+
+
+def warnings(view: ClusterView) -> list[str]:
+    """Return a line for each disk that will soon be full."""
+    statuses = sorted(view.statuses.items())
+    return [_low_disk(name, status) for name, status in statuses if status.disk_low and not status.disk_full]
 
 
 def missing_parts(view: ClusterView) -> Iterator[str]:
@@ -97,9 +106,23 @@ def _node_problems(view: ClusterView, name: NodeId) -> Iterator[str]:
     elif status is None:
         yield f"{name} does not answer{_last_heartbeat(view, name)}"
     if status is not None and status.disk_full:
-        yield f"{name} has a full disk and accepts no writes except deletes"
+        yield _full_disk(name)
+    elif status is not None and status.disk_low:
+        yield _low_disk(name, status)
     if name in view.slow_nodes:
         yield f"{name} is slow: {_slowness_text(view.slow_nodes[name])}"
+
+
+def _full_disk(name: str) -> str:
+    return f"{name} has a full disk and accepts no writes except deletes; {DISK_FULL_ADVICE}"
+
+
+def _low_disk(name: str, status: NodeStatus) -> str:
+    free_mib, reserve_mib = (status.disk_free_bytes or 0) >> 20, (status.disk_reserve_bytes or 0) >> 20
+    return (
+        f"the disk of {name} fills up: {free_mib:,} MiB are free, and writes end at {reserve_mib:,} MiB; "
+        "delete rows, enlarge the disk or add a node"
+    )
 
 
 def _last_heartbeat(view: ClusterView, name: str) -> str:

@@ -13,6 +13,7 @@ from zkv.core.client.request import WRITE
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_UNKNOWN, Reason
 from zkv.errors import (
+    DISK_FULL_ADVICE,
     AccessDeniedError,
     Effect,
     HistoryGone,
@@ -111,6 +112,8 @@ def rejection_error(part: SubRequest, effect: int, rule: RetryRule) -> ZkvError:
         return Timeout(
             part.detail, effect="done", advice="the write is committed, but on fewer replicas than requested"
         )
+    if rule == RULES[Reason.DISK_FULL]:
+        return Overloaded(f"disk full ({part.detail})", effect=effect_of(part), advice=DISK_FULL_ADVICE)
     if rule.error is Overloaded:
         return Overloaded(part.detail, effect=effect_of(part))
     advice = "the client does not retry it; read the key to check" if part.outcome_unknown else None

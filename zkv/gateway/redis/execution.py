@@ -373,5 +373,5 @@ def error_reply(error: ZkvError) -> RedisError:
     if isinstance(error, QuotaExceeded):
         return RedisError("OOM command not allowed when used memory > 'maxmemory'.")
     if is_full_disk(error):
-        return RedisError(f"OOM command not allowed: {error.what}")
+        return RedisError(f"OOM command not allowed: {error.what}; {error.advice}")
     return RedisError(f"LOADING zkv: {error.what}")

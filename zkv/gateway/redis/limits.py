@@ -70,6 +70,7 @@ FLUSH_CLAIM_S = 10.0  # after one to two such intervals, a gateway finishes the 
 WATCH_S = 600.0  # how long the marker of a watched key that does not exist is kept at least
 CUT_INTERVAL_S = 10.0  # between two searches for keys that have outgrown their shard
 SWEEP_INTERVAL_S = 300.0  # between two passes of the sweeper
+SWEEP_FULL_DISK_S = 20.0  # between two passes while full disks refuse writes
 RENAMED_PAGES_S = 6 * 3_600.0  # a pass spares renamed pages so long, unless an earlier pass has seen their head row
 SWEEP_KEYS_S = 2.0  # between two sweeps of the keys whose pages this gateway expects to be left
 SWEEP_KEYS_MAX = 10_000  # of such keys; the next pass finds the pages of the others

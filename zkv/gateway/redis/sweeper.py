@@ -26,6 +26,7 @@ from zkv.gateway.redis.data.recent_rows import RecentRows
 from zkv.gateway.redis.data.store import PagesOfKey, RowAddress, version_of
 from zkv.gateway.redis.replies import RedisError
 from zkv.gateway.redis.tables import DATABASES, scan_pages, table_name
+from zkv.gateway.reporter import REPORTERS
 from zkv.net import machine
 
 log = logging.getLogger("zkv")
@@ -51,9 +52,15 @@ class Sweeper:
         while True:
             await asyncio.sleep(min(limits.SWEEP_KEYS_S, limits.SWEEP_INTERVAL_S))
             await self.sweep_keys()
-            if machine.monotonic_s() - pass_s >= limits.SWEEP_INTERVAL_S:
+            if machine.monotonic_s() - pass_s >= self._interval_s():
                 await self.sweep()
                 pass_s = machine.monotonic_s()
+
+    def _interval_s(self) -> float:
+        """The time between two passes. The gateway's own reports show a full disk, also if no client writes."""
+        reporter = REPORTERS.get(self._client)
+        is_full = reporter is not None and is_full_disk(reporter.failure)
+        return min(limits.SWEEP_INTERVAL_S, limits.SWEEP_FULL_DISK_S) if is_full else limits.SWEEP_INTERVAL_S
 
     async def sweep_keys(self) -> None:
         """Delete the pages that this gateway expects to be left by now. That needs no scan of a database."""

@@ -16,7 +16,9 @@ from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard.key_layout import numbered_range, row_key
 from zkv.ids import ReplicaId
+from zkv.server.disk_space import when_space_allows
 from zkv.server.store import Store
+from zkv.storage.errors import DiskFull
 from zkv.storage.open_engine import Kind
 from zkv.storage.sqlite import FILE_NAME
 
@@ -203,3 +205,17 @@ def test_no_compaction_begins_that_does_not_fit(small_disk: SmallDisk) -> None:
     small_disk.make_room()
     driver.shrinks_below(4)
     driver.store.close()
+
+
+def test_start_uses_the_spare_file_and_then_waits(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    spare, had_spare = tmp_path / "spare", list[bool]()
+    spare.touch()
+
+    def step() -> str:
+        had_spare.append(spare.exists())
+        if len(had_spare) < 3:
+            raise DiskFull("no room")
+        return "started"
+
+    assert (when_space_allows(tmp_path, step), had_spare) == ("started", [True, False, False])
+    assert caplog.text.count("disk full: the start waits") == 1

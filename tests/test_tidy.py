@@ -44,6 +44,8 @@ TOP_LEVEL = {"zkv/server/run.py", "zkv/sim/run.py", "zkv/gateway/redis/scripts/w
 TOP_LEVEL |= {f"zkv/gateway/{folder}/connection.py" for folder in ("connections", "http", "mongo", "redis")}
 # Top level of a task of a gateway: the commands that wait for it get the error, or it is logged.
 TOP_LEVEL |= {"zkv/gateway/background.py", "zkv/gateway/redis/key_queues.py", "zkv/gateway/redis/peers.py"}
+# Top level of the thread of temporary files: the query that waits for the call gets the error.
+TOP_LEVEL |= {"zkv/gateway/threaded_files.py"}
 
 # Modules that are started by name (a console script, `python -m`, an entry point of pytest) and not imported.
 ENTRY_POINTS = {

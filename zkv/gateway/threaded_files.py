@@ -48,7 +48,7 @@ class _FileThread(Executor):
         if future.set_running_or_notify_cancel():
             try:
                 future.set_result(self._calls[future]())
-            except (OSError, MemoryError) as error:
+            except Exception as error:  # all files depend on this thread
                 future.set_exception(error)
 
 

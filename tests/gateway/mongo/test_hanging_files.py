@@ -129,6 +129,19 @@ def test_write_that_was_ended_harms_no_other_value(disk: Disk, monkeypatch: pyte
     assert [file.read(place) for place in places] == values
 
 
+def test_any_error_reaches_its_caller_and_the_thread_goes_on() -> None:
+    def create() -> BytesIO:
+        raise RuntimeError("no file")
+
+    def check() -> None:
+        assert "zkv-files" in [thread.name for thread in threading.enumerate()]
+
+    broken, other = SpillFile(lambda: ThreadedFile(create)), SpillFile(lambda: ThreadedFile(BytesIO))
+    with pytest.raises(RuntimeError, match="no file"):
+        asyncio.run(run_metered(at_once(lambda: broken.read(broken.write(1))), asyncio.sleep, check))
+    assert other.read(other.write(2)) == 2
+
+
 def test_values_are_read_from_a_real_file() -> None:
     file = SpillFile(lambda: ThreadedFile(machine.temporary_file))
     values = [bytes([number]) * number**2 for number in range(200)]

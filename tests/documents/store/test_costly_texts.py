@@ -1,13 +1,14 @@
 """No text holds the process while its key is computed. An index that has one that ICU now refuses stays usable."""
 
+from datetime import datetime
 from typing import Any
 
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.stepping import checked_content
+from tests.documents.store.stepping import checked_content, keep_house
 from zkv.documents import limits
-from zkv.documents.collation import keys, parse_collation
+from zkv.documents.collation import icu, keys, parse_collation
 from zkv.documents.collation.icu_effort import CostlyText, require_bounded
 from zkv.documents.errors import Code
 
@@ -62,6 +63,51 @@ def test_indexed_text_of_an_earlier_release_stays_usable(monkeypatch: pytest.Mon
     assert [(document["text"], document["n"]) for document in shop.find()] == [(LONG, 2)]
     assert shop.run(shop.client.delete(USERS, [{"q": {"_id": 1}, "limit": 1}])) == {"n": 1}
     assert checked_content(shop)["users"][0] == ["text_1_n_1"]
+
+
+def shop_of_earlier_release(index: dict[str, Any], *documents: dict[str, Any]) -> Shop:
+    pytest.importorskip("icu")
+    shop = Shop()
+    with pytest.MonkeyPatch.context() as earlier:
+        earlier.setattr(limits, "ICU_CHARACTERS_MAX", 10_000)
+        shop.run(shop.client.create_indexes(USERS, [index | {"collation": POLISH}]))
+        assert shop.insert(*documents) == {"n": len(documents)}
+    return shop
+
+
+def test_index_with_such_a_text_is_rebuilt_for_a_newer_icu(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop = shop_of_earlier_release({"key": {"text": 1}}, {"_id": 1, "text": LONG})
+    monkeypatch.setattr(icu, "version", lambda: "999.1")
+    keep_house(shop)
+    assert shop.insert({"_id": 2, "text": "short"}) == {"n": 1}
+    assert shop.insert({"_id": 3, "text": LONG})["writeErrors"][0]["code"] == Code.ExceededMemoryLimit
+    assert checked_content(shop)["users"][0] == ["text_1"]
+
+
+def test_duplicate_with_such_a_text_is_reported_as_one() -> None:
+    documents = [{"_id": number, "text": LONG, "n": number} for number in (1, 2)]
+    shop = shop_of_earlier_release({"key": {"text": 1, "n": 1}, "unique": True}, *documents)
+    reply = shop.run(shop.client.update(USERS, [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}]))
+    assert [error["code"] for error in reply["writeErrors"]] == [Code.DuplicateKey]
+
+
+def test_such_a_text_does_not_stop_the_expiry() -> None:
+    index = {"key": {"at": 1}, "expireAfterSeconds": 1, "partialFilterExpression": {"text": {"$gt": "a"}}}
+    texts = [LONG, "short", "a"]
+    documents = [{"_id": place, "text": text, "at": datetime(2000, 1, 1)} for place, text in enumerate(texts)]
+    shop = shop_of_earlier_release(index, *documents)
+    shop.run(shop.client.expire())
+    assert shop.find() == documents[2:]
+
+
+def test_new_index_ends_at_such_a_text() -> None:
+    shop = shop_of_earlier_release({"key": {"text": 1}}, {"_id": 1, "text": LONG})
+    with pytest.raises(CostlyText):
+        shop.run(shop.client.create_indexes(USERS, [{"key": {"text": -1}, "collation": POLISH}]))
+    assert shop.run(shop.client.validate(USERS))["valid"]
+    shop.run(shop.client.drop_indexes(USERS, "text_1"))
+    keep_house(shop)
+    assert checked_content(shop)["users"] == ([], [{"_id": 1, "text": LONG}])
 
 
 @pytest.mark.parametrize("options", [{"locale": "es"}, {"locale": "en", "numericOrdering": True}])

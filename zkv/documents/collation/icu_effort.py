@@ -6,7 +6,7 @@ Its time grows with the decomposed text, and with the square of the accents on o
 import re
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 from unicodedata import category, normalize
 
 from zkv.documents import limits
@@ -48,6 +48,11 @@ def permitting(is_permitted: Callable[[str], bool], compute: Callable[[], T]) ->
         return compute()
     finally:
         _IS_PERMITTED.reset(token)
+
+
+def on_indexed_texts(function: Callable[..., T], *arguments: Any) -> T:
+    """Call a function that gets only texts of an index. One of an earlier release can have costly ones."""
+    return permitting(lambda text: True, lambda: function(*arguments))
 
 
 def _is_costly(text: str) -> bool:

@@ -53,11 +53,16 @@ def for_each_collation(compile: Callable[[], T]) -> Callable[[], T]:
 
 def steps_in(collation: Collation | None, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
     """Run a generator in the collation. While it waits, its caller has its own."""
+    return steps_through(partial(run_in, collation), steps)
+
+
+def steps_through(call: Callable[..., Any], steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
+    """Run a generator. Each step is the result of `call(function, argument)`, which can give it a context."""
     resume: Callable[[Any], Any] = steps.send
     given: Any = None
     while True:
         try:
-            request = run_in(collation, resume, given)
+            request = call(resume, given)
         except StopIteration as end:
             result: T = end.value
             return result

@@ -7,6 +7,8 @@ from typing import Any
 from bson.datetime_ms import DatetimeMS
 
 from zkv.documents.collation import SIMPLE
+from zkv.documents.collation.icu_effort import on_indexed_texts
+from zkv.documents.collation.scopes import steps_through
 from zkv.documents.store.collection import Collection, Index
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.requests import Steps
@@ -29,10 +31,9 @@ def expire(state: StoreState, collection: Collection) -> Steps[int]:
     for index in filter(_has_ttl, collection.ready_indexes):
         catalogue = state.catalogue.requiring(collection.namespace, partial(_require_index, collection, index))
         query = _expired(index, state.environment().now_ms)
+        deletion = modify_all(state._replace(catalogue=catalogue), collection.namespace, query, None)
         with suppress(_IndexChanged):
-            deleted += (yield from modify_all(state._replace(catalogue=catalogue), collection.namespace, query, None))[
-                1
-            ]
+            deleted += (yield from steps_through(on_indexed_texts, deletion))[1]
     return deleted
 
 

@@ -14,6 +14,7 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.collation.icu_effort import on_indexed_texts
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store import limits, requests
@@ -57,6 +58,7 @@ class Backfill:
         self._state = state
         self._bucket = bucket
         self._index = index
+        self._is_renewal = any(ready.name == index.name for ready in collection.ready_indexes)
         self._key = progress_key(collection.prefixes[bucket], index.build)
         self._version = 0  # of that row
         self._after: bytes | None = b""  # None: the bucket is at a later index of the build
@@ -201,11 +203,12 @@ class Backfill:
 
     def _values(self, document: Document) -> Steps[Iterable[bytes]]:
         """The values of a document's entries, in order. The index must allow them first."""
+        index = self._index
         try:
-            entries = entries_of(self._index, document)
+            entries = on_indexed_texts(entries_of, index, document) if self._is_renewal else entries_of(index, document)
         except DocumentError as error:
             raise CannotBuild(error) from error
-        if (needed := entries.needed_index(self._index)) is not None:
+        if (needed := entries.needed_index(index)) is not None:
             yield from self._mark_multikey(needed)
         return sorted_entries(entries.values)
 

@@ -7,7 +7,7 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import Collation, fold
-from zkv.documents.collation.icu_effort import CostlyText, permitting
+from zkv.documents.collation.icu_effort import CostlyText, on_indexed_texts, permitting
 from zkv.documents.collation.scopes import filter_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, ordered, tick
@@ -65,14 +65,14 @@ def entries_of(index: Index, document: Document, replaced: Document | None = Non
 
 def _entries_of_stored_texts(index: Index, document: Document, replaced: Document | None) -> Entries:
     """An index of an earlier release can have texts above the limit of ICU. Their documents can still change."""
+    if replaced is None:
+        return on_indexed_texts(_entries, index, document, None)
     indexed: set[str] = set()
 
     def note(text: str) -> bool:
         indexed.add(text)
         return True
 
-    if replaced is None:
-        return permitting(note, partial(_entries, index, document, None))
     if replaced:
         permitting(note, partial(_entries, index, replaced, None))
     return permitting(indexed.__contains__, partial(_entries, index, document, replaced))
@@ -169,7 +169,7 @@ def key_value(index: Index, document: Mapping[str, Any], taken: bytes) -> Docume
     """The values of the document's entry with these encoded values, for the message about a duplicate."""
     paths, collation = [path for path, _ in index.fields], index.collation
     for values in each(() if index.kind else index_entries(document, paths)):
-        compared = values if collation is None else fold(list(values), collation)
+        compared = values if collation is None else on_indexed_texts(fold, list(values), collation)
         parts = [encode_key(one, descending=is_down) for one, (_, is_down) in zip(compared, index.fields, strict=True)]
         if shortened(b"".join(parts)) == taken:
             return {path: None if one is MISSING else one for path, one in zip(paths, values, strict=True)}

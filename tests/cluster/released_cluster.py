@@ -83,7 +83,8 @@ class Load:
         """Return after some more calls, unless the load is stopped."""
         wanted = self.done + calls
         wait_until(lambda: self.done >= wanted or not self._thread.is_alive(), "the load continues")
-        assert self.errors == []
+        if self.errors:
+            raise self.errors[0]
 
     def _run(self) -> None:
         while not self._stopped.wait(self._pause_s) and not self.errors:

@@ -44,6 +44,8 @@ class ReleasedCluster(Cluster):
     def command(self, name: str) -> list[str]:
         """The command line of the process."""
         python, _, _, *arguments = super().command(name)
+        if name in GATEWAYS:
+            arguments += ["--timeout", "30"]  # each call must succeed, also on a busy machine
         return self.released(*arguments) if name in self.old else [python, "-m", "zkv", *arguments]
 
     def released(self, *arguments: str) -> list[str]:

@@ -28,6 +28,7 @@ _MARGIN_BYTES: Final = 16 * _MIB  # a compaction leaves this much free
 _MEASURED_BYTES_MAX: Final = 4 * _MIB  # a deleted range with more counts as large
 _MEASURE_ROWS: Final = 500  # in one step
 _MEASURE_BYTES: Final = _MIB // 2
+_MEASURE_CHECKS: Final = 10  # of the disk; a range that is not measured by then counts as large
 _SKIPPED_KEYS_MAX: Final = 10_000  # tombstones in a row; a range with more counts as large
 _SAMPLES: Final = 8  # of the deleted rows of one space in a batch, if the disk is low; otherwise one
 _DECIDE_MS: Final = 2_000
@@ -37,11 +38,15 @@ _COMPACTION_THREAD: Final = "rocksdb:low\n"  # RocksDB's name of the compaction 
 
 
 class _DeletedRange:
-    """The rows that a range had before its deletion, and the size of those that were read."""
+    """The rows that a range had before its deletion, and the size of those that were read.
 
-    def __init__(self, db: rocksdict.Rdict, start: bytes, end: bytes) -> None:
+    Its iterator keeps RocksDB's files and write buffers of that time, so it lives only until the check `last_check`.
+    """
+
+    def __init__(self, db: rocksdict.Rdict, start: bytes, end: bytes, last_check: int) -> None:
         self.start = start
         self.end = end
+        self.last_check = last_check
         self.size = 0
         self._bounds = rocksdict.ReadOptions()  # owns the upper bound of the iterator
         self._bounds.set_iterate_upper_bound(end)
@@ -77,6 +82,7 @@ class RocksSpace:
         self.is_stopped: bool = False
         self._is_changed: bool = False  # the garbage, since it was stored
         self._has_new_deletions: bool = False
+        self._checks = 0  # calls of `adapt`
         self._deleted_ms = 0
         self._decide_at_ms = 0
         self._pressure = Pressure.NONE
@@ -98,7 +104,7 @@ class RocksSpace:
 
     def before_delete_range(self, start: bytes, end: bytes) -> None:
         """Note a range that is about to be deleted. `next_job` measures what one step leaves."""
-        deleted = _DeletedRange(self._db, start, end)
+        deleted = _DeletedRange(self._db, start, end, self._checks + _MEASURE_CHECKS)
         if deleted.measure():
             self._add_range(deleted, deleted.size)
         else:
@@ -141,7 +147,7 @@ class RocksSpace:
 
     def needed_bytes(self) -> int:
         levels = self._level_sizes()
-        return max(_first_compaction_bytes(levels), min(sum(levels), LEVELS_PER_COMPACTION * self._level_bytes))
+        return max(self._first_compaction_bytes(levels), min(sum(levels), LEVELS_PER_COMPACTION * self._level_bytes))
 
     def reusable_bytes(self) -> int:
         return 0
@@ -155,6 +161,9 @@ class RocksSpace:
         if self._level_bytes == LEVEL_BYTES_MAX and (is_urgent or self._pressure is not Pressure.NONE):
             prioritize_compactions(is_urgent=is_urgent)
         self._pressure = pressure
+        self._checks += 1
+        while self._unmeasured and self._unmeasured[0].last_check <= self._checks:
+            self._add_range(self._unmeasured.popleft(), LARGE)
 
     def next_job(self, now_ms: int) -> Callable[[], None] | None:
         if self._compacting:
@@ -169,7 +178,7 @@ class RocksSpace:
         with_deletions = self._pressure is not Pressure.NONE or now_ms - self._deleted_ms >= _QUIET_MS
         if not self._garbage.may_be_worth(self._pressure, with_deletions=with_deletions):
             return None
-        fixed_bytes = _first_compaction_bytes(self._level_sizes())
+        fixed_bytes = self._first_compaction_bytes(self._level_sizes())
         spans = self._garbage.take(self._last_level(), fixed_bytes, self._pressure, with_deletions=with_deletions)
         if not spans:
             self._decide_at_ms += 0 if self._pressure is Pressure.FULL else _RETRY_MS  # the list of files can be long
@@ -221,6 +230,13 @@ class RocksSpace:
         lines = (self._db.property_value("rocksdb.levelstats") or "").splitlines()[2:]
         return [int(line.split()[2]) * _MIB for line in lines]
 
+    def _first_compaction_bytes(self, levels: list[int]) -> int:
+        """Each flushed file spans all keys. So their compaction reads all of them, and the level that it writes to.
+
+        RocksDB chooses that level by the size of the last one. It is empty after a job has moved all rows further down.
+        """
+        return levels[0] + levels[self._db.property_int_value("rocksdb.base-level") or 1]
+
     def _last_level(self) -> list[Span]:
         files = self._db.live_files()
         last = max([1] + [file["level"] for file in files])
@@ -234,11 +250,6 @@ def _succeeds(call: Callable[[], object]) -> bool:
         call()
         return True
     return False
-
-
-def _first_compaction_bytes(levels: list[int]) -> int:
-    """Each flushed file spans all keys. So their compaction reads all of them, and the next level that has files."""
-    return levels[0] + next((size for size in levels[1:] if size), 0)
 
 
 def prioritize_compactions(*, is_urgent: bool) -> None:

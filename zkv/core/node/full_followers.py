@@ -24,7 +24,10 @@ class FullFollowers:
         self._scan_at_ms: int = 0
 
     def run(self) -> None:
-        """Send the present log to each full follower whose shard has become smaller than its copy."""
+        """Send the present log to each full follower whose shard has become smaller than its copy.
+
+        A new leader does not know the size of that copy. It sends the log if the shard may be too small to shrink.
+        """
         if self._host.now_ms < self._scan_at_ms:
             return
         self._scan_at_ms = self._host.now_ms + _SCAN_MS
@@ -36,9 +39,10 @@ class FullFollowers:
             for follower in leader.peers_without_disk_space():
                 peer, last = leader.peers[follower], hosted.replica.last.index
                 held = before.get(follower, size)
+                is_unknown = follower not in before and peer.match < leader.term_start
                 if peer.match == last:
                     held = size
-                elif held - size >= min(_SHRUNK_BYTES, held // 8 + 1):
+                elif held - size >= min(_SHRUNK_BYTES, held // 8 + 1) or (is_unknown and size < _SHRUNK_BYTES):
                     peer.catch_up_to, held = last, size
                     self._host.activate(hosted)
                 self._held_bytes[follower] = held

@@ -335,7 +335,7 @@ class LeaderState:
         if self.transfer.target is not None:
             return self.transfer.target == target
         peer = self.peers.get(target)
-        if peer is None or peer not in self._voting_peers or peer in self._peers_without_appends(now_ms):
+        if peer is None or peer not in self._voting_peers or (peer.disk_full and not self.lacks_disk_quorum(now_ms)):
             return False
         if not peer.is_active(self._active_since_ms(now_ms)) and now_ms >= self._check_quorum_from_ms:
             return False

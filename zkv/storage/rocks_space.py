@@ -213,6 +213,7 @@ class RocksSpace:
         errors = self._db.property_int_value("rocksdb.background-errors")
         for span in spans:
             if not self.is_stopped and _succeeds(self.check_writable):
+                _succeeds(self.store_garbage)  # the compaction flushes the tombstones, and a crash may interrupt it
                 self._db.compact_range(span.start, span.end)
         has_new_errors = self._db.property_int_value("rocksdb.background-errors") != errors
         self._failed = has_new_errors or not _succeeds(self.check_writable)

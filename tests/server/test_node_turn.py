@@ -62,21 +62,25 @@ def test_clock_is_read_after_last_message_is_received(process: NodeProcess, monk
     context.term()
 
 
-@pytest.mark.parametrize(("other", "shared"), [(StatsRequest(1), False), (RequestFrame(0, 0, ()), True)])
+@pytest.mark.parametrize(
+    ("other", "frames", "shared"),
+    [(StatsRequest(1), 50, False), (RequestFrame(0, 0, ()), 49, False), (RequestFrame(0, 0, ()), 50, True)],
+)
 @pytest.mark.interpreted
 def test_flusher_knows_whether_several_clients_are_active(
-    process: NodeProcess, monkeypatch: pytest.MonkeyPatch, other: Message, shared: bool
+    process: NodeProcess, monkeypatch: pytest.MonkeyPatch, other: Message, frames: int, shared: bool
 ) -> None:
     clock = [now_ms()]
     monkeypatch.setattr(node_module, "now_ms", lambda: clock[0])
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     clients = [context.socket(zmq.DEALER) for _ in range(2)]
     process.turn()
-    for number, (client, message) in enumerate(zip(clients, (RequestFrame(0, 0, ()), other), strict=True), 1):
+    for client, messages in zip(clients, ([RequestFrame(0, 0, ())] * 50, [other] * frames), strict=True):
         client.connect(f"tcp://{process.settings.listen}")
-        client.send(codec.encode(message))
-        while process.gauges.received < number:
-            process.turn()
+        for message in messages:
+            client.send(codec.encode(message))
+    while process.gauges.received < 50 + frames:
+        process.turn()
     clock[0] += 1_000
     process.turn()
     assert process.store.flusher.has_other_clients is shared

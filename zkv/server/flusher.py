@@ -21,7 +21,8 @@ starves: each socket call releases the GIL for a moment, which restarts the 5 ms
 
 A shared disk stalls for 20 to 150 ms every few seconds. An inline flush would then also delay reads, which need no
 disk. With several active clients, the thread therefore flushes while the loop waits for it, for at most WAIT_S. That
-costs 45 us of processor time and 0.1 ms per flush (three processes at once), but a stall delays only writes.
+costs 45 us of processor time and 0.1 ms per flush (three processes at once), but a stall delays only writes. A
+client that sends only a few requests a second does not count as active, so a stall can delay its reads.
 """
 
 import os

@@ -56,7 +56,8 @@ _IDLE_POLL_MS = 100
 _MAINTAIN_MS = 10
 _ROW_COUNT_PAUSE_MS = 3  # between two steps of the row counter on an idle node, for other processes
 _BUSY_BACKGROUND_MS = 20  # interval of background work on a node that is never idle
-_ACTIVE_CLIENT_MS = 1_000  # a client that has read or written within this time is active
+_ACTIVE_CLIENT_MS = 1_000
+_ACTIVE_FRAMES = 50  # a client that sends as many within that time is active; a gateway without clients sends fewer
 _TRANSFER_TIMEOUT_MS = 3_000
 _LOADED_BYTES = 1_024  # several operations
 _CONTINUATIONS_MAX = 2
@@ -125,7 +126,7 @@ class NodeProcess:
         self._needs_turn = self._is_counting_rows = False
         self._poll_ms = 0
         self._maintain_at_ms = 0
-        self._active_clients: set[bytes] = set()
+        self._frames_by_client: dict[bytes, int] = {}  # since the active clients were last counted
         self._client_count_at_ms = 0
         self._has_input = self._is_loaded = self._expects_one = False
         self._continuations = 0  # how often the present turn was continued with further messages
@@ -198,8 +199,9 @@ class NodeProcess:
         self.gauges.update(now, node.service.reads.served, node.pending.writes_applied)
         if now >= self._client_count_at_ms:
             self._client_count_at_ms = now + _ACTIVE_CLIENT_MS
-            self.store.flusher.has_other_clients = len(self._active_clients) > 1
-            self._active_clients.clear()
+            active = sum(frames >= _ACTIVE_FRAMES for frames in self._frames_by_client.values())
+            self.store.flusher.has_other_clients = active > 1
+            self._frames_by_client.clear()
 
     def _poll_timeout_ms(self, now: int, *, idle: bool) -> int:
         """Return the longest wait for the next message."""
@@ -274,7 +276,7 @@ class NodeProcess:
                 continue
             yield peer, message
             if isinstance(message, RequestFrame):
-                self._active_clients.add(peer)
+                self._frames_by_client[peer] = self._frames_by_client.get(peer, 0) + 1
             elif isinstance(message, PeerFrame):
                 self.peers.round_trips.received(message.sender, message.echoed_ms[RAFT_LANE], self._turn_started_s)
         self.gauges.received += len(frames)

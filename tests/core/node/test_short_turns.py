@@ -3,9 +3,10 @@
 from collections.abc import Mapping, Sequence
 
 import pytest
+from msgspec import structs
 
 from tests.core.node.recording_io import RecordingIo
-from tests.core.node.three_nodes import CLIENT, CLUSTER, SHARD, Trio
+from tests.core.node.three_nodes import CLIENT, CLUSTER, RIGHT, SHARD, Trio
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
@@ -13,11 +14,12 @@ from zkv.core.node.turn import Received, run_turn
 from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplyFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import AppendReply
+from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, Put, ReadGroup, Values, WriteGroup, Written
 from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import unpack_row
-from zkv.ids import NodeId
+from zkv.ids import NodeId, ShardId
 from zkv.wire import codec
 
 READ = ReadGroup(9, SHARD, 1, 1_000, False, (b"a",))
@@ -82,7 +84,11 @@ class TrioIo(RecordingIo):
 
 def settled(*, lease_reads: bool = True) -> tuple[Trio, TrioIo, TrioIo, TrioIo]:
     """The leader, the follower that gets appends first, and the other one. Each has just run a full turn."""
-    trio = Trio(gather_ms=10, lease_reads=lease_reads)
+    return at_rest(Trio(gather_ms=10, lease_reads=lease_reads))
+
+
+def at_rest(trio: Trio) -> tuple[Trio, TrioIo, TrioIo, TrioIo]:
+    """As `settled`, for a trio with a history."""
     leader = trio.leader()
     trio.pass_ms(200)
     trio.run(lambda: trio.now_ms % limits.HEARTBEAT_MS == 50, step_ms=1)
@@ -181,6 +187,35 @@ def test_write_that_waits_for_all_copies_gets_full_turns() -> None:
         io.turn(*([put(1, b"1", ALL)] if not leader.node.pending.queues else []))
     assert leader.turn(READ) == "full"
     assert [type(reply) for reply in leader.replies] == [Written, Values]
+
+
+def written_while_watching(shard: ShardId) -> TrioIo:
+    """The leader of two shards, which has just answered a write to SHARD. A read waits for the changes of `shard`."""
+    trio = Trio(gather_ms=10)
+    trio.split(b"m")
+    read = ReadChanges(7, shard, 2, 60_000, b"", b"", b"", b"", 60_000)
+    (start,) = trio.answer(trio.leader(), read)
+    assert isinstance(start, Changes)
+    trio.ask(trio.leader(), structs.replace(read, position=start.position))
+    _, leader, follower, _ = at_rest(trio)
+    leader.turn(structs.replace(put(1, b"1"), range_version=2))
+    follower.turn()
+    leader.turn()
+    assert [type(reply) for reply in leader.replies] == [Written]
+    return leader
+
+
+def test_write_to_a_watched_shard_is_reported_by_a_full_turn_at_once() -> None:
+    leader = written_while_watching(SHARD)
+    assert leader.node.next_ms() <= leader.trio.now_ms
+    assert leader.turn(structs.replace(READ, range_version=2)) == "full"
+    assert [reply.changes for reply in leader.replies if isinstance(reply, Changes)] == [((b"a", 1, b"1"),)]
+
+
+def test_write_to_another_shard_than_the_watched_one_needs_no_full_turn() -> None:
+    leader = written_while_watching(RIGHT)
+    assert leader.node.next_ms() > leader.trio.now_ms
+    assert leader.turn(structs.replace(READ, range_version=2)) == "short"
 
 
 def test_batch_that_waits_for_a_checkpoint_is_started_in_its_short_turn() -> None:

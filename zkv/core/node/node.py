@@ -386,7 +386,8 @@ class Node:
 
     def _needs_full_turn(self, effects: Effects) -> bool:
         """Whether the turn leaves work that others wait for, and that a short turn does not do."""
-        if self.service.needs_full_turns or (effects.changes and self.service.reads.changefeeds.waiting):
+        feeds = self.service.reads.changefeeds
+        if self.service.needs_full_turns or (effects.changes and feeds.waiting and feeds.has_news()):
             return True
         if self.is_short:
             return False

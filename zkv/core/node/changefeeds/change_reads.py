@@ -56,8 +56,11 @@ class ChangeReads:
         """When `run` must be called next, if no message arrives before."""
         if not self.waiting:
             return self._retention.next_ms()
-        is_due = any(self._seen.get(shard) != self._state(shard) for shard in self.waiting)
-        return self._host.now_ms if is_due else min(self._check_at_ms, self._retention.next_ms())
+        return self._host.now_ms if self.has_news() else min(self._check_at_ms, self._retention.next_ms())
+
+    def has_news(self) -> bool:
+        """Whether a shard for which a read waits has changed since the last `run`."""
+        return any(self._seen.get(shard) != self._state(shard) for shard in self.waiting)
 
     def accept(self, hosted: Hosted, machine: ShardStateMachine, group: ReadChanges, route: ReplyRoute) -> None:
         """Serve a read at the leader, which has confirmed its leadership since the read has arrived."""

@@ -71,6 +71,16 @@ def stored_archive(location: Location, name: str, *, check_time: bool = True) ->
 
 
 @contextmanager
+def unless_deleted(location: Location, name: str) -> Iterator[None]:
+    """Ignore a failure to read a listed backup or its log if retention, in another process, has deleted it since."""
+    try:
+        yield
+    except (FileNotFoundError, InvalidRequest):
+        if name in [file.name for file in location.store.children("")[0]]:
+            raise
+
+
+@contextmanager
 def streamed_archive(name: str, file: BinaryIO, keys: Keys, named_s: int = 0) -> Iterator[Archive]:
     """The backup in an open file. That of a pipe is first copied, still encrypted, to a file without a name."""
     if file.seekable() and not file.tell():

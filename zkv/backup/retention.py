@@ -3,7 +3,7 @@
 from collections.abc import Callable, Container, Sequence
 from typing import Final, NamedTuple
 
-from zkv.backup.archives import stored_archive
+from zkv.backup.archives import stored_archive, unless_deleted
 from zkv.backup.interruptions import check_interruption
 from zkv.backup.locations import Location
 from zkv.backup.names import Backup, backup_of_log, backups_in, named
@@ -61,12 +61,13 @@ def prune(
 
     def is_good(backup: Backup) -> bool:
         try:
-            with stored_archive(location, backup.name) as archive:
+            with unless_deleted(location, backup.name), stored_archive(location, backup.name) as archive:
                 for _ in archive.read()[1]:
                     check_interruption()
+                return True
         except InvalidRequest as error:
             result.refused[backup.name] = error.what
-        return backup.name not in result.refused
+        return False
 
     for chosen in sorted({one.series for one in backups}) if series is None else [series]:
         found = expired([one for one in backups if one.series == chosen], policy, now_s, is_good)

@@ -61,9 +61,12 @@ class Directory:
 
     def children(self, prefix: str) -> tuple[list[Stored], list[str]]:
         files: list[Stored] = []
-        if prefix and not (self._root / prefix).is_dir():
-            return files, []
-        entries = list(os.scandir(self._root / prefix))
+        try:
+            entries = list(os.scandir(self._root / prefix))
+        except (FileNotFoundError, NotADirectoryError):
+            if prefix:
+                return files, []
+            raise
         for entry in [one for one in entries if one.is_file()]:
             with suppress(FileNotFoundError):  # renamed or deleted meanwhile
                 files.append(Stored(prefix + entry.name, entry.stat().st_size, entry.stat().st_mtime))

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
-from zkv.backup.archives import Archive, stored_archive
+from zkv.backup.archives import Archive, stored_archive, unless_deleted
 from zkv.backup.encryption import is_encrypted, load_keys, new_key
 from zkv.backup.format import rows_in
 from zkv.backup.locations import Location, locate
@@ -44,7 +44,10 @@ def list_backups(path: LocationArgument, encryption_key: b.KeyOption = None, as_
     Example: zkv backups list backups/
     """
     location = _location(path, encryption_key)
-    rows = [_described(location, backup) for backup in backups_in(location)]
+    rows = []
+    for backup in backups_in(location):
+        with unless_deleted(location, backup.name):
+            rows.append(_described(location, backup))
     if as_json:
         print_json(rows)
         return
@@ -86,17 +89,18 @@ def verify(
         with b.source_archive(path, keys) as archive:
             _verify(archive, None if path == "-" else locate(path, keys)[0], as_json=as_json)
         return
-    location, refused = _location(path, encryption_key), []
-    backups = backups_in(location)
-    for backup in backups:
+    location, refused, intact = _location(path, encryption_key), [], 0
+    for backup in backups_in(location):
         try:
-            with stored_archive(location, backup.name) as archive:
+            with unless_deleted(location, backup.name), stored_archive(location, backup.name) as archive:
                 _verify(archive, location, as_json=as_json)
+                intact += 1
         except InvalidRequest as error:
             note(f"zkv: {backup.name}: {error.what}")
             refused.append(backup.name)
-    if refused or not backups:
-        what = f"{len(refused)} of {len(backups)} backups cannot be restored" if backups else f"{path} has no backup"
+    if refused or not intact:
+        count = len(refused) + intact
+        what = f"{len(refused)} of {count} backups cannot be restored" if count else f"{path} has no backup"
         raise InvalidRequest(what, advice="take a new backup")
 
 

@@ -39,11 +39,15 @@ DEEP_FUNCTIONS = {
 }
 
 # Top level of a process, of a simulation or of a script: every error ends it and is reported as its result.
-TOP_LEVEL = {"zkv/server/run.py", "zkv/sim/run.py", "zkv/gateway/redis/scripts/workers.py"}
+TOP_LEVEL = {"zkv/server/run.py", "zkv/sim/run.py", "zkv/gateway/redis/commands/scripts/worker_handles.py"}
 # Top level of a client's command: every error becomes its reply and a line of the log.
-TOP_LEVEL |= {f"zkv/gateway/{folder}/connection.py" for folder in ("connections", "http", "mongo", "redis")}
+TOP_LEVEL |= {f"zkv/gateway/{folder}/connection.py" for folder in ("connections", "http", "mongo", "redis/server")}
 # Top level of a task of a gateway: the commands that wait for it get the error, or it is logged.
-TOP_LEVEL |= {"zkv/gateway/background.py", "zkv/gateway/redis/key_queues.py", "zkv/gateway/redis/peers.py"}
+TOP_LEVEL |= {
+    "zkv/gateway/background.py",
+    "zkv/gateway/redis/engine/key_queues.py",
+    "zkv/gateway/redis/cluster/peers.py",
+}
 # Top level of the thread of temporary files: the query that waits for the call gets the error.
 TOP_LEVEL |= {"zkv/gateway/threaded_files.py"}
 
@@ -51,7 +55,7 @@ TOP_LEVEL |= {"zkv/gateway/threaded_files.py"}
 ENTRY_POINTS = {
     "zkv.__main__",
     "zkv.server.restarter",
-    "zkv.gateway.redis.scripts.worker",
+    "zkv.gateway.redis.commands.scripts.worker_main",
     "zkv.bench.ceiling_worker",
     "zkv.bench.load_worker",
     "zkv.bench.peers.load_worker",

@@ -24,7 +24,7 @@ _COPY: Final = "build/mypyc"
 _HOT: Final = (
     *("zkv/core/client", "zkv/core/node", "zkv/core/multiraft", "zkv/core/raft", "zkv/core/shard", "zkv/core/shardmap"),
     *("zkv/core/latency_histogram.py", "zkv/core/loop_delay.py", "zkv/wire", "zkv/storage", "zkv/net"),
-    *("zkv/client", "zkv/server", "zkv/gateway/redis/parser.py"),
+    *("zkv/client", "zkv/server", "zkv/gateway/redis/protocol/parser.py"),
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(

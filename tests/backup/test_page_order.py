@@ -4,7 +4,7 @@ import msgspec
 
 from zkv.backup.format import ArchivedRow, LargePart, Rows
 from zkv.backup.page_order import PageOrder
-from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.model import rows as r
 
 HEAD, GENERATION = r.head_key(b"a"), b"12345678"
 PREFIX = r.pages_prefix(HEAD, GENERATION)

@@ -5,7 +5,7 @@ import pytest
 from zkv.backup.format import ArchivedRow
 from zkv.backup.row_writer import RowWriter
 from zkv.errors import Timeout
-from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.model import rows as r
 
 HEAD = ArchivedRow(r.head_key(b"a"), b"head", 1, 0)
 PAGE = ArchivedRow(r.page_key(r.pages_prefix(HEAD.key, b"12345678"), 0, 0, 1), b"page", 1, 0)

@@ -11,8 +11,8 @@ from unittest import mock
 from tests.differential.links import Link, MemoryLink, SocketLink, close_loop, settle
 from tests.differential.real_servers import wait_until
 from tests.gateway.redis.memory_rows import MemoryRows
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.server.service import RedisServer
 from zkv.net import machine
 
 Words = Sequence[str | bytes]

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from zkv.gateway import background
-from zkv.gateway.redis.command_batch import CommandBatch
-from zkv.gateway.redis.key_queues import KeyQueues
+from zkv.gateway.redis.engine.command_batch import CommandBatch
+from zkv.gateway.redis.engine.key_queues import KeyQueues
 
 
 def test_work_begins_again_after_an_unexpected_error(monkeypatch, caplog):

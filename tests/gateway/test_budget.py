@@ -17,8 +17,8 @@ from zkv.gateway import limits
 from zkv.gateway.http.budget import Budget, SharedBudget
 from zkv.gateway.mongo.cursors import Cursors, OpenCursor
 from zkv.gateway.mongo.owners import Owner, memory_shares
-from zkv.gateway.redis.cluster_rows import ClusterRows
-from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
+from zkv.gateway.redis.model.store import RowAddress
 
 MB = 1_000_000
 
@@ -45,7 +45,7 @@ def test_a_large_redis_command_is_refused_and_writes_nothing(redis, others):  # 
 
 @pytest.mark.parametrize("last", ["GET set", "SCARD set", "SETRANGE refused 900000 x"])
 def test_redis_frees_an_execution_without_a_garbage_collection(redis, monkeypatch, last):  # noqa: F811
-    monkeypatch.setattr("zkv.gateway.redis.limits.EXECUTION_BYTES_MAX", 4 * MB)
+    monkeypatch.setattr("zkv.gateway.redis.protocol.limits.EXECUTION_BYTES_MAX", 4 * MB)
     redis("SADD", "set", "member")
     redis("SET", "large", "x" * 900_000)
     gc.disable()

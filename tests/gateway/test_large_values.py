@@ -15,7 +15,7 @@ import hiredis
 import pytest
 
 from tests.gateway.gateways import running_gateway
-from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.model import rows as r
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 

@@ -11,9 +11,9 @@ from tests.gateway.http.connections import FakeTransport
 from tests.gateway.http.memory_gateway import MemoryGateway
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.core.access.rules import Right
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 
 POLICY = rules_of(reader=(Right.READ, "*"), writer=(Right.WRITE, "redis-0"))
 VALUE = bytes(100_000)

@@ -9,8 +9,8 @@ from tests.moving.model import Importer, Model
 from zkv.client.client import Client
 from zkv.client.locks import Lock
 from zkv.errors import NotPossible
-from zkv.gateway.redis.cluster_rows import ClusterRows
-from zkv.gateway.redis.rdb.files import Record
+from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
+from zkv.gateway.redis.model.rdb.files import Record
 from zkv.moving import sources
 from zkv.moving.mongo import server
 from zkv.moving.move import Options, Report, Run, run_move

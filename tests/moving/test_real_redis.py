@@ -16,7 +16,7 @@ from tests.moving.redis_samples import LATER_MS, LIBRARY
 from tests.moving.redis_servers import redis_server
 from zkv.cli.main import run as run_command
 from zkv.errors import AccessDeniedError, NotPossible
-from zkv.gateway.redis.data.rows import slot_of
+from zkv.gateway.redis.model.rows import slot_of
 from zkv.moving.move import Options, Report, Run, run_move
 from zkv.moving.sources import opened
 from zkv.testing import Cluster
@@ -253,7 +253,7 @@ def test_an_interrupted_import_deletes_no_key_and_verify_finds_it(program, clust
 
 @pytest.mark.parametrize("page_rows", [1, 2, 3])
 def test_verify_continues_after_a_page_that_ends_at_a_large_value(program, cluster, tmp_path, monkeypatch, page_rows):
-    monkeypatch.setattr("zkv.gateway.redis.limits.SCAN_ROWS_MAX", page_rows)
+    monkeypatch.setattr("zkv.gateway.redis.protocol.limits.SCAN_ROWS_MAX", page_rows)
     with redis_server(program, tmp_path) as redis:
         for number in range(4):
             redis.ask("SET", f"large{number}", b"x" * 3_000_000)

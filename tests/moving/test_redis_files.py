@@ -10,11 +10,11 @@ from tests.gateway.redis.rdb_files import DUMPS, content, unchecked_file
 from tests.moving.redis_samples import LATER_MS, LIBRARY
 from zkv.cli.main import run
 from zkv.errors import Unavailable
-from zkv.gateway.redis.data.collections import HashValue, ListValue, SortedSet
-from zkv.gateway.redis.data.rows import head_key
-from zkv.gateway.redis.rdb.contents import Items
-from zkv.gateway.redis.rdb.files import Library, Record, read_file
-from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.model.collections import HashValue, ListValue, SortedSet
+from zkv.gateway.redis.model.rdb.contents import Items
+from zkv.gateway.redis.model.rdb.files import Library, Record, read_file
+from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.tables import table_name
 from zkv.moving.redis import file_move, target
 from zkv.testing import Cluster
 

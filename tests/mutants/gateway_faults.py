@@ -4,22 +4,22 @@ from tests.mutants.mutant import Edit, Mutant
 
 _REDIS = "zkv/gateway/redis/"
 _STORE = "zkv/documents/store/"
-_ATTEMPTS = _REDIS + "attempts.py"
-_SHORT = _REDIS + "short_commands.py"
+_ATTEMPTS = _REDIS + "engine/attempts.py"
+_SHORT = _REDIS + "engine/short_commands.py"
 
 FAULTS = (
     Mutant(
         "tracking connection takes the short path",
         "73",
         "a client keeps a stale value in its cache",
-        (Edit(_REDIS + "sessions/session.py", " and self.tracking is None\n", "\n"),),
+        (Edit(_REDIS + "server/sessions/session.py", " and self.tracking is None\n", "\n"),),
         include=("redis tracking", "quiet"),
     ),
     Mutant(
         "tracking ignores a change during the read",
         "73",
         "a client keeps a stale value in its cache",
-        (Edit(_REDIS + "tracking/tracked_keys.py", "reader.invalidate(head, last.version)", "pass"),),
+        (Edit(_REDIS + "engine/tracking/tracked_keys.py", "reader.invalidate(head, last.version)", "pass"),),
         seeds=0,
         why="the last change of a key rarely overtakes the reply of a read",
         tests=("tests/gateway/redis/test_tracking.py",),
@@ -30,7 +30,7 @@ FAULTS = (
         "a job is lost with its worker's connection",
         (
             Edit(
-                _REDIS + "connection.py",
+                _REDIS + "server/connection.py",
                 "self._deliveries.written(self.written_bytes)",
                 "self._deliveries.written(0); self._deliveries.acknowledge(0)",
             ),
@@ -44,7 +44,7 @@ FAULTS = (
         "a gateway with an earlier clock shows the field again",
         (
             Edit(
-                _REDIS + "data/collections.py",
+                _REDIS + "model/collections.py",
                 "<= self.now_ms:\n            raise UnrecordedExpiry(())",
                 "<= self.now_ms:\n            return False",
             ),
@@ -57,21 +57,21 @@ FAULTS = (
         "expired field is shown until it is deleted",
         "72",
         "a field outlives its TTL",
-        (Edit(_REDIS + "data/collections.py", "return bool(item[2] > self.times.expired_ms)", "return True"),),
+        (Edit(_REDIS + "model/collections.py", "return bool(item[2] > self.times.expired_ms)", "return True"),),
         include=("redis fields", "quiet"),
     ),
     Mutant(
         "gateway keeps its first view of the Redis Cluster",
         "69",
         "clients do not learn of a gateway that has started later",
-        (Edit(_REDIS + "topology/members.py", ', keep_running("redis", self._follow)]', "]"),),
+        (Edit(_REDIS + "server/topology/members.py", ', keep_running("redis", self._follow)]', "]"),),
         include=("redis failover", "quiet"),
     ),
     Mutant(
         "flush does not require that a database stays without a table",
         "41",
         "FLUSHALL keeps the first key of a database and deletes a later key of another",
-        (Edit(_REDIS + "cluster_rows.py", "checks = unused_checks(unused)", "checks = unused_checks(())"),),
+        (Edit(_REDIS + "cluster/cluster_rows.py", "checks = unused_checks(unused)", "checks = unused_checks(())"),),
         seeds=0,
         tests=("tests/gateway/redis/test_absent_tables.py",),
         why="a table must be created between the scan and the commit",
@@ -80,7 +80,7 @@ FAULTS = (
         "gateway redirects by an outdated view",
         "69",
         "two gateways send a client in a circle",
-        (Edit(_REDIS + "topology/modes.py", " or not self._is_current()", ""),),
+        (Edit(_REDIS + "server/topology/modes.py", " or not self._is_current()", ""),),
         seeds=0,
         tests=("tests/gateway/redis/test_modes.py",),
         why="a circle needs three gateways",
@@ -116,7 +116,7 @@ FAULTS = (
         "gateway expires a key without an event",
         "67",
         "a subscriber misses `expired`",
-        (Edit(_REDIS + "data/expired_keys.py", 'if "x" not in flags:', "if True:"),),
+        (Edit(_REDIS + "model/expired_keys.py", 'if "x" not in flags:', "if True:"),),
         include=("redis events", "quiet"),
         tests=("tests/gateway/redis/test_events.py",),
     ),
@@ -201,7 +201,7 @@ FAULTS = (
         "APPEND to a large string is acknowledged and lost",
         (
             Edit(
-                _REDIS + "data/large_strings.py",
+                _REDIS + "model/large_strings.py",
                 "only = self.parts[0] if len(self.parts) == 1 else None",
                 "only = self.parts[0]",
             ),
@@ -325,7 +325,7 @@ FAULTS = (
         "other clients see the SETs of a pipeline in another order",
         (
             Edit(
-                _REDIS + "write_groups.py",
+                _REDIS + "engine/write_groups.py",
                 "commit = self._client.ask(request, timeout_s=limits.REQUEST_S)",
                 "commit = asyncio.gather(*[self._client.ask(commit_request((), [put])) for put in request.items])",
             ),
@@ -336,21 +336,27 @@ FAULTS = (
         "rename of a large key writes no owner row",
         "66",
         "the sweeper deletes the pages of a renamed key",
-        (Edit(_REDIS + "data/view.py", "[Put(prefix, head)] if is_moved else []", "[Put(prefix, head)][:0]"),),
+        (Edit(_REDIS + "model/view.py", "[Put(prefix, head)] if is_moved else []", "[Put(prefix, head)][:0]"),),
         include=("redis trees", "quiet"),
     ),
     Mutant(
         "stored time of expiry is ignored",
         "44",
         "a key lives on after an outage or a restore",
-        (Edit(_REDIS + "data/rows.py", "return 0 < expiry_of(row) <= at_ms", "return False"),),
+        (Edit(_REDIS + "model/rows.py", "return 0 < expiry_of(row) <= at_ms", "return False"),),
         include=("redis model", "quiet"),
     ),
     Mutant(
         "new gateway does not wait until the others know it",
         "44",
         "a connected subscriber misses messages",
-        (Edit(_REDIS + "peers.py", "if await self._scan_gateways():", "if await self._scan_gateways() is None:"),),
+        (
+            Edit(
+                _REDIS + "cluster/peers.py",
+                "if await self._scan_gateways():",
+                "if await self._scan_gateways() is None:",
+            ),
+        ),
         include=("redis channel", "kill gateway"),
     ),
     Mutant(

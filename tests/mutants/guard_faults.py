@@ -49,7 +49,7 @@ FAULTS = (
         "Redis database opened without a right",
         "45",
         "a command with a wrong declaration reads any database",
-        Edit(_GATEWAY + "redis/data/view.py", "rights.require_read(database)", "pass"),
+        Edit(_GATEWAY + "redis/model/view.py", "rights.require_read(database)", "pass"),
         _TEST_OPENED,
     ),
     _fault(
@@ -107,7 +107,7 @@ FAULTS = (
         "users share a Lua state",
         "47",
         "a function keeps the variables of another user's call",
-        Edit(_GATEWAY + "redis/scripts/runner.py", "m.Run(self.user,", 'm.Run("",'),
+        Edit(_GATEWAY + "redis/commands/scripts/runner.py", "m.Run(self.user,", 'm.Run("",'),
         "tests/gateway/redis/test_script_state.py",
     ),
     _fault(

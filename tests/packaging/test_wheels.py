@@ -39,7 +39,7 @@ def test_hot_modules_are_compiled():
         "client/lanes",
         "core/node/turn",
         "core/raft/replica",
-        "gateway/redis/parser",
+        "gateway/redis/protocol/parser",
         "wire/codec",
     }
     assert {f"zkv/{name}.py" for name in hot} - set(compilable(wheels.TREE)) == set()

@@ -13,7 +13,7 @@ from redis import Redis
 from tests.released.stored import AFTER_THE_CURSOR, command, connected, describe, redis_keys
 from tests.released.surface import missing, surface
 from zkv.core.client import admin
-from zkv.gateway.redis.data.rows import head_key
+from zkv.gateway.redis.model.rows import head_key
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from zkv.gateway.redis.commands.all import COMMANDS
-from zkv.gateway.redis.service import COMMAND_MODULES
+from zkv.gateway.redis.server.service import COMMAND_MODULES
 
 assert COMMAND_MODULES  # the table is complete
 

@@ -12,10 +12,10 @@ import zkv
 from tests.gateway.redis.direct_client import Connection
 from zkv.client.aio import AsyncClient
 from zkv.core.client.transactions.commits import Commits
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.rows import head_key
-from zkv.gateway.redis.service import RedisService
-from zkv.gateway.redis.table_drops import TableDrops
+from zkv.gateway.redis.cluster.table_drops import TableDrops
+from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Listener
 from zkv.testing import Cluster
 

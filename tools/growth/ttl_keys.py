@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
-from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.model.tables import table_name
 from zkv.net.direct_request import ask_directly
 from zkv.testing import Cluster
 

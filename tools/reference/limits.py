@@ -14,7 +14,7 @@ SECTIONS = {
     "zkv/limits.py": "Cluster",
     "zkv/gateway/limits.py": "All gateways",
     "zkv/gateway/http/limits.py": "HTTP",
-    "zkv/gateway/redis/limits.py": "Redis",
+    "zkv/gateway/redis/protocol/limits.py": "Redis",
     "zkv/gateway/mongo/limits.py": "MongoDB",
     "zkv/documents/limits.py": "Queries and pipelines",
     "zkv/documents/store/limits.py": "Stored documents",
@@ -23,7 +23,7 @@ SECTIONS = {
 OTHERS = (
     ("All gateways", "zkv/core/access/failed_logins.py", ("FAILURES_MAX",)),
     ("All gateways", "zkv/core/access/scram.py", ("PASSWORD_CHARACTERS_MAX",)),
-    ("Redis", "zkv/gateway/redis/data/rows.py", ("KEY_BYTES_MAX",)),
+    ("Redis", "zkv/gateway/redis/model/rows.py", ("KEY_BYTES_MAX",)),
     ("Stored documents", "zkv/documents/values/keys.py", ("EXACT_BYTES_MAX",)),
 )
 _FIRST_INTERNAL = "FRAME_BYTES_MAX"  # of the cluster; it and the later ones end the page

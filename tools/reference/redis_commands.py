@@ -8,7 +8,7 @@ from zkv.core.access.rules import CLUSTER
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.needs import WRITE_ALL, Need
 from zkv.gateway.redis.commands.registry import COMMANDS, Command
-from zkv.gateway.redis.sessions.descriptions import group_of
+from zkv.gateway.redis.server.sessions.descriptions import group_of
 
 _TITLES = {
     "generic": "General",

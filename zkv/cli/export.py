@@ -85,8 +85,8 @@ def _export_documents(path: str, form: Format, namespace: str, address: str, tim
 
 
 def _export_rdb(path: str, address: str, timeout_s: float) -> None:
-    from zkv.gateway.redis.rdb.files import write_file
-    from zkv.gateway.redis.rdb.values import VERSION
+    from zkv.gateway.redis.model.rdb.files import write_file
+    from zkv.gateway.redis.model.rdb.values import VERSION
     from zkv.moving.redis.stored import all_records
     from zkv.moving.redis.target import Target
 

@@ -233,7 +233,7 @@ def _redis_roles(
     if not (cluster or sentinels or names or announced):
         return None
     from zkv.gateway.listeners import parse_announced, parse_listeners
-    from zkv.gateway.redis.topology.listeners import MASTER_NAME, Roles
+    from zkv.gateway.redis.server.topology.listeners import MASTER_NAME, Roles
 
     if (names and not sentinels) or not (cluster or sentinels):
         raise StartError("--master-name or --announce has no effect", advice="give --sentinel or --redis-cluster, too")

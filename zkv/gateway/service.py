@@ -53,7 +53,7 @@ class ClosesServers(Protocol):
 _CLASSES: Final = {
     "http": "zkv.gateway.http.service.HttpService",
     "course": "zkv.gateway.course.service.CourseService",
-    "redis": "zkv.gateway.redis.service.RedisService",
+    "redis": "zkv.gateway.redis.server.service.RedisService",
     "mongo": "zkv.gateway.mongo.service.MongoService",
 }
 PROTOCOLS: Final = tuple(_CLASSES)

@@ -6,8 +6,8 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.rows import SLOTS
+from zkv.gateway.redis.model.rows import SLOTS
+from zkv.gateway.redis.protocol import limits
 from zkv.loads.driver import Driver, ErrorReply, RedisConnection, Unanswered, Words
 from zkv.loads.load import PATIENT_S, Scale, Step, WrongReply, persist
 from zkv.loads.redis_load import RedisLoad, success_of

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from zkv.core.client import admin
 from zkv.errors import ZkvError
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.view import NO_FIELD_TTLS
-from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.tables import table_name
+from zkv.gateway.redis.model.view import NO_FIELD_TTLS
 from zkv.loads.driver import Driver, ErrorReply, Unanswered
 from zkv.loads.load import Scale, Step, expect, persist
 from zkv.loads.redis_load import RedisLoad, success_of

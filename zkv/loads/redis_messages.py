@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from zkv.checkers import cleared_list
 from zkv.checkers.cleared_list import Span
-from zkv.gateway.redis.tables import DATABASES
+from zkv.gateway.redis.model.tables import DATABASES
 from zkv.loads.driver import Driver, ErrorReply, RedisConnection, Unanswered, Words
 from zkv.loads.load import PATIENT_S, Scale, Step, WrongReply, persist, unpadded
 from zkv.loads.redis_load import RedisLoad, success_of

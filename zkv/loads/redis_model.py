@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from zkv.documents.store.restores import SavedRow
 from zkv.errors import ZkvError
-from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.model.tables import table_name
 from zkv.loads.backups import backup, restore
 from zkv.loads.driver import Driver, ErrorReply, Unanswered, Words
 from zkv.loads.load import PATIENT_S, Scale, Step, expect

@@ -7,7 +7,7 @@ from typing import Final
 
 from zkv.core.client import admin
 from zkv.errors import ZkvError
-from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.model.tables import table_name
 from zkv.loads.driver import Driver, Unanswered
 from zkv.loads.load import Scale, Step, expect, persist
 from zkv.loads.redis_load import RedisLoad

@@ -7,8 +7,8 @@ from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.core.shard.commands import Rejected
 from zkv.errors import QuotaExceeded
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.server.service import RedisServer
 
 
 class _CopiedRows(MemoryRows):

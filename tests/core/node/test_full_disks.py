@@ -14,9 +14,9 @@ from zkv.core.shardmap.known_tables import layout_of
 from zkv.documents.store import keys as document_keys
 from zkv.documents.store.sessions import RetryId
 from zkv.errors import Overloaded
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.event_rows import EventLog
-from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.event_rows import EventLog
+from zkv.gateway.redis.model.store import RowAddress
 
 HOUR_MS = 3_600_000
 JOB = Record("0123456789abcdef01234567")

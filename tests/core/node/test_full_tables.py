@@ -17,7 +17,7 @@ from zkv.core.shard.commands import Delete, Failed, Increment, Put
 from zkv.core.shardmap.known_tables import layout_of
 from zkv.documents.store import keys as document_keys
 from zkv.gateway.redis.commands.held_elements import held_key
-from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.model import rows as r
 
 HOUR_MS = 3_600_000
 OWNER = b"web-1.example:4711:0123456789abcdef"

@@ -14,8 +14,8 @@ from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import PutPiece
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shardmap.known_tables import layout_of
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data import rows as r
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.protocol import limits
 
 QUOTA = 100_000
 ITEMS = [f"{number:04}" * 250 for number in range(80)]

@@ -22,8 +22,8 @@ from zkv.core.shardmap import known_tables
 from zkv.core.shardmap.known_tables import layout_of
 from zkv.documents.store import keys as document_keys
 from zkv.gateway.http.transactions import REQUESTS_TABLE
-from zkv.gateway.redis import tables as redis_tables
-from zkv.gateway.redis.data import rows as redis_rows
+from zkv.gateway.redis.model import rows as redis_rows
+from zkv.gateway.redis.model import tables as redis_tables
 from zkv.gateway.service import SETTINGS_TABLE
 from zkv.ids import TableId
 

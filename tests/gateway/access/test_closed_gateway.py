@@ -8,8 +8,8 @@ from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.mongo.secured import Secured
 from zkv.core.access.rules import AccessRules, Right
 from zkv.gateway.redis.commands.all import COMMANDS
-from zkv.gateway.redis.replies import RedisError
-from zkv.gateway.redis.rights import Rights
+from zkv.gateway.redis.engine.rights import Rights
+from zkv.gateway.redis.protocol.replies import RedisError
 
 REASON = "the gateway serves no client: the coordinators have the users of another cluster"
 

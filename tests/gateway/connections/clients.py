@@ -14,8 +14,8 @@ from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.replica_set import ReplicaSet
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.server.service import RedisServer
 
 PROTOCOLS = ("http", "redis", "mongo")
 _HIGH_BYTES = 64 * 1024

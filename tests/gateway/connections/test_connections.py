@@ -30,11 +30,11 @@ from zkv.gateway.mongo import connection as mongo_connection
 from zkv.gateway.mongo import large_commands
 from zkv.gateway.mongo import limits as mongo_limits
 from zkv.gateway.mongo.frames import EXHAUST_ALLOWED, MORE_TO_COME
-from zkv.gateway.redis import limits as redis_limits
-from zkv.gateway.redis.connection import RedisConnection
-from zkv.gateway.redis.parser import CommandParser
-from zkv.gateway.redis.plain_strings import PlainBatch
-from zkv.gateway.redis.sessions.session import Session
+from zkv.gateway.redis.engine.plain_strings import PlainBatch
+from zkv.gateway.redis.protocol import limits as redis_limits
+from zkv.gateway.redis.protocol.parser import CommandParser
+from zkv.gateway.redis.server.connection import RedisConnection
+from zkv.gateway.redis.server.sessions.session import Session
 from zkv.net import machine
 
 each_protocol = pytest.mark.parametrize("protocol", PROTOCOLS)

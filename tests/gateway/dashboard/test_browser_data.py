@@ -16,7 +16,7 @@ from tests.cluster.waits import wait_until
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import ITERATIONS_MIN, make_verifier
 from zkv.core.client.users import requests
-from zkv.gateway.redis.data.rows import encode_string, head_key
+from zkv.gateway.redis.model.rows import encode_string, head_key
 from zkv.testing import Cluster
 
 ROWS = int(os.environ.get("ZKV_CONSOLE_ROWS", "20000"))

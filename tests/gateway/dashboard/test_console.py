@@ -10,7 +10,7 @@ from tests.gateway.http.memory_gateway import MemoryGateway
 from zkv.core.access.rules import Right
 from zkv.gateway.dashboard.history import History
 from zkv.gateway.http import limits
-from zkv.gateway.redis.data.rows import head_key
+from zkv.gateway.redis.model.rows import head_key
 
 
 def get(gateway: MemoryGateway, path: str, **options: str) -> Any:

@@ -15,8 +15,8 @@ from zkv.gateway.dashboard.redis_commands import RedisCommands, redis_commands
 from zkv.gateway.dashboard.redis_keys import RedisKeys
 from zkv.gateway.dashboard.sources import Edit
 from zkv.gateway.http import limits
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.server.service import RedisServer
 
 RULES = rules_of(writer=(Right.WRITE, "redis-0"), reader=(Right.READ, "redis-0"))
 

@@ -6,10 +6,10 @@ import hiredis
 import pytest
 
 from tests.gateway.redis.memory_rows import MemoryRows
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
-from zkv.gateway.redis.sessions.session import Wire
-from zkv.gateway.redis.topology.modes import STANDALONE
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.server.service import RedisServer
+from zkv.gateway.redis.server.sessions.session import Wire
+from zkv.gateway.redis.server.topology.modes import STANDALONE
 from zkv.net import machine
 
 

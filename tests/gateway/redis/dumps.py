@@ -10,7 +10,7 @@ import tempfile
 from pathlib import Path
 
 from tests.moving.redis_servers import redis_server
-from zkv.gateway.redis.rdb.files import write_file
+from zkv.gateway.redis.model.rdb.files import write_file
 
 FILE = Path(__file__).with_suffix(".json")
 NUMBERS = "0 12 13 127 128 -1 -4096 4095 4096 -32769 8388608 2147483648 -9223372036854775808 007"

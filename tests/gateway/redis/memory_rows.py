@@ -8,11 +8,11 @@ from zkv.core.shard.commands import Delete
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
 from zkv.errors import TooLarge, ValueReplaced
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.event_setting import EventSetting
-from zkv.gateway.redis.data.store import Loaded, RowAddress, stored_row, version_of
-from zkv.gateway.redis.large_rows import LargeRows
+from zkv.gateway.redis.cluster.large_rows import LargeRows
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.event_setting import EventSetting
+from zkv.gateway.redis.model.store import Loaded, RowAddress, stored_row, version_of
+from zkv.gateway.redis.protocol import limits
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 
@@ -49,7 +49,7 @@ class MemoryLargeRows(LargeRows):
 
 
 class MemoryRows:
-    """Implements `zkv.gateway.redis.data.store.Rows`. `now_ms`, the clock of the shards, moves on by hand.
+    """Implements `zkv.gateway.redis.model.store.Rows`. `now_ms`, the clock of the shards, moves on by hand.
 
     A load of more than LOAD_ROWS_MAX rows takes several requests. `between` is awaited before each request.
     """

@@ -1,8 +1,8 @@
 """Recorded and built RDB files, and the content of a key."""
 
 from tests.gateway.redis.dumps import recorded
-from zkv.gateway.redis.data.dump import open_payload
-from zkv.gateway.redis.rdb.files import content_or_reason
+from zkv.gateway.redis.model.dump import open_payload
+from zkv.gateway.redis.model.rdb.files import content_or_reason
 
 DUMPS = recorded()
 

@@ -1,7 +1,7 @@
 """A payload of RESTORE that is far smaller than its value."""
 
-from zkv.gateway.redis.rdb.packs import encode_listpack
-from zkv.gateway.redis.rdb.strings import encode_length, encode_string
+from zkv.gateway.redis.model.rdb.packs import encode_listpack
+from zkv.gateway.redis.model.rdb.strings import encode_length, encode_string
 
 _STREAM, _SAME_FIELDS = b"\x0f", 2
 _FOOTER = (9).to_bytes(2, "little") + bytes(8)  # without a checksum

@@ -3,8 +3,8 @@ import asyncio
 import pytest
 
 from zkv.errors import Conflict
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.absent_rows import AbsentRows
+from zkv.gateway.redis.cluster.absent_rows import AbsentRows
+from zkv.gateway.redis.protocol import limits
 
 
 def checks_of(first, *later, existing=""):

@@ -4,10 +4,10 @@ import pytest
 
 import zkv
 from tests.gateway.redis.direct_client import Connection
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.cluster_rows import ClusterRows
-from zkv.gateway.redis.service import RedisService
-from zkv.gateway.redis.table_drops import TableDrops
+from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
+from zkv.gateway.redis.cluster.table_drops import TableDrops
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Listener
 from zkv.testing import Cluster
 

@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.busy_keys import BusyKeys
+from zkv.gateway.redis.engine.busy_keys import BusyKeys
+from zkv.gateway.redis.protocol import limits
 
 COMMIT_S = 0.002
 

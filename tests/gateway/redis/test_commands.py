@@ -77,7 +77,7 @@ def test_a_script_runs_again_on_the_keys_that_it_names_itself(redis):
 
 
 def test_a_script_cannot_run_forever_or_reach_the_host(redis, monkeypatch):
-    monkeypatch.setattr("zkv.gateway.redis.limits.SCRIPT_S_MAX", 0.05)
+    monkeypatch.setattr("zkv.gateway.redis.protocol.limits.SCRIPT_S_MAX", 0.05)
     assert "ran for too long" in redis("EVAL", "while true do end", 0)
     for text in ("return io.open('/etc/hostname')", "return os.getenv('HOME')", "return python.eval('1')", "x = 1"):
         assert redis("EVAL", text, 0).startswith("ERR")

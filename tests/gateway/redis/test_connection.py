@@ -9,9 +9,9 @@ from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.transport import Transport
 from zkv.core.access.rules import Right
 from zkv.errors import NoSuchTable, Unavailable
-from zkv.gateway.redis.plain_strings import PlainBatch
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.engine.plain_strings import PlainBatch
+from zkv.gateway.redis.server.service import RedisServer
 
 ONE, TWO = [b"$1\r\n1\r\n"], [b"$1\r\n2\r\n"]  # results of requests
 

@@ -9,13 +9,13 @@ import pytest
 
 from tests.gateway.redis.conftest import RedisClient
 from zkv.errors import Timeout, Unavailable
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.command_batch import Call, CommandBatch
+from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.needs import WRITE
 from zkv.gateway.redis.commands.registry import COMMANDS, Command, first_key
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 from zkv.net import machine
 
 LIBRARY = (
@@ -172,7 +172,7 @@ def test_transfers_through_three_gateways_keep_their_sum(rows, loop, monkeypatch
     small = {"PAGE_BYTES": 40, "PAGES_AHEAD": 1, "LOAD_ROWS_MAX": choose.choice([2, 5, 50]), "CACHE_BYTES": 3_000}
     for name, value in small.items():
         monkeypatch.setattr(limits, name, value)
-    monkeypatch.setattr("zkv.gateway.redis.attempts._PAUSE_S", 0)
+    monkeypatch.setattr("zkv.gateway.redis.engine.attempts._PAUSE_S", 0)
     monkeypatch.setattr(machine, "random", choose.random)
     servers = [RedisServer(rows, lambda *_: None, 6379, Channels()) for _ in range(3)]
     transfer = "redis.call('HINCRBY', KEYS[1], ARGV[1], -1); return redis.call('HINCRBY', KEYS[2], ARGV[2], 1)"
@@ -215,7 +215,7 @@ def test_a_command_that_makes_progress_has_no_time_limit(redis, remote, monkeypa
 
 def test_a_write_that_always_conflicts_fails_without_an_effect(redis, remote, rows, monkeypatch):
     monkeypatch.setattr(limits, "REQUEST_S", 0)
-    monkeypatch.setattr("zkv.gateway.redis.attempts._PAUSE_S", 0)
+    monkeypatch.setattr("zkv.gateway.redis.engine.attempts._PAUSE_S", 0)
     beside(rows, lambda number: remote.ask("SET", "text", "x"))
     assert redis("APPEND", "text", "y").startswith("LOADING zkv: other clients changed the keys")
 
@@ -423,7 +423,7 @@ def test_a_pop_that_keeps_losing_its_page_takes_no_snapshot(redis, remote, rows,
 def test_a_script_that_only_reads_and_keeps_losing_its_page_gets_a_snapshot(redis, remote, rows, clock, monkeypatch):
     """No execution ends, so none shows that the script writes nothing."""
     monkeypatch.setattr(limits, "PAGE_BYTES", 50)
-    monkeypatch.setattr("zkv.gateway.redis.attempts._PAUSE_S", 0)
+    monkeypatch.setattr("zkv.gateway.redis.engine.attempts._PAUSE_S", 0)
     remote("RPUSH", "jobs", *[f"{number:040}" for number in range(600)])
 
     async def pop(number):

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.gateway.redis.repeated_fields import stream_with_shared_field
-from zkv.gateway.redis.data import dump
-from zkv.gateway.redis.replies import RedisError
+from zkv.gateway.redis.model import dump
+from zkv.gateway.redis.protocol.replies import RedisError
 from zkv.limits import BATCH_BYTES_MAX
 
 

@@ -11,15 +11,15 @@ from tests.gateway.redis.dumps import file_bytes
 from tests.gateway.redis.keyspace_events import taken_events
 from zkv.core.shard.atomic_batch import PutLarge
 from zkv.errors import Overloaded
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.collections import HashValue
-from zkv.gateway.redis.data.event_setting import parse_flags
-from zkv.gateway.redis.data.store import RowAddress
-from zkv.gateway.redis.execution import Executor
-from zkv.gateway.redis.rdb.contents import Items
-from zkv.gateway.redis.rdb.files import Record, read_file
-from zkv.gateway.redis.sweeper import Sweeper
+from zkv.gateway.redis.cluster.sweeper import Sweeper
+from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.collections import HashValue
+from zkv.gateway.redis.model.event_setting import parse_flags
+from zkv.gateway.redis.model.rdb.contents import Items
+from zkv.gateway.redis.model.rdb.files import Record, read_file
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.protocol import limits
 from zkv.moving.redis.comparison import difference
 
 HEAD = RowAddress(0, r.head_key(b"h"))

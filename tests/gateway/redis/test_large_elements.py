@@ -15,10 +15,10 @@ from zkv import limits as core_limits
 from zkv.cli.main import run as run_command
 from zkv.core.shard.atomic_batch import PutLarge
 from zkv.errors import TooLarge
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.rows import encode_in_parts, encode_page
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.model.rows import encode_in_parts, encode_page
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 from zkv.testing import Cluster
 
 JOB = "j" * 3_000_000

@@ -8,9 +8,9 @@ import pytest
 
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 
 TEXT = "".join(map(str, range(200)))
 

@@ -7,8 +7,8 @@ from tests.gateway.redis.conftest import RedisClient
 from zkv.core.access.rules import Right
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.errors import Unavailable
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.server.service import RedisServer
 
 
 def test_all_gateways_have_the_settings(redis, remote, rows):

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
+from zkv.gateway.redis.cluster.message_rows import MessageReader, message_rows
 from zkv.gateway.redis.commands.registry import Message
-from zkv.gateway.redis.message_rows import MessageReader, message_rows
 
 
 @pytest.mark.parametrize("text", [b"short", b"long" * 300_000], ids=len)

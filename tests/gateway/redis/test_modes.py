@@ -8,8 +8,8 @@ import pytest
 from tests.gateway.redis.conftest import RedisClient
 from zkv.errors import StartError
 from zkv.gateway.listeners import parse_announced
-from zkv.gateway.redis.topology.listeners import Listeners, Roles
-from zkv.gateway.redis.topology.modes import Address, ClusterMode, SentinelMode
+from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
+from zkv.gateway.redis.server.topology.modes import Address, ClusterMode, SentinelMode
 from zkv.gateway.service import Listener
 
 NODES = [Address(name, 7000) for name in "abc"]

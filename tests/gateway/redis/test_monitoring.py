@@ -4,8 +4,8 @@ import pymongo
 import pytest
 import redis as redis_py
 
-from zkv.gateway.redis.acl_rules import Permissions
-from zkv.gateway.redis.replies import RedisError
+from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.gateway.redis.server.acl_rules import Permissions
 from zkv.testing import Cluster
 
 

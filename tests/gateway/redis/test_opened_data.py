@@ -13,15 +13,15 @@ from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.random_commands import FILLING, SECRET, random_command
 from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.gateway.access import logins
-from zkv.gateway.redis import limits
+from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.needs import ANY_USER
 from zkv.gateway.redis.commands.registry import COMMANDS
-from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED
-from zkv.gateway.redis.plain_strings import PlainBatch
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
-from zkv.gateway.redis.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.engine.plain_strings import PlainBatch
+from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED
+from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 
 USERS = {
     "stranger": (Right.ADMIN, "other-table"),

@@ -6,11 +6,11 @@ from itertools import count, product
 import msgspec
 import pytest
 
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.collections import SortedSet, new
-from zkv.gateway.redis.data.garbage import Garbage
-from zkv.gateway.redis.data.store import RowAddress
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.collections import SortedSet, new
+from zkv.gateway.redis.model.garbage import Garbage
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.protocol import limits
 
 
 @pytest.fixture

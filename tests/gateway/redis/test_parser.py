@@ -8,9 +8,9 @@ import hiredis
 import pytest
 
 from tests.fuzz.gateways.mutations import damaged
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.parser import CommandParser, SpeaksHttp
-from zkv.gateway.redis.replies import RedisError
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.parser import CommandParser, SpeaksHttp
+from zkv.gateway.redis.protocol.replies import RedisError
 
 
 def parsed(data, size=16_384):

@@ -13,11 +13,12 @@ from zkv.budget import PROCESS
 from zkv.core.client.scan import ScanPage
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import HistoryGone, Timeout, TooLarge, Unavailable
-from zkv.gateway.redis import limits, peers
+from zkv.gateway.redis.cluster import peers
+from zkv.gateway.redis.cluster.other_subscribers import OtherSubscribers, Report
+from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.registry import Message
-from zkv.gateway.redis.other_subscribers import OtherSubscribers, Report
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 from zkv.limits import VALUE_BYTES_MAX
 
 

@@ -6,10 +6,10 @@ from zkv.client.cache import NO_CACHE
 from zkv.core.client.request import READ, CommitRequest, ReplyInfo
 from zkv.core.shard.key_layout import pack_row
 from zkv.errors import Conflict, NoSuchTable, Unavailable
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data import rows
-from zkv.gateway.redis.data.rows import encode_marker, encode_string
-from zkv.gateway.redis.plain_strings import PlainStrings
+from zkv.gateway.redis.engine.plain_strings import PlainStrings
+from zkv.gateway.redis.model import rows
+from zkv.gateway.redis.model.rows import encode_marker, encode_string
+from zkv.gateway.redis.protocol import limits
 
 REPLY = ReplyInfo(1, "node1")
 OLD, OK = b"$3\r\nold\r\n", b"+OK\r\n"

@@ -8,9 +8,9 @@ import pytest
 
 from tests.gateway.redis.dumps import COMMANDS, KEYS, file_bytes
 from tests.gateway.redis.rdb_files import DUMPS, content, unchecked_file
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.rdb.files import Library, ModuleData, Record, read_file
-from zkv.gateway.redis.rdb.strings import Damaged, encode_length
+from zkv.gateway.redis.model.rdb.files import Library, ModuleData, Record, read_file
+from zkv.gateway.redis.model.rdb.strings import Damaged, encode_length
+from zkv.gateway.redis.protocol import limits
 
 PAYLOADS = [one for keys in DUMPS.values() for one in keys.values()]
 READS = {

@@ -8,11 +8,11 @@ from hypothesis import example, given, settings
 
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.recent_rows import RecentRows
-from zkv.gateway.redis.data.store import RowAddress, StoredRow
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.model.recent_rows import RecentRows
+from zkv.gateway.redis.model.store import RowAddress, StoredRow
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 
 SCRIPT = "local job = redis.call('LPOP', KEYS[1]); return job and redis.call('HINCRBY', 'job:' .. job, 'runs', 1)"
 LONG = f"RPUSH l {'x' * 3_000}"  # gives the list several pages

@@ -9,13 +9,13 @@ import pytest
 
 from tests.gateway.redis.transport import Transport
 from zkv.errors import StartError, Timeout
-from zkv.gateway.redis import limits
+from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.held_elements import held_key
-from zkv.gateway.redis.data.event_rows import decode_events, is_event_row
-from zkv.gateway.redis.data.rows import slot_of
-from zkv.gateway.redis.execution import Executor
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.model.event_rows import decode_events, is_event_row
+from zkv.gateway.redis.model.rows import slot_of
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 
 HELD = "{jobs}zkv-held"
 

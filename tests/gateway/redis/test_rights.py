@@ -10,11 +10,11 @@ from tests.gateway.redis.memory_rows import MemoryRows
 from tests.shared_data import SHARED
 from zkv.core.access.rules import Right
 from zkv.gateway.access import logins
+from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.all import COMMANDS
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.replies import RedisError
-from zkv.gateway.redis.rights import Rights
-from zkv.gateway.redis.service import COMMAND_MODULES, RedisServer
+from zkv.gateway.redis.engine.rights import Rights
+from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.gateway.redis.server.service import COMMAND_MODULES, RedisServer
 
 REAL_COMMANDS = SHARED / "gateways" / "commands.json"
 assert COMMAND_MODULES  # the table is complete

@@ -13,11 +13,11 @@ from tests.differential.real_servers import wait_until
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from zkv.core.access.rules import Right
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.scripts import messages as m
-from zkv.gateway.redis.scripts.workers import WorkerProcess
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.commands.scripts import messages as m
+from zkv.gateway.redis.commands.scripts.worker_handles import WorkerProcess
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 
 POLICY = rules_of(ada=(Right.WRITE, "redis-*"), bob=(Right.WRITE, "redis-*"), admin=(Right.ADMIN, "*"))
 MIB = 1024 * 1024
@@ -302,14 +302,15 @@ def test_a_wrong_message_of_a_worker_fails_its_script(ada, loop, monkeypatch, wo
 
 GATEWAY = """
 import asyncio
-from zkv.gateway.redis.scripts import messages as m, workers
+from zkv.gateway.redis.commands.scripts import messages as m
+from zkv.gateway.redis.commands.scripts import worker_handles
 
 def answer(question):
     if isinstance(question, m.Command):
         asyncio.get_running_loop().call_soon(lambda: print(worker._process.pid, flush=True))
     return m.Answer(b"redis.call('PING') while true do end")
 
-worker = workers.WorkerProcess()
+worker = worker_handles.WorkerProcess()
 asyncio.run(worker.run(m.Run("", b"", None, [], [], 0), answer, 100))
 """
 

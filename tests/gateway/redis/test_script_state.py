@@ -8,12 +8,12 @@ import pytest
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from zkv.core.access.rules import Right
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.dump import dump_functions
-from zkv.gateway.redis.key_queues import KeyQueues, ScriptLocks
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.scripts import runner
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.commands.scripts import runner
+from zkv.gateway.redis.engine.key_queues import KeyQueues, ScriptLocks
+from zkv.gateway.redis.model.dump import dump_functions
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 
 POLICY = rules_of(reader=(Right.READ, "redis-0"), writer=(Right.WRITE, "redis-0"), app=(Right.WRITE, "redis-*"))
 COUNTER = "#!lua name=lib\nlocal n = 0 redis.register_function('count', function() n = n + 1 return n end)"

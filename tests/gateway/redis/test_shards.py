@@ -10,13 +10,13 @@ import zkv
 from tests.gateway.redis.direct_client import Connection
 from zkv.core.client import admin
 from zkv.errors import Unavailable
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.cluster_rows import ClusterRows
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.service import RedisService
-from zkv.gateway.redis.sweeper import Sweeper
-from zkv.gateway.redis.table_drops import TableDrops
-from zkv.gateway.redis.write_groups import WriteGroups
+from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
+from zkv.gateway.redis.cluster.sweeper import Sweeper
+from zkv.gateway.redis.cluster.table_drops import TableDrops
+from zkv.gateway.redis.engine.write_groups import WriteGroups
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Listener
 from zkv.net import machine
 
@@ -183,7 +183,7 @@ def test_watch_sees_a_plain_set_and_a_del_but_no_flush_of_an_absent_key(on_shard
 
 def test_one_pass_of_the_sweeper_leaves_only_the_rows_of_keys(on_shards, loop, monkeypatch):
     one, _, client, table = on_shards
-    monkeypatch.setattr("zkv.gateway.redis.sweeper._RESTORE_S", 0)
+    monkeypatch.setattr("zkv.gateway.redis.cluster.sweeper._RESTORE_S", 0)
     for name, value in {"SWEEP_KEYS_MAX": 0, "WATCH_S": 0, "SCAN_ROWS_MAX": 3, "DELETED_PAGES_MAX": 1}.items():
         monkeypatch.setattr(limits, name, value)
 
@@ -269,7 +269,7 @@ def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
         "DELETED_PAGES_MAX": 1,
     }.items():
         monkeypatch.setattr(limits, name, value)
-    monkeypatch.setattr("zkv.gateway.redis.sweeper._RESTORE_S", 0)
+    monkeypatch.setattr("zkv.gateway.redis.cluster.sweeper._RESTORE_S", 0)
 
     async def check(key):
         async with repeated(lambda number: one("LMOVE", key, key, "LEFT", "RIGHT")):
@@ -329,7 +329,7 @@ def test_leaders_keep_the_number_of_keys(on_shards, loop, monkeypatch):
 
     async def run():
         await one("MSET", *[word for number in range(4_500) for word in (number, 1)])
-        monkeypatch.setattr("zkv.gateway.redis.cluster_rows.scan_pages", None)
+        monkeypatch.setattr("zkv.gateway.redis.cluster.cluster_rows.scan_pages", None)
         async with repeated(lambda number: one("MSET", f"{{a}}{number}", 1, f"{{b}}{number}", 1)) as written:
             for _ in range(10):
                 assert 4_500 + 2 * len(written) <= await other("DBSIZE") <= 4_502 + 2 * len(written)

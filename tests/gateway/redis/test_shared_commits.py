@@ -9,11 +9,11 @@ from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.core.access.rules import Right
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.command_batch import Call, CommandBatch
+from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.registry import COMMANDS
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
+from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 
 STEPS = (
     *("SET X 1", "MSET X 1 Y 2", "GET X", "INCR X", "DEL X", "RENAME X Y", "COPY X Y REPLACE", "EXPIRE X 100", "TTL X"),

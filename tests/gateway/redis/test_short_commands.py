@@ -18,11 +18,11 @@ from zkv.core.shard.atomic_batch import ANY_VERSION
 from zkv.core.shard.commands import ConditionError, Failed
 from zkv.core.shard.key_layout import pack_row
 from zkv.errors import NoSuchTable, QuotaExceeded, Timeout
-from zkv.gateway.redis.data.rows import head_key
-from zkv.gateway.redis.data.store import RowAddress
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
-from zkv.gateway.redis.short_commands import ShortCommands
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.engine.short_commands import ShortCommands
+from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.server.service import RedisServer
 from zkv.gateway.request_metrics import request_metrics
 
 REPLY = ReplyInfo(1, "node1")

@@ -17,11 +17,11 @@ from tests.gateway.redis.invalidations import ALL, invalidation
 from tests.gateway.redis.socket_clients import Connection
 from zkv.core.access.rules import Right
 from zkv.errors import HistoryGone, TooLarge
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data.rows import head_key
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.service import RedisServer
-from zkv.gateway.redis.tracking import tracked_keys
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.engine.tracking import tracked_keys
+from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.service import RedisServer
 from zkv.testing.cluster import Cluster
 from zkv.testing.ports import ClaimedPorts
 

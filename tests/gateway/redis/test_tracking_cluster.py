@@ -11,7 +11,7 @@ from tests.gateway.gateways import running_gateway
 from tests.gateway.redis.invalidations import ALL, invalidation
 from tests.gateway.redis.socket_clients import Connection
 from zkv.cli.main import run
-from zkv.gateway.redis import limits
+from zkv.gateway.redis.protocol import limits
 from zkv.testing.cluster import Cluster
 from zkv.testing.ports import ClaimedPorts
 

@@ -4,8 +4,8 @@ import pytest
 
 from zkv.core.shard.commands import Delete
 from zkv.errors import Overloaded, QuotaExceeded
-from zkv.gateway.redis.command_batch import Call, CommandBatch
 from zkv.gateway.redis.commands.registry import COMMANDS
+from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
 
 
 @pytest.mark.parametrize("refusal", [QuotaExceeded, Overloaded])

@@ -3,8 +3,8 @@
 import asyncio
 
 from zkv.errors import Unavailable
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.write_groups import WriteGroups
+from zkv.gateway.redis.engine.write_groups import WriteGroups
+from zkv.gateway.redis.protocol import limits
 
 
 class Client:

@@ -37,8 +37,8 @@ from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.rights import Rights
 from zkv.gateway.mongo.steps import Allowance, run_steps
-from zkv.gateway.redis.service import RedisService
-from zkv.gateway.redis.tables import DATABASES, TABLES
+from zkv.gateway.redis.model.tables import DATABASES, TABLES
+from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Service
 
 _HEADERS: Final = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}

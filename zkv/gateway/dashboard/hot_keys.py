@@ -17,9 +17,9 @@ from zkv.gateway.dashboard.documents import named
 from zkv.gateway.dashboard.history import Answers
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.dashboard.texts import line_of
-from zkv.gateway.redis.data.event_rows import key_of
-from zkv.gateway.redis.data.rows import is_head
-from zkv.gateway.redis.tables import DATABASES, TABLES
+from zkv.gateway.redis.model.event_rows import key_of
+from zkv.gateway.redis.model.rows import is_head
+from zkv.gateway.redis.model.tables import DATABASES, TABLES
 
 SHOWN_MAX: Final = 10
 

@@ -10,7 +10,7 @@ from zkv.errors import AccessDeniedError, InvalidRequest, Overloaded, TooLarge, 
 from zkv.gateway.access.logins import Login
 from zkv.gateway.dashboard.sources import changed
 from zkv.gateway.http import limits
-from zkv.gateway.redis.sessions.session import Session, Wire
+from zkv.gateway.redis.server.sessions.session import Session, Wire
 
 Word = bytes | str | int
 Command = Sequence[Word]

@@ -12,7 +12,7 @@ from zkv.gateway.dashboard.sources import ANY, QUIET_S, Changes, Edit, Shown, ch
 from zkv.gateway.dashboard.texts import bytes_of, line_of, preview_of, value_of
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
-from zkv.gateway.redis.tables import first_bytes
+from zkv.gateway.redis.model.tables import first_bytes
 
 
 def ttl_s_of(text: str) -> float | None:

@@ -3,9 +3,9 @@
 import re
 from collections.abc import Mapping
 
-from zkv.gateway.redis.rdb.contents import Content, Items
-from zkv.gateway.redis.rdb.files import Record
-from zkv.gateway.redis.rdb.values import portable
+from zkv.gateway.redis.model.rdb.contents import Content, Items
+from zkv.gateway.redis.model.rdb.files import Record
+from zkv.gateway.redis.model.rdb.values import portable
 
 _NAME = re.compile(rb"[^\n]*?\sname=(\S+)", re.IGNORECASE)
 _SHOWN_BYTES = 100

@@ -3,10 +3,10 @@
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.rdb.files import Record
-from zkv.gateway.redis.tables import DATABASES
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.rdb.files import Record
+from zkv.gateway.redis.model.tables import DATABASES
+from zkv.gateway.redis.protocol import limits
 from zkv.moving.move import LISTED_MAX, Run
 from zkv.moving.redis.comparison import difference, different_libraries, shown, shown_library
 from zkv.moving.redis.target import Target

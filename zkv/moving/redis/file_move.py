@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Final
 
 from zkv.errors import InvalidRequest
-from zkv.gateway.redis.data.rows import now_ms
-from zkv.gateway.redis.rdb.files import Library, ModuleData, Record, read_file
-from zkv.gateway.redis.rdb.strings import Damaged
+from zkv.gateway.redis.model.rdb.files import Library, ModuleData, Record, read_file
+from zkv.gateway.redis.model.rdb.strings import Damaged
+from zkv.gateway.redis.model.rows import now_ms
 from zkv.moving.move import LISTED_MAX, Run
 from zkv.moving.redis.comparison import library_name, shown
 from zkv.moving.redis.copier import Copier, checked

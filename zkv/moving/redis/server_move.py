@@ -11,11 +11,11 @@ from typing import Final
 import msgspec
 
 from zkv.errors import NotPossible
-from zkv.gateway.redis.data.dump import load_functions, open_payload
-from zkv.gateway.redis.rdb.files import Record, content_or_reason
-from zkv.gateway.redis.rdb.strings import Damaged
-from zkv.gateway.redis.rdb.values import STREAMS
-from zkv.gateway.redis.tables import DATABASES
+from zkv.gateway.redis.model.dump import load_functions, open_payload
+from zkv.gateway.redis.model.rdb.files import Record, content_or_reason
+from zkv.gateway.redis.model.rdb.strings import Damaged
+from zkv.gateway.redis.model.rdb.values import STREAMS
+from zkv.gateway.redis.model.tables import DATABASES
 from zkv.moving.move import Run
 from zkv.moving.redis.comparison import library_name, shown, shown_library
 from zkv.moving.redis.copier import Copier, checked, has_place

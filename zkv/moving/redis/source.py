@@ -10,7 +10,7 @@ from urllib.parse import unquote, urlsplit
 from hiredis import ReplyError
 
 from zkv.errors import InvalidRequest, NotPossible
-from zkv.gateway.redis.data.rows import slot_of
+from zkv.gateway.redis.model.rows import slot_of
 from zkv.moving.redis.changes import Changes
 from zkv.moving.redis.connection import Address, Connection, Login, Words
 

@@ -1,4 +1,4 @@
-"""Reads whole keys from the tables of the Redis databases, whatever their size. See `zkv.gateway.redis.data.rows`."""
+"""Reads whole keys from the tables of the Redis databases, whatever their size. See `zkv.gateway.redis.model.rows`."""
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -7,14 +7,14 @@ from typing import Any
 
 from zkv.client.client import Client
 from zkv.errors import NoSuchTable, NotPossible
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.collections import Collection
-from zkv.gateway.redis.data.missing import MissingPage, OutdatedPage
-from zkv.gateway.redis.data.store import RowAddress
-from zkv.gateway.redis.data.stored_pages import StoredPages
-from zkv.gateway.redis.rdb.contents import items_of
-from zkv.gateway.redis.rdb.files import Record
-from zkv.gateway.redis.tables import DATABASES, table_name
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.collections import Collection
+from zkv.gateway.redis.model.missing import MissingPage, OutdatedPage
+from zkv.gateway.redis.model.rdb.contents import items_of
+from zkv.gateway.redis.model.rdb.files import Record
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.stored_pages import StoredPages
+from zkv.gateway.redis.model.tables import DATABASES, table_name
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.moving.redis.comparison import shown
 

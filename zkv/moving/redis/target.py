@@ -14,29 +14,29 @@ from zkv.client.client import Client
 from zkv.core.client import admin
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import NotPossible, Overloaded, Timeout, Unavailable
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.attempts import Attempts
-from zkv.gateway.redis.cluster_rows import ClusterRows
-from zkv.gateway.redis.data import rows as r
-from zkv.gateway.redis.data.collections import HashValue, ListValue, StreamValue, Value
-from zkv.gateway.redis.data.dump import load_functions
-from zkv.gateway.redis.data.keys import Keys
-from zkv.gateway.redis.data.large_elements import with_large_elements
-from zkv.gateway.redis.data.large_strings import stored_string
-from zkv.gateway.redis.data.pages import item_bytes
-from zkv.gateway.redis.data.recent_rows import NewKeys, RecentRows
-from zkv.gateway.redis.data.store import Placed, RowAddress, Versions
-from zkv.gateway.redis.data.used_rows import UsedRows
-from zkv.gateway.redis.data.view import NO_FIELD_TTLS, View
-from zkv.gateway.redis.pubsub import Channels
-from zkv.gateway.redis.rdb.contents import Content, Items, collection_of, has_field_ttls, stored_lists
-from zkv.gateway.redis.rdb.files import Record
-from zkv.gateway.redis.replies import RedisError
-from zkv.gateway.redis.scripts.workers import WorkerProcess
-from zkv.gateway.redis.service import RedisServer
-from zkv.gateway.redis.sessions.session import Wire
-from zkv.gateway.redis.sweeper import Sweeper
-from zkv.gateway.redis.tables import scan_pages, table_name
+from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.cluster.sweeper import Sweeper
+from zkv.gateway.redis.commands.scripts.worker_handles import WorkerProcess
+from zkv.gateway.redis.engine.attempts import Attempts
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.collections import HashValue, ListValue, StreamValue, Value
+from zkv.gateway.redis.model.dump import load_functions
+from zkv.gateway.redis.model.keys import Keys
+from zkv.gateway.redis.model.large_elements import with_large_elements
+from zkv.gateway.redis.model.large_strings import stored_string
+from zkv.gateway.redis.model.pages import item_bytes
+from zkv.gateway.redis.model.rdb.contents import Content, Items, collection_of, has_field_ttls, stored_lists
+from zkv.gateway.redis.model.rdb.files import Record
+from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
+from zkv.gateway.redis.model.store import Placed, RowAddress, Versions
+from zkv.gateway.redis.model.tables import scan_pages, table_name
+from zkv.gateway.redis.model.used_rows import UsedRows
+from zkv.gateway.redis.model.view import NO_FIELD_TTLS, View
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.gateway.redis.server.service import RedisServer
+from zkv.gateway.redis.server.sessions.session import Wire
 from zkv.moving.redis.comparison import library_name
 from zkv.moving.redis.stored import read_records
 from zkv.moving.saved_state import StateRows

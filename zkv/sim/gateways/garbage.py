@@ -5,8 +5,8 @@ from contextlib import suppress
 from zkv.client.aio import AsyncClient
 from zkv.documents.store import keys
 from zkv.errors import NoSuchTable
-from zkv.gateway.redis.data.rows import generation_of_page
-from zkv.gateway.redis.tables import SYSTEM_DATABASE, table_name
+from zkv.gateway.redis.model.rows import generation_of_page
+from zkv.gateway.redis.model.tables import SYSTEM_DATABASE, table_name
 from zkv.loads.mongo_indexes import check_indexes
 from zkv.loads.mongo_load import MongoLoad
 from zkv.loads.redis_load import RedisLoad

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from zkv.errors import ZkvError
-from zkv.gateway.redis.scripts.workers import LocalWorker
-from zkv.gateway.redis.topology.listeners import Roles
+from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker
+from zkv.gateway.redis.server.topology.listeners import Roles
 from zkv.gateway.service import Listener, Service, load_service
 from zkv.loads.driver import Unanswered
 from zkv.loads.redis_jobs import JOB_LIST

@@ -4,12 +4,12 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
 from zkv.gateway.redis.commands.work import check_string
-from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError, Reply
 
 _OFFSETS: Final = 2**32
 _NOT_OFFSET: Final = "ERR bit offset is not an integer or out of range"

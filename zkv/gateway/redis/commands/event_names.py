@@ -4,9 +4,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from zkv.documents.meter import each
-from zkv.gateway.redis.data.event_rows import EventLog
-from zkv.gateway.redis.data.view import Entry, KeyState
-from zkv.gateway.redis.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.model.event_rows import EventLog
+from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.model.view import Entry, KeyState
 
 Words = Sequence[bytes]
 Named = tuple[str, str]  # the class and the name of an event

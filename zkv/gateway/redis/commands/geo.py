@@ -5,15 +5,15 @@ from itertools import chain, pairwise
 from math import asin, cos, degrees, floor, inf, isfinite, pi, radians, sin, sqrt
 from typing import Final, NamedTuple
 
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, two_keys
 from zkv.gateway.redis.commands.sorted_set_ranges import store
 from zkv.gateway.redis.commands.sorted_sets import zadd
-from zkv.gateway.redis.data.collections import SortedSet
-from zkv.gateway.redis.data.missing import together
-from zkv.gateway.redis.replies import NULL_ARRAY, SYNTAX_ERROR, RedisError, Reply
+from zkv.gateway.redis.model.collections import SortedSet
+from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import NULL_ARRAY, SYNTAX_ERROR, RedisError, Reply
 
 _BITS: Final = 26
 _SCORES: Final = 1 << 2 * _BITS

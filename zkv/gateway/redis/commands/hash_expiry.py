@@ -4,16 +4,16 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from zkv.gateway.redis import limits
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.hashes import hmget
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, from_place
-from zkv.gateway.redis.data.collections import HashValue
-from zkv.gateway.redis.data.large_strings import Received
-from zkv.gateway.redis.data.missing import together
-from zkv.gateway.redis.replies import RedisError, Reply, above_limit
+from zkv.gateway.redis.model.collections import HashValue
+from zkv.gateway.redis.model.large_strings import Received
+from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import RedisError, Reply, above_limit
 
 _EXPIRY_MS_MAX: Final = 2**46 - 1  # as in Redis
 _NO_FIELD, _NO_TTL, _SKIPPED, _CHANGED, _DELETED = -2, -1, 0, 1, 2

@@ -2,14 +2,14 @@
 
 from collections.abc import Sequence
 
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, from_place, wrong_arity
 from zkv.gateway.redis.commands.sampling import sample, sample_live, scan_page
-from zkv.gateway.redis.data.collections import HashValue
-from zkv.gateway.redis.data.missing import together
-from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
+from zkv.gateway.redis.model.collections import HashValue
+from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
 
 @command("hset", -4, first_key, "Set fields of a hash", right=WRITE, elements=from_place(2, 2))

@@ -9,14 +9,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
-from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.hashes import hdel
 from zkv.gateway.redis.commands.lists import numbered_keys
 from zkv.gateway.redis.commands.needs import WRITE
 from zkv.gateway.redis.commands.registry import COMMANDS, Command, Context, first_key
-from zkv.gateway.redis.data.collections import HashValue, ListValue
-from zkv.gateway.redis.data.rows import hash_tag
-from zkv.gateway.redis.replies import Reply
+from zkv.gateway.redis.model.collections import HashValue, ListValue
+from zkv.gateway.redis.model.rows import hash_tag
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import Reply
 
 IsJobList = Callable[[bytes], bool]
 _POPS: Final = ("blpop", "brpop", "blmpop")

@@ -7,8 +7,8 @@ from typing import Final
 from zkv.documents.meter import each
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key
-from zkv.gateway.redis.numbers import INT_MAX
-from zkv.gateway.redis.replies import OK, RedisError, Reply
+from zkv.gateway.redis.protocol.numbers import INT_MAX
+from zkv.gateway.redis.protocol.replies import OK, RedisError, Reply
 
 _REGISTERS: Final = 1 << 14
 _HEADER: Final = b"HYLL" + bytes(11) + b"\x80"  # the last bit tells Redis that the count before it is outdated

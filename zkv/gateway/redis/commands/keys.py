@@ -2,16 +2,16 @@
 
 from collections.abc import Sequence
 
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key, two_keys
-from zkv.gateway.redis.data.collections import Collection, HashValue
-from zkv.gateway.redis.data.dump import dump_value, load_value
-from zkv.gateway.redis.data.keys import Keys
-from zkv.gateway.redis.data.large_strings import LargeString
-from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
-from zkv.gateway.redis.tables import DATABASES
+from zkv.gateway.redis.model.collections import Collection, HashValue
+from zkv.gateway.redis.model.dump import dump_value, load_value
+from zkv.gateway.redis.model.keys import Keys
+from zkv.gateway.redis.model.large_strings import LargeString
+from zkv.gateway.redis.model.tables import DATABASES
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
 
 @command("del", -2, all_keys, "Delete keys", right=WRITE)

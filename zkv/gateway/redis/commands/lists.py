@@ -3,8 +3,6 @@
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
-from zkv.gateway.redis import limits
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
@@ -18,10 +16,12 @@ from zkv.gateway.redis.commands.registry import (
     from_place,
     two_keys,
 )
-from zkv.gateway.redis.data.collections import ListValue
-from zkv.gateway.redis.data.keys import C
-from zkv.gateway.redis.data.large_elements import loaded_bytes_max
-from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
+from zkv.gateway.redis.model.collections import ListValue
+from zkv.gateway.redis.model.keys import C
+from zkv.gateway.redis.model.large_elements import loaded_bytes_max
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
 
 @command("lpush", -3, first_key, "Add elements at the head of a list", right=WRITE, elements=from_place(1))

@@ -6,15 +6,15 @@ In a transaction or a script, those on a database load the names of all keys.
 from collections.abc import Sequence
 
 from zkv.documents.meter import each
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import PUBLISHES, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.needs import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
 from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, reachable, wrong_arity
 from zkv.gateway.redis.commands.sampling import scan_options
-from zkv.gateway.redis.patterns import compile_glob
-from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply
-from zkv.gateway.redis.tables import DATABASES
+from zkv.gateway.redis.model.tables import DATABASES
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.patterns import compile_glob
+from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
 
 @command("keys", 2, no_keys, "List the keys that match a pattern", right=READ)

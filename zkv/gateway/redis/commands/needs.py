@@ -3,7 +3,7 @@
 from typing import Final, NamedTuple
 
 from zkv.core.access.rules import CLUSTER, Right
-from zkv.gateway.redis.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, table_name
+from zkv.gateway.redis.model.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, table_name
 
 
 class Need(NamedTuple):

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from zkv.gateway.redis.numbers import INT_MAX, integer
-from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError
+from zkv.gateway.redis.protocol.numbers import INT_MAX, integer
+from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError
 
 
 class Options:

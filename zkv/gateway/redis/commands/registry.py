@@ -7,18 +7,18 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from zkv.core.access.rules import Right
-from zkv.gateway.redis import limits
 from zkv.gateway.redis.commands.event_names import add_events
 from zkv.gateway.redis.commands.flags import PUBLISHES, RUNS_SCRIPT
 from zkv.gateway.redis.commands.needs import Need
-from zkv.gateway.redis.data.event_setting import has_command_events
-from zkv.gateway.redis.data.keys import Keys
-from zkv.gateway.redis.data.large_elements import shown_elements
-from zkv.gateway.redis.data.large_strings import LargeElement, LargeString, Received, String, string_of
-from zkv.gateway.redis.data.store import RowAddress
-from zkv.gateway.redis.data.view import DatabaseRights, Entry, KeyRead, KeyState, View
-from zkv.gateway.redis.replies import RedisError, Reply, above_limit
-from zkv.gateway.redis.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.model.event_setting import has_command_events
+from zkv.gateway.redis.model.keys import Keys
+from zkv.gateway.redis.model.large_elements import shown_elements
+from zkv.gateway.redis.model.large_strings import LargeElement, LargeString, Received, String, string_of
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.model.view import DatabaseRights, Entry, KeyRead, KeyState, View
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import RedisError, Reply, above_limit
 
 KeyFinder = Callable[[Sequence[bytes]], Sequence[bytes]]  # arguments without the name of the command -> keys
 

@@ -4,15 +4,15 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 
 from zkv.documents.meter import each
-from zkv.gateway.redis import limits
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.options import Options
-from zkv.gateway.redis.data.collections import Collection
-from zkv.gateway.redis.data.missing import together
-from zkv.gateway.redis.data.paged_list import PagedList
-from zkv.gateway.redis.data.scan_cursors import next_items
-from zkv.gateway.redis.patterns import compile_glob
-from zkv.gateway.redis.replies import SYNTAX_ERROR, RedisError, Reply, above_limit
+from zkv.gateway.redis.model.collections import Collection
+from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.scan_cursors import next_items
+from zkv.gateway.redis.model.tree_writes import PagedList
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.patterns import compile_glob
+from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError, Reply, above_limit
 
 T = TypeVar("T")
 _SCAN_ITEMS: Final = 10

@@ -5,19 +5,19 @@ from typing import Final
 
 import msgspec
 
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import RUNS_SCRIPT
 from zkv.gateway.redis.commands.needs import READ, WRITE, WRITE_FUNCTIONS
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys, no_keys
-from zkv.gateway.redis.data.dump import dump_functions, load_functions
-from zkv.gateway.redis.data.known_scripts import FLUSHED, STORED, Scripts
-from zkv.gateway.redis.patterns import compile_glob
-from zkv.gateway.redis.replies import OK, Members, RedisError, Reply
-from zkv.gateway.redis.scripts.messages import Function
-from zkv.gateway.redis.scripts.runner import READ_ONLY, Code, Library, ScriptContext, code_of
-from zkv.gateway.redis.scripts.values import one_line
-from zkv.gateway.redis.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.commands.scripts.messages import Function
+from zkv.gateway.redis.commands.scripts.runner import READ_ONLY, Code, Library, ScriptContext, code_of
+from zkv.gateway.redis.commands.scripts.values import one_line
+from zkv.gateway.redis.model.dump import dump_functions, load_functions
+from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED, Scripts
+from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.patterns import compile_glob
+from zkv.gateway.redis.protocol.replies import OK, Members, RedisError, Reply
 from zkv.net import machine
 
 _FUNCTIONS: Final = b"functions"  # the key of all libraries: name -> text

@@ -6,14 +6,14 @@ from itertools import dropwhile
 from math import inf, nextafter
 from typing import NamedTuple
 
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.lists import bounds
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, two_keys
-from zkv.gateway.redis.data.collections import SortedSet, new
-from zkv.gateway.redis.data.missing import together
-from zkv.gateway.redis.replies import SYNTAX_ERROR, Pairs, RedisError, Reply
+from zkv.gateway.redis.model.collections import SortedSet, new
+from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, Pairs, RedisError, Reply
 
 Item = tuple[float, bytes]
 

@@ -4,13 +4,13 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from zkv.documents.meter import each, ordered
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
 from zkv.gateway.redis.commands.work import check_passes
-from zkv.gateway.redis.data.collections import Collection, HashValue, ListValue, SetValue, SortedSet, new
-from zkv.gateway.redis.replies import SYNTAX_ERROR, WRONG_TYPE, RedisError, Reply
+from zkv.gateway.redis.model.collections import Collection, HashValue, ListValue, SetValue, SortedSet, new
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, WRONG_TYPE, RedisError, Reply
 
 _NOT_SCORE = "ERR One or more scores can't be converted into double"
 

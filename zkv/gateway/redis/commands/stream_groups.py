@@ -4,8 +4,6 @@ from collections.abc import Sequence
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
-from zkv.gateway.redis import limits
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import has_waited, wait
 from zkv.gateway.redis.commands.needs import READ, WRITE
@@ -27,10 +25,12 @@ from zkv.gateway.redis.commands.streams import (
     stream_keys,
     streams_reply,
 )
-from zkv.gateway.redis.data.collections import StreamValue
-from zkv.gateway.redis.data.missing import together
-from zkv.gateway.redis.data.pending_entries import Pending, PendingEntries
-from zkv.gateway.redis.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
+from zkv.gateway.redis.model.collections import StreamValue
+from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.pending_entries import Pending, PendingEntries
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
 # A group is [last delivered id, number of entries read, {consumer: [time of the last request, of the last delivery]}].
 Group = list[Any]

@@ -3,8 +3,6 @@
 from typing import Final
 
 from zkv.documents.meter import each
-from zkv.gateway.redis import limits
-from zkv.gateway.redis import numbers as n
 from zkv.gateway.redis.commands.flags import BLIND, ONE_STRING
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options, expiry_ms
@@ -17,9 +15,11 @@ from zkv.gateway.redis.commands.registry import (
     two_keys,
     wrong_arity,
 )
-from zkv.gateway.redis.data.collections import Collection
-from zkv.gateway.redis.data.large_strings import Zeros, joined, string_of
-from zkv.gateway.redis.replies import OK, SYNTAX_ERROR, RedisError, Reply, above_limit
+from zkv.gateway.redis.model.collections import Collection
+from zkv.gateway.redis.model.large_strings import Zeros, joined, string_of
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol import numbers as n
+from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply, above_limit
 
 _REDIS_STRING_BYTES: Final = 512 * 1024 * 1024  # above it, Redis refuses too
 _EXPIRY: Final = ("EX", "PX", "EXAT", "PXAT")

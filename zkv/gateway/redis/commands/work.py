@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Sequence
 
-from zkv.gateway.redis import limits
-from zkv.gateway.redis.replies import above_limit
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import above_limit
 
 
 def check_string(length: int) -> None:

@@ -35,7 +35,7 @@ _CUT_SHARE: Final = 0.4  # of the splits
 _KILLED_SHARE: Final = 0.2  # of the flushes and renames meet the kill of a gateway
 _KILL_AFTER_S: Final = (0.002, 0.01, 0.05)
 _POLL_S: Final = 0.02
-_REDIS: Final = "zkv.gateway.redis.limits."
+_REDIS: Final = "zkv.gateway.redis.protocol.limits."
 
 
 def gateway_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:

@@ -6,7 +6,7 @@ A field of a hash is also its value, and all scores are 0. So hashes and sorted 
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.model.tables import table_name
 from zkv.loads.driver import ErrorReply
 from zkv.sim.crossed.gateways.history import State
 

@@ -13,8 +13,8 @@ from zkv.core.client import admin
 from zkv.core.protocol.quotas import WhenFull
 from zkv.documents.store.restores import SavedRow
 from zkv.errors import ZkvError
-from zkv.gateway.redis.data.rows import SLOT_BYTES, head_key
-from zkv.gateway.redis.tables import table_name
+from zkv.gateway.redis.model.rows import SLOT_BYTES, head_key
+from zkv.gateway.redis.model.tables import table_name
 from zkv.loads.backups import restore
 from zkv.loads.driver import Unanswered, Words
 from zkv.loads.load import Step, WrongReply, persist

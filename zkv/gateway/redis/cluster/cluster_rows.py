@@ -1,0 +1,520 @@
+"""The rows of the Redis databases in zkv: a range table for each database, split by hash slots."""
+
+import asyncio
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from zkv.budget import Charge, no_memory
+from zkv.client.aio import AsyncClient
+from zkv.client.runners import run_async
+from zkv.core.client import admin
+from zkv.core.client import operations as ops
+from zkv.core.client.key_counts import count_keys
+from zkv.core.client.large_values.reads import with_headers
+from zkv.core.client.request import LINEARIZABLE, READ, WRITE, CommitRequest, KeyRequest, ReplyInfo
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot
+from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
+from zkv.core.client.transactions.transaction import commit_request, operation_bytes, parts_s, require_transaction_size
+from zkv.core.client.transactions.waiting import wait_for_row
+from zkv.core.protocol.quotas import Quota, WhenFull
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
+from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
+from zkv.core.shard.key_counts import KeyCounts
+from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.large_values.rows import value_of
+from zkv.documents.meter import each
+from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
+from zkv.gateway.read_cache import ask_cached
+from zkv.gateway.redis.cluster.absent_rows import AbsentRows
+from zkv.gateway.redis.cluster.events.first_changes import FirstChanges
+from zkv.gateway.redis.cluster.large_rows import LargeRows
+from zkv.gateway.redis.cluster.table_drops import TableDrops
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.event_setting import EventSetting
+from zkv.gateway.redis.model.store import (
+    Loaded,
+    PagesOfKey,
+    Placed,
+    RowAddress,
+    RowsByAddress,
+    StoredRow,
+    Versions,
+    stored_row,
+    version_of,
+)
+from zkv.gateway.redis.model.tables import (
+    DATABASES,
+    create_table,
+    create_used,
+    first_bytes,
+    has_table,
+    scan_pages,
+    table_name,
+    unused_checks,
+)
+from zkv.gateway.redis.model.used_rows import NAME_BYTES, ROW_BYTES
+from zkv.gateway.redis.model.view import too_much_data
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.turns import on_rows, slices_of
+from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, SMALL_WORK_BYTES
+from zkv.net import machine
+
+T = TypeVar("T")
+_REQUESTS_MAX: Final = 4  # of one load at a time, so that each has its own time limit
+_PAUSE_S: Final = 0.01  # after a conflict of a flush
+
+
+class RowReader:
+    """Makes a request that returns stored rows by key. `replies` counts the replies: each shows one moment."""
+
+    def __init__(self) -> None:
+        self.replies = 0
+
+    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
+        """The request for these rows."""
+        size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
+        return with_headers(KeyRequest(READ, table_name(database), LINEARIZABLE, keys, self._count, size, single=False))
+
+    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
+        self.replies += 1
+        return rows
+
+
+class _LimitedReader(RowReader):
+    """Ends its requests when their rows exceed the limit of an execution, or the budget. Then `is_full` is set."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.size = 0
+        self.is_full = False
+        self._charge = Charge()
+        self._requests: list[KeyRequest[dict[bytes, bytes | None]]] = []
+
+    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
+        """The request for these rows."""
+        self._requests.append(super().request(database, keys))
+        return self._requests[-1]
+
+    def close(self) -> None:
+        """The load has ended, or was cancelled."""
+        self._charge.set(0)
+        self._end_requests()
+
+    def _end_requests(self) -> None:
+        self.is_full = True
+        while self._requests:
+            request = self._requests.pop()
+            request.deadline_ms = request.submitted_ms  # its other parts are not sent again
+
+    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
+        self.replies += 1
+        self.size += sum([len(row) for row in rows if isinstance(row, bytes)]) + ROW_BYTES * len(rows)
+        if self.size > SMALL_WORK_BYTES or self.is_full:
+            if self.is_full or self.size > limits.EXECUTION_BYTES_MAX or not self._charge.fits(self.size):
+                self._end_requests()
+                return [None] * len(rows)
+            self._charge.set(self.size)
+        return rows
+
+
+class ClusterRows:
+    """Reads and writes rows through a client. A table is created with the first write to its database.
+
+    `to_sweep`: what `sweep_at` has got. The sweeper removes from it. `conditions`: of each commit that writes.
+    """
+
+    def __init__(self, client: AsyncClient, conditions: Sequence[tuple[str, AtomicOperation]] = ()) -> None:
+        self._client = client
+        self._conditions = conditions
+        self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
+        self.allows_trees = False
+        self.events = EventSetting(lambda: self.allows_trees)
+        self._first_changes = FirstChanges(client, self.events)
+        self.large = LargeRows(client, self._first_changes)
+        self.to_sweep: dict[PagesOfKey, int] = {}
+
+    async def await_gate(self) -> None:
+        """Set `allows_trees` as soon as the cluster has no gateways of release 0.2.0."""
+        while not self.allows_trees:
+            with suppress(ZkvError):
+                await self.read_gate()
+            await asyncio.sleep(0 if self.allows_trees else limits.GATE_S)
+
+    async def read_gate(self) -> None:
+        """See Rows.read_gate."""
+        if (await self._client.ask(admin.spreading(), timeout_s=limits.REQUEST_S)).is_on:
+            self.allows_trees = True
+
+    # Reads -----------------------------------------------------------------------------------------------------------
+
+    async def load_cached(self, addresses: Sequence[RowAddress]) -> Loaded:
+        """See Rows.load_cached."""
+        return await self.load(addresses, is_cached=True)
+
+    async def load(self, addresses: Sequence[RowAddress], *, is_cached: bool = False) -> Loaded:
+        """See Rows.load."""
+        parts = await on_rows(len(addresses), partial(_parts, keys_max=limits.LOAD_ROWS_MAX), addresses)
+        reader = _LimitedReader()
+        rows: dict[RowAddress, StoredRow | None] = {}
+        try:
+            if len(parts) == 1:
+                return Loaded(
+                    await self._load(reader, *parts[0], is_cached=is_cached), reader.replies <= 1, reader.size
+                )
+            for some in _chunks(parts, _REQUESTS_MAX):
+                for loaded in await asyncio.gather(*[self._load(reader, *part) for part in some]):
+                    rows.update(loaded)
+            return Loaded(rows, not parts, reader.size)
+        finally:
+            reader.close()
+
+    async def _load(
+        self, reader: _LimitedReader, database: int, keys: Sequence[bytes], *, is_cached: bool = False
+    ) -> RowsByAddress:
+        request = reader.request(database, tuple(keys))
+        ask = partial(ask_cached, self._client) if is_cached else self._client.ask
+        try:
+            found = await ask(request, timeout_s=limits.REQUEST_S)
+        except NoSuchTable:
+            found = dict.fromkeys(keys)
+        except ZkvError as error:
+            error.results, request.results, found = {}, {}, {}  # its traceback keeps them until a garbage collection
+            if not reader.is_full:
+                raise
+        request.results = {}  # attempts without a reply still refer to the request
+        if reader.is_full:
+            found.clear()
+            raise too_much_data() if reader.size > limits.EXECUTION_BYTES_MAX else no_memory()
+        return {RowAddress(database, key): None if raw is None else _stored_row(raw) for key, raw in found.items()}
+
+    async def hold(self, versions: Versions) -> bool:
+        """See Rows.hold.
+
+        A row that still has its version has had it since it was loaded. An absent row can have existed in between. So a
+        transaction checks the absent rows, and its moment is that of all rows.
+        """
+        present = [address for address, version in versions.items() if version]
+        absent = [address for address, version in versions.items() if not version]
+        try:
+            if len(absent) > 1:
+                await self._absent.require(absent)
+            elif any((await self.load(absent)).rows.values()):
+                return False
+        except Conflict:
+            return False
+        except NoSuchTable:
+            await self._create(absent)
+            return False
+        except ZkvError as error:
+            raise error.with_effect("none") from None
+        return await on_rows(len(present), partial(_have_versions, versions), (await self.load(present)).rows)
+
+    async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
+        """See Rows.snapshot. It reads the shards with these keys, each up to its last key."""
+        rows: dict[RowAddress, StoredRow | None] = dict.fromkeys(heads)
+        parts = dict(_parts(heads, len(heads)))
+        by_database = {one: keys for one, keys in parts.items() if await has_table(self._client, table_name(one))}
+        if not by_database:
+            return rows
+        before = (await self.load(heads)).rows
+        elsewhere = {_pages_elsewhere(one, row) for one, row in before.items()}
+        try:
+            async with self._client.snapshot(*map(table_name, by_database), timeout_s=limits.REQUEST_S) as snapshot:
+                for database, keys in by_database.items():
+                    rows |= await self._keys_of_snapshot(snapshot.contents, database, keys, elsewhere)
+        except (NoSuchTable, SnapshotGone):
+            return None
+        if [one for one in parts if one not in by_database and await has_table(self._client, table_name(one))]:
+            return None  # it can have had keys at the moment of the snapshot
+        return rows if {_pages_elsewhere(one, rows[one]) for one in heads} <= elsewhere | {None} else None
+
+    async def _keys_of_snapshot(
+        self, snapshot: OpenSnapshot, database: int, keys: Sequence[bytes], elsewhere: Collection[RowAddress | None]
+    ) -> RowsByAddress:
+        """`elsewhere`: the prefixes of pages that are not in the slot of their head row."""
+        rows: dict[RowAddress, StoredRow | None] = {}
+        table, wanted, charge = table_name(database), set(keys), Charge()
+        prefixes = {one.key for one in elsewhere if one is not None and one.database == database}
+        slots = {key[: r.SLOT_BYTES] for key in (*keys, *prefixes)}
+        for place, (info, _) in enumerate(snapshot.tables[table][1]):  # a slot can lie in several shards
+            own = [one for one in slots if info.start[: r.SLOT_BYTES] <= one and (not info.end or one < info.end)]
+            if not own:
+                continue
+            async for key, row in self._entries(TableReader(snapshot, table, place, headers=True), max(own)):
+                if key in wanted:  # head rows come first in a slot
+                    prefixes.add(r.prefix_of_head(key, row.value))
+                if key in wanted or r.prefix_of_page(key) in prefixes:
+                    charge.require(charge.size + ROW_BYTES + len(row.value))
+                    rows[RowAddress(database, key)] = row
+        return rows
+
+    async def _entries(self, reader: TableReader, last_slot: bytes = b"\xff") -> AsyncIterator[tuple[bytes, StoredRow]]:
+        async for entries in self._pages(reader):
+            for entry in entries:
+                if entry.key[: r.SLOT_BYTES] > last_slot:
+                    return
+                yield entry.key, stored_row(entry.value, entry.version)
+
+    async def _pages(self, reader: TableReader) -> AsyncIterator[tuple[SnapshotEntry, ...]]:
+        while (request := reader.next_request()) is not None:
+            page = await self._client.ask(request, timeout_s=limits.REQUEST_S)
+            reader.add_page(page)
+            yield page.entries
+
+    async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
+        """See Rows.wait."""
+        request = wait_for_row(table_name(address.database), address.key, version)
+        try:
+            return await self._client.ask(request, timeout_s=timeout_s)
+        except NoSuchTable:
+            await self._create([address])
+            return False
+
+    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
+        """See Rows.names."""
+        found: list[tuple[bytes, str]] = []
+        slot, now_ms, charge = b"", r.now_ms(), Charge()
+        async for page in scan_pages(self._client, table_name(database), start=b"%04x/" % start if start else b""):
+            if not limit and page.position is not None:
+                return await self._all_names(database), 0
+            for row_key, _, row in page.rows:
+                if limit and len(found) >= limit and row_key[:4] != slot:
+                    return found, int(row_key[:4], 16)
+                slot = row_key[:4]
+                if (name := r.name_of(row_key, row, now_ms)) is not None:
+                    found.append(_counted(name, charge))
+        return found, 0
+
+    async def _all_names(self, database: int) -> list[tuple[bytes, str]]:
+        table, now_ms, charge = table_name(database), r.now_ms(), Charge()
+        try:
+            async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
+                entries = self._entries(TableReader(snapshot.contents, table, headers=True))
+                names = (r.name_of(key, row.value, now_ms) async for key, row in entries)
+                return [_counted(name, charge) async for name in names if name is not None]
+        except NoSuchTable:
+            return []
+        finally:
+            charge.set(0)
+
+    async def databases(self) -> Sequence[int]:
+        """See Rows.databases."""
+        names = {one.name for one in (await self._client.shard_map(timeout_s=limits.INFO_S)).tables}
+        return [database for database in range(DATABASES) if table_name(database) in names]
+
+    async def key_counts(self, database: int) -> KeyCounts:
+        """See Rows.key_counts. While nodes of release 0.2.0 can exist, it reads the keys."""
+        table, total = table_name(database), KeyCounts()
+        if not self.allows_trees:
+            async for page in scan_pages(self._client, table):
+                heads = [row for key, _, row in page.rows if r.name_of(key, row, r.now_ms())]
+                size = sum([len(key) + len(row) for key, _, row in page.rows])
+                expiring = sum([r.expiry_of(row) > 0 for row in heads])
+                total = total.plus(KeyCounts(len(heads), expiring, len(page.rows), size=size))
+            return total
+        try:
+            return await run_async(self._client.ask, count_keys(table), limits.REQUEST_S)
+        except NoSuchTable:
+            return total
+
+    async def count(self, database: int) -> int:
+        """See Rows.count."""
+        if self.allows_trees and (counts := await self.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
+            return counts.keys
+        table, now_ms = table_name(database), r.now_ms()
+        async for page in scan_pages(self._client, table):
+            if page.position is None:
+                return sum([r.name_of(key, row, now_ms) is not None for key, _, row in page.rows])
+            break
+        count = 0
+        with suppress(NoSuchTable):
+            async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
+                async for entries in self._pages(TableReader(snapshot.contents, table, headers=True)):
+                    count += sum([r.name_of(one.key, first_bytes(one.value), now_ms) is not None for one in entries])
+            return count
+        return 0
+
+    # Writes ----------------------------------------------------------------------------------------------------------
+
+    async def commit(
+        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = (), in_parts: bool = False
+    ) -> Sequence[int] | None:
+        """See Rows.commit."""
+        if self.events.flags:
+            await self._first_changes.keep(database for database, _ in writes)
+        before = await on_rows(len(required), _checks, required)
+        absent: Sequence[int] = ()  # flushed databases without a table
+        if flushed:
+            emptying = await self._emptying(flushed)
+            before += emptying
+            absent = sorted({*flushed}.difference([one for one, _ in emptying])) if before or writes else ()
+        try:
+            return await self._commit(before, writes, unused=absent, in_parts=in_parts)
+        except Conflict:
+            pass
+        except NoSuchTable as error:
+            if error.effect != "none":  # clients can have seen the write before a flush dropped the table
+                raise
+            await self._create([*required, *writes])
+        await create_used(self._client, absent)
+        return None
+
+    async def _commit(
+        self, before: Sequence[Placed], writes: Sequence[Placed], *, unused: Sequence[int] = (), in_parts: bool = False
+    ) -> Sequence[int]:
+        """Raises Conflict if one of the operations `before` fails, or a database of `unused` can have a table."""
+        if not before and not unused and not self._conditions and len(writes) == 1:
+            database, write = writes[0]
+            if isinstance(write, Put):  # shares a batch with the writes of other clients
+                put = ops.put(write.key, write.value, table=table_name(database))
+                return [await self._client.ask(put, timeout_s=limits.REQUEST_S)]
+        checks = unused_checks(unused)
+        checks += self._conditions if writes else ()
+        first = len(checks) + len(before)  # the place of the first write
+        count = first + len(writes)
+        if count > BATCH_OPERATIONS_MAX:
+            request = await _large_request(checks, before, writes) if in_parts else None
+        else:
+            request = commit_request(checks + _named(before), _named(writes))
+        if request is None or (request.size > BATCH_BYTES_MAX and not in_parts):
+            raise TooLarge(f"one batch has at most {BATCH_OPERATIONS_MAX} operations and {BATCH_BYTES_MAX} bytes")
+        convert, versions = request.convert, list[int]()
+
+        def with_versions(results: Sequence[object], reply: ReplyInfo) -> object:
+            versions[:] = [one if isinstance(one, int) else 0 for one in results[first:]]
+            return convert(results, reply)
+
+        request.convert = with_versions
+        if request.items:
+            await self._client.ask(request, timeout_s=limits.REQUEST_S + parts_s(count, request.size))
+        return versions
+
+    async def _create(self, used: Iterable[tuple[int, object]]) -> None:
+        for database in dict.fromkeys(database for database, _ in used):
+            await create_table(self._client, table_name(database))
+
+    async def delete(self, versions: Versions) -> None:
+        """See Rows.delete."""
+        for database, keys in _parts(versions, limits.SWEEP_ROWS_MAX):
+            deletes = tuple([Delete(key, versions[RowAddress(database, key)]) for key in keys])
+            size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
+            request = KeyRequest[object](WRITE, table_name(database), MAJORITY, deletes, _unchanged, size, single=False)
+            with suppress(NoSuchTable):
+                await self._client.ask(request, timeout_s=limits.REQUEST_S)
+
+    def sweep_at(self, pages: Mapping[PagesOfKey, int]) -> None:
+        """See Rows.sweep_at."""
+        for one, at_ms in pages.items():
+            if self.to_sweep.get(one, at_ms) <= min(at_ms - 1, r.now_ms()):  # it is due
+                continue
+            if one in self.to_sweep or len(self.to_sweep) < limits.SWEEP_KEYS_MAX:
+                self.to_sweep[one] = at_ms
+
+    async def flush(self, databases: Sequence[int]) -> None:
+        """See Rows.flush. Few rows are deleted by one transaction. Otherwise the tables are dropped."""
+        try:
+            for _ in range(limits.FLUSH_CONFLICTS_MAX):
+                if await self.commit({}, [], databases) is not None:
+                    return
+                await asyncio.sleep(machine.random() * _PAUSE_S)
+        except (TooLarge, NotPossible) as error:
+            if error.effect != "none":
+                raise
+        await TableDrops(self._client).drop(databases)
+
+    async def quotas(self, timeout_s: float) -> Sequence[tuple[Quota, int]]:
+        """See Rows.quotas."""
+        return (await self._client.ask(admin.quotas(), timeout_s=timeout_s)).tables
+
+    async def set_quotas(self, max_bytes: int | None, when_full: WhenFull | None, label: str) -> None:
+        """See Rows.set_quotas."""
+        change = admin.set_quota(map(table_name, range(DATABASES)), max_bytes, when_full, label)
+        await self._client.ask(change, timeout_s=limits.REQUEST_S)
+
+    async def _emptying(self, databases: Sequence[int]) -> list[Placed]:
+        """The operations that delete all keys. Raises TooLarge."""
+        operations = [one for some in await asyncio.gather(*map(self._emptying_one, databases)) for one in some]
+        _require_few_rows(sum([isinstance(operation, Delete) for _, operation in operations]))
+        return operations
+
+    async def _emptying_one(self, database: int) -> list[Placed]:
+        """Delete the rows whatever their versions, and require that only the markers of watched keys are left.
+
+        So a change of a key is no conflict, but a new row is. Only without a table, there is no operation.
+        """
+        operations: list[Placed] = []
+        start, rows = b"", 0
+        async for page in scan_pages(self._client, table_name(database)):
+            rows += len(page.rows)
+            _require_few_rows(rows)
+            kept = {key: version for key, version, row in page.rows if r.is_head(key) and r.is_marker(row)}
+            operations += [(database, Delete(key)) for key, _, _ in page.rows if key not in kept]
+            operations.append((database, CheckRange(start, page.position or b"", len(kept), max([0, *kept.values()]))))
+            start = page.position or b""
+        return operations
+
+
+def _pages_elsewhere(head: RowAddress, row: StoredRow | None) -> RowAddress | None:
+    """The prefix of the pages of a key, if they are in another slot."""
+    prefix = b"" if row is None else r.prefix_of_head(head.key, row.value)
+    return RowAddress(head.database, prefix) if prefix and not prefix.startswith(head.key[: r.SLOT_BYTES]) else None
+
+
+def _counted(name: tuple[bytes, str], charge: Charge) -> tuple[bytes, str]:
+    charge.require(charge.size + NAME_BYTES + len(name[0]))
+    return name
+
+
+def _require_few_rows(rows: int) -> None:
+    if rows > limits.FLUSH_ROWS_MAX:
+        raise TooLarge(f"a transaction or script flushes at most {limits.FLUSH_ROWS_MAX} rows")
+
+
+def _named(operations: Sequence[Placed]) -> list[tuple[str, AtomicOperation]]:
+    return [(table_name(database), operation) for database, operation in operations]
+
+
+async def _large_request(
+    checks: Sequence[tuple[str, AtomicOperation]], before: Sequence[Placed], writes: Sequence[Placed]
+) -> CommitRequest[None]:
+    """As `commit_request`, while other tasks go on."""
+    require_transaction_size(len(checks) + len(before) + len(writes), 0)
+    named: tuple[list[tuple[str, AtomicOperation]], ...] = ([*checks], [])
+    size = sum([operation_bytes(operation) for _, operation in checks])
+    for operations, found in zip((before, writes), named, strict=True):
+        for some in slices_of(len(operations)):
+            await asyncio.sleep(0)
+            found += _named(operations[some])
+            size += sum([operation_bytes(operation) for _, operation in operations[some]])
+    return commit_request(named[0], named[1], size=size)
+
+
+def _have_versions(versions: Versions, rows: RowsByAddress) -> bool:
+    return all(version_of(row) == versions[one] for one, row in each(rows.items()))
+
+
+def _checks(versions: Versions) -> list[Placed]:
+    return [(address.database, CheckVersion(address.key, version)) for address, version in each(versions.items())]
+
+
+def _parts(addresses: Collection[RowAddress], keys_max: int) -> list[tuple[int, Sequence[bytes]]]:
+    """The keys of each request, with their database."""
+    by_database: dict[int, list[bytes]] = {}
+    for database, key in each(addresses):
+        by_database.setdefault(database, []).append(key)
+    return [(database, some) for database, keys in by_database.items() for some in _chunks(keys, keys_max)]
+
+
+def _chunks(items: Sequence[T], size: int) -> list[Sequence[T]]:
+    return [items[start : start + size] for start in range(0, len(items), size)]
+
+
+def _stored_row(raw: bytes) -> StoredRow:
+    row = unpack_row(raw)
+    return stored_row(value_of(raw, row.value), row.version)
+
+
+def _unchanged(results: Any, reply: ReplyInfo) -> Any:
+    return results

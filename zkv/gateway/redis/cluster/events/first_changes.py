@@ -1,0 +1,74 @@
+"""The changefeed of a database, also from before its table exists.
+
+A shard keeps changes only for a changefeed. So while events are on, each gateway begins one before its first write to a
+database. A subscriber's gateway that finds the new table later reads it from the first version, or gets HistoryGone.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from typing import Final
+
+from zkv.client.aio import AsyncClient
+from zkv.core.client import admin
+from zkv.core.client.changefeeds.changefeed import Changefeed
+from zkv.core.client.changefeeds.cursor import RangePosition, encode_cursor
+from zkv.core.shard.changefeed.records import position_of
+from zkv.core.shardmap.database_drops import DatabaseLook
+from zkv.errors import HistoryGone, NoSuchTable, ZkvError
+from zkv.gateway.redis.model.event_setting import EventSetting, sent_flags
+from zkv.gateway.redis.model.tables import DATABASES, create_table, table_name
+from zkv.gateway.redis.protocol import limits
+
+_FIRST: Final = RangePosition(b"", b"", position_of(1))
+_LOOK_S: Final = 0.2  # between two looks at the gateway's own shard map
+
+
+def _feed(database: int, after: str | None, *, causes: bool = True) -> Changefeed:
+    table = table_name(database)
+    return Changefeed(table, prefix=None, keep_s=limits.EVENTS_KEPT_S, after=after, headers=True, causes=causes)
+
+
+async def begin_feed(client: AsyncClient, database: int, *, creates: bool, causes: bool = True) -> Changefeed | None:
+    """A changefeed from now on. None: there is no table, and `creates` is not set. Raises ZkvError."""
+    feed = _feed(database, None, causes=causes)
+    try:
+        await client.ask(feed.start_request(), timeout_s=limits.REQUEST_S)
+    except NoSuchTable:
+        if not creates:
+            return None
+        await create_table(client, table_name(database))
+        feed = _feed(database, None, causes=causes)
+        await client.ask(feed.start_request(), timeout_s=limits.REQUEST_S)
+    return feed
+
+
+async def look_at(client: AsyncClient, database: int) -> DatabaseLook:
+    """The table in the gateway's own shard map. Raises ZkvError."""
+    return await client.ask(admin.database_look(table_name(database)), timeout_s=limits.REQUEST_S)
+
+
+async def feed_of_new_table(client: AsyncClient, database: int, before: DatabaseLook) -> Changefeed:
+    """Wait for the first table after `before`, and return a changefeed with all its changes. Raises ZkvError."""
+    while (now := await look_at(client, database)).drops == before.drops:
+        if now.table:
+            return _feed(database, encode_cursor(now.table, [_FIRST]))
+        await asyncio.sleep(_LOOK_S)
+    raise HistoryGone("a table of the database can have been dropped with its changes")
+
+
+class FirstChanges:
+    """The part of the writers."""
+
+    def __init__(self, client: AsyncClient, events: EventSetting) -> None:
+        self._client = client
+        self._events = events
+        self._left = set(range(DATABASES))
+
+    async def keep(self, databases: Iterable[int]) -> None:
+        """Call this before a write. Raises ZkvError, which has no effect."""
+        for database in sorted(self._left.intersection(databases)) if sent_flags(self._events.flags) else ():
+            try:
+                await begin_feed(self._client, database, creates=True)
+            except ZkvError as error:
+                raise error.with_effect("none") from None
+            self._left.discard(database)

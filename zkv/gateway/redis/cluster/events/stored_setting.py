@@ -1,0 +1,86 @@
+"""`notify-keyspace-events` as a row that each gateway with Redis clients reads again and again.
+
+A gateway uses a read for EVENT_SETTING_S from its beginning. So a change that adds events waits that long. Meanwhile
+the row has a mark, so that a repetition of the change waits, too.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+from zkv.client.aio import AsyncClient
+from zkv.errors import ConditionFailed, NoSuchTable, ZkvError
+from zkv.gateway.redis.model.event_setting import EventSetting, sent_flags
+from zkv.gateway.redis.model.tables import create_table
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.service import SETTINGS_TABLE
+from zkv.net import machine
+
+_ROW: Final = b"settings/notify-keyspace-events"
+_PENDING: Final = "?"
+_READS: Final = 3  # within EVENT_SETTING_S
+_PATIENCE_S: Final = 0.5  # of writes, once in an outage. Then they store all events.
+
+
+class StoredSetting:
+    """Keeps `known` current. `on_read` is called after each read. The methods raise ZkvError."""
+
+    def __init__(self, client: AsyncClient, known: EventSetting, on_read: Callable[[], None]) -> None:
+        self.known = known
+        self._client = client
+        self._on_read = on_read
+        self._patient_until_s: float | None = None
+        self._is_read = asyncio.Event()
+        known.learn("", -inf)
+        known.renewal = self._await_read
+
+    async def run(self) -> None:
+        """Read the row until the task is cancelled."""
+        while True:
+            with suppress(ZkvError):
+                await self.read()
+            await asyncio.sleep(limits.EVENT_SETTING_S / _READS if self.known.is_known else _PATIENCE_S / 5)
+
+    async def read(self) -> str:
+        """Return the row."""
+        until_s, row = machine.monotonic_s() + limits.EVENT_SETTING_S, None
+        try:
+            row = await self._client.get(_ROW, table=SETTINGS_TABLE, timeout_s=limits.REQUEST_S)
+        except NoSuchTable:  # each read of a missing table would ask the coordinator
+            with suppress(ZkvError):
+                await create_table(self._client, SETTINGS_TABLE)
+        text = (row or b"").decode("latin-1")
+        if until_s >= self.known.known_until_s:
+            self.known.learn(text.removeprefix(_PENDING), until_s)
+            self._on_read()
+        if self.known.is_known:
+            self._is_read.set()
+            self._is_read, self._patient_until_s = asyncio.Event(), None
+        return text
+
+    async def _await_read(self) -> None:
+        now_s = machine.monotonic_s()
+        if self._patient_until_s is None:
+            self._patient_until_s = now_s + _PATIENCE_S
+        if now_s < self._patient_until_s:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._is_read.wait(), self._patient_until_s - now_s)
+
+    async def change(self, flags: str) -> None:
+        """Return when each later write through any gateway has the events of these flags."""
+        client, old = self._client, await self.read()
+        if old == flags:
+            return
+        adds = not set(sent_flags(flags)) <= set("" if old.startswith(_PENDING) else sent_flags(old))
+        await create_table(client, SETTINGS_TABLE)
+        version = await client.put(_ROW, _PENDING * adds + flags, table=SETTINGS_TABLE, timeout_s=limits.REQUEST_S)
+        if adds:
+            await asyncio.sleep(limits.EVENT_SETTING_S * limits.CLOCK_MARGIN)
+            with suppress(ConditionFailed):  # a later change has replaced it
+                await client.put(_ROW, flags, if_version=version, table=SETTINGS_TABLE, timeout_s=limits.REQUEST_S)
+        try:
+            await self.read()
+        except ZkvError as error:
+            raise error.with_effect("done") from None

@@ -1,0 +1,56 @@
+"""The numbers of keys for INFO. Libraries send it when they connect, so it must not wait for a first count."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from zkv.core.shard.key_counts import KeyCounts
+from zkv.errors import ZkvError
+from zkv.gateway.redis.model.store import Rows
+from zkv.gateway.redis.protocol import limits
+
+
+class Keyspace:
+    """At most one count of each database runs, and one more waits for it.
+
+    `expired`: by database, the keys that have expired between its counts.
+    """
+
+    def __init__(self, rows: Rows) -> None:
+        self._rows = rows
+        self.expired = Counter[int]()
+        self._known: dict[int, KeyCounts] = {}
+        self._running: dict[int, asyncio.Task[None]] = {}
+        self._next: dict[int, asyncio.Task[None]] = {}
+
+    async def counts(self, is_wanted: Callable[[int], bool]) -> dict[int, KeyCounts]:
+        """The present counts of the databases with keys. For one that takes more than INFO_S, the last known ones."""
+        databases: Sequence[int] = [*self._known]
+        with suppress(ZkvError):
+            databases = await self._rows.databases()
+        tasks = {one: self._next.get(one) or self._start(one) for one in filter(is_wanted, databases)}
+        if tasks:
+            await asyncio.wait(tasks.values(), timeout=limits.INFO_S)
+        return {one: self._known[one] for one in tasks if self._known.get(one, KeyCounts()).keys}
+
+    def close(self) -> None:
+        """End the counts."""
+        for task in (*self._running.values(), *self._next.values()):
+            task.cancel()
+
+    def _start(self, database: int) -> asyncio.Task[None]:
+        task = self._next[database] = asyncio.create_task(self._count(database))
+        return task
+
+    async def _count(self, database: int) -> None:
+        if database in self._running:
+            await asyncio.wait([self._running[database]])
+        self._running[database] = self._next.pop(database)
+        try:
+            with suppress(ZkvError):
+                counts = await self._rows.key_counts(database)
+                self.expired[database] += max(counts.expired - self._known.get(database, counts).expired, 0)
+                self._known[database] = counts
+        finally:
+            del self._running[database]

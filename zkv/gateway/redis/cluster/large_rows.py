@@ -1,0 +1,76 @@
+"""Moves the content of large strings between the gateway and the cluster, piece by piece."""
+
+from collections.abc import AsyncIterator, Iterable
+from hashlib import blake2b
+
+from msgspec.structs import replace
+
+from zkv.client.aio import AsyncClient
+from zkv.client.runners import run_async
+from zkv.core.client.large_values.reads import read_range
+from zkv.core.client.large_values.uploads import Upload, end_upload
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.gateway.connections.incoming import upload_parts
+from zkv.gateway.redis.cluster.events.first_changes import FirstChanges
+from zkv.gateway.redis.model.large_strings import LargeString, Part, Span
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.tables import create_table, has_table, table_name
+from zkv.gateway.redis.protocol import limits
+
+
+class LargeRows:
+    """The rows of large strings. The methods raise ZkvError, which has no effect."""
+
+    def __init__(self, client: AsyncClient, first_changes: FirstChanges) -> None:
+        self._first_changes = first_changes
+        self._client = client
+
+    async def read(self, span: Span) -> bytes:
+        """The bytes of a span. Raises ValueReplaced."""
+        database, key = span.address
+        steps = read_range(key, span.row, span.start, span.end, table=table_name(database))
+        return await run_async(self._client.ask, steps, limits.REQUEST_S)
+
+    async def content(self, string: LargeString) -> AsyncIterator[bytes]:
+        """Iterate over the bytes of a string. Raises ValueReplaced."""
+        for piece in string.pieces():
+            yield await self.read(piece) if isinstance(piece, Span) else piece
+
+    async def upload(self, address: RowAddress, header: bytes, parts: AsyncIterator[bytes]) -> StoredValue:
+        """Upload the row of a string, which no key has before a commit names it."""
+        table = table_name(address.database)
+        await self._first_changes.keep([address.database])
+        if not await has_table(self._client, table):
+            await create_table(self._client, table)
+        upload = Upload(address.key, table=table, piece_bytes=limits.PIECE_BYTES)
+        return await upload_parts(self._client.ask, upload, _after(header, parts), limits.REQUEST_S)
+
+    async def discard(self, address: RowAddress, row: LargeValue) -> None:
+        """Let the cluster delete an upload that no commit has named."""
+        steps = end_upload(address.key, row.upload, table_name(address.database))
+        await run_async(self._client.ask, steps, limits.REQUEST_S)
+
+    async def discard_parts(self, parts: Iterable[Part]) -> None:
+        """The same for the uploads of a string."""
+        for span in [one for one in parts if isinstance(one, Span)]:
+            await self.discard(span.address, span.row)
+
+    async def digest(self, string: LargeString) -> bytes:
+        """See View.digest. Raises ValueReplaced."""
+        digest = blake2b()
+        async for piece in self.content(string):
+            digest.update(piece)
+        return digest.digest()
+
+    async def row(self, address: RowAddress, header: bytes, string: LargeString) -> StoredValue:
+        """The row of a key with this string. The content is copied, unless the key has its pieces already."""
+        own = string.own_row(address)
+        if own is None:
+            return await self.upload(address, header, self.content(string))
+        return replace(own, first=header + own.first[len(header) :])
+
+
+async def _after(first: bytes, parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    yield first
+    async for part in parts:
+        yield part

@@ -1,0 +1,180 @@
+"""Deletes rows that belong to no key, and expired fields.
+
+A key that expires, or that a plain SET replaces, leaves the pages of its old value. New pages are written together with
+their head row, and no later value has their prefix. A rename writes their owner row in the same commit. So if no head
+row names the pages and their owner row has not changed since, none ever will. A trim leaves garbage rows.
+A restore sends pages and owner rows only after their head row is acknowledged, so its speed does not matter.
+Each deletion has conditions, so any number of gateways can sweep at the same time.
+"""
+
+import asyncio
+import logging
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+from zkv.client.aio import AsyncClient
+from zkv.errors import ZkvError
+from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
+from zkv.gateway.redis.engine.attempts import expire_fields, is_full_disk
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.expired_keys import delete_expired
+from zkv.gateway.redis.model.field_times import earliest
+from zkv.gateway.redis.model.garbage import Garbage
+from zkv.gateway.redis.model.recent_rows import RecentRows
+from zkv.gateway.redis.model.store import PagesOfKey, RowAddress, version_of
+from zkv.gateway.redis.model.tables import DATABASES, scan_pages, table_name
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.gateway.reporter import REPORTERS
+from zkv.net import machine
+
+log = logging.getLogger("zkv")
+
+_RESTORE_S: Final = 10.0  # the restore of release 0.3.0 sends a page together with its head row
+_PARTS: Final = 3  # the most paged lists of a value
+
+
+class Sweeper:
+    """Finds and deletes abandoned pages, expired keys and old markers of watched keys.
+
+    `rows`: those through which this gateway writes.
+    """
+
+    def __init__(self, client: AsyncClient, rows: ClusterRows | None = None) -> None:
+        self._client = client
+        self._rows = rows or ClusterRows(client)
+        self._waiting_s: dict[tuple[RowAddress, int], float] = {}  # since when an owner row has named no head row
+
+    async def run(self) -> None:
+        """Sweep until the task is cancelled."""
+        pass_s = machine.monotonic_s()
+        while True:
+            await asyncio.sleep(min(limits.SWEEP_KEYS_S, limits.SWEEP_INTERVAL_S))
+            await self.sweep_keys()
+            if machine.monotonic_s() - pass_s >= self._interval_s():
+                await self.sweep()
+                pass_s = machine.monotonic_s()
+
+    def _interval_s(self) -> float:
+        """The time between two passes. The gateway's own reports show a full disk, also if no client writes."""
+        reporter = REPORTERS.get(self._client)
+        is_full = reporter is not None and is_full_disk(reporter.failure)
+        return min(limits.SWEEP_INTERVAL_S, limits.SWEEP_FULL_DISK_S) if is_full else limits.SWEEP_INTERVAL_S
+
+    async def sweep_keys(self) -> None:
+        """Delete the pages that this gateway expects to be left by now. That needs no scan of a database."""
+        now_ms, to_sweep = r.now_ms(), self._rows.to_sweep
+        for pages in [one for one, at_ms in to_sweep.items() if at_ms <= now_ms]:
+            del to_sweep[pages]
+            try:
+                await self._sweep_key(pages)
+            except ZkvError:  # the next pass finds them
+                return
+
+    async def _sweep_key(self, pages: PagesOfKey) -> None:
+        (database, key), generation = pages
+        prefix = RowAddress(database, r.pages_prefix(key, generation))
+        head = (await self._rows.load([pages.head])).rows[pages.head]
+        if head is not None and r.generation_of(head.value) == generation:
+            if not r.has_expired(head.value, r.now_ms()):
+                await self._delete_garbage(prefix)
+                next_ms = earliest(r.expiry_of(head.value), r.field_times(head.value).sweep_ms)
+                self._rows.sweep_at({pages: next_ms} if next_ms else {})
+                await self._delete_fields(pages.head, head.value)
+                return
+            await delete_expired(self._rows, {pages.head: head.version})
+        await self._sweep_pages(prefix, waits=False)
+
+    async def _delete_fields(self, head: RowAddress, row: bytes) -> None:
+        """Delete expired fields if the head row has some. Each commit calls `sweep_at` for the further ones."""
+        now_ms, count = r.now_ms(), limits.SWEEP_FIELDS_MAX
+        for _ in range(limits.SWEEP_COMMITS_MAX if 0 < r.field_times(row).sweep_ms <= now_ms else 0):
+            try:
+                if not count or not await expire_fields(self._rows, RecentRows(), head, now_ms, count):
+                    return
+            except RedisError:  # the fields are large, or clients have changed the hash
+                count //= 2
+            except ZkvError as error:
+                if not is_full_disk(error):  # which accepts the other deletions of the pass, and needs them
+                    raise
+                return
+
+    async def sweep(self) -> int:
+        """Make one pass over all databases that are available. Returns how many pages were deleted."""
+        found: list[RowAddress] = []
+        for database in range(DATABASES):
+            with suppress(ZkvError):
+                found += await self._scan(database)
+        if found:
+            await asyncio.sleep(min(_RESTORE_S, limits.SWEEP_INTERVAL_S))
+        deleted, prefixes = 0, set(found)
+        self._waiting_s = {one: at_s for one, at_s in self._waiting_s.items() if one[0] in prefixes}
+        for prefix in found:
+            with suppress(ZkvError):
+                deleted += await self._sweep_pages(prefix, waits=True)
+        if deleted:
+            log.info("redis: deleted %d pages that belong to no key", deleted)
+        return deleted
+
+    async def _scan(self, database: int) -> list[RowAddress]:
+        """Delete what has expired. Returns the prefixes with garbage rows, or without a head row in their slot."""
+        found: dict[bytes, None] = {}
+        slot, prefixes = b"", set[bytes]()
+        async for page in scan_pages(self._client, table_name(database)):
+            expired, markers, now_ms = dict[RowAddress, int](), dict[RowAddress, int](), r.now_ms()
+            for key, version, row in page.rows:
+                if key[: r.SLOT_BYTES] != slot:
+                    slot, prefixes = key[: r.SLOT_BYTES], set()
+                if r.is_head(key) and r.has_expired(row, now_ms):
+                    (markers if r.is_marker(row) else expired)[RowAddress(database, key)] = version
+                elif r.is_head(key):  # head rows come first in a slot
+                    prefixes.add(r.prefix_of_head(key, row))
+                    await self._delete_fields(RowAddress(database, key), row)
+                elif r.generation_of_page(key) and (
+                    r.prefix_of_page(key) not in prefixes or r.part_of_garbage(key) is not None
+                ):
+                    found[r.prefix_of_page(key)] = None
+            await delete_expired(self._rows, expired)
+            await self._rows.delete(markers)
+        return [RowAddress(database, prefix) for prefix in found]
+
+    async def _sweep_pages(self, prefix: RowAddress, *, waits: bool) -> int:
+        """Delete all rows with a prefix, or only the garbage if a key has them. Returns their number."""
+        deleted = 0
+        async for page in scan_pages(self._client, table_name(prefix.database), prefix=prefix.key):
+            if page.rows and await self._has_key(prefix, waits=waits):  # after the scan, which has the versions
+                return deleted + await self._delete_garbage(prefix)
+            await self._rows.delete({RowAddress(prefix.database, key): version for key, version, _ in page.rows})
+            deleted += len(page.rows)
+        return deleted
+
+    async def _has_key(self, prefix: RowAddress, *, waits: bool) -> bool:
+        """Whether a head row names the pages, or may have done so during this call.
+
+        `waits`: also if a program that copies the rows in the order of their keys may still write one.
+        """
+        database, owner = prefix.database, (await self._rows.load([prefix])).rows[prefix]
+        if owner is None:
+            heads = scan_pages(self._client, table_name(database), prefix=r.heads_prefix(prefix.key[: r.SLOT_BYTES]))
+            named = {r.prefix_of_head(key, row) async for page in heads for key, _, row in page.rows}
+        else:
+            address, now_s = RowAddress(database, owner.value), machine.monotonic_s()
+            head = (await self._rows.load([address])).rows[address]
+            named = set() if head is None else {r.prefix_of_head(address.key, head.value)}
+            if prefix.key in named:  # no copy is still to write this head row
+                self._waiting_s[prefix, owner.version] = -inf
+            is_ahead = waits and address > prefix and (head is None or r.is_marker(head.value))
+            if is_ahead and now_s < self._waiting_s.setdefault((prefix, owner.version), now_s) + limits.RENAMED_PAGES_S:
+                return True
+        return prefix.key in named or version_of((await self._rows.load([prefix])).rows[prefix]) != version_of(owner)
+
+    async def _delete_garbage(self, prefix: RowAddress) -> int:
+        deleted = 0
+        for part in range(_PARTS):
+            scan = scan_pages(self._client, table_name(prefix.database), prefix=r.garbage_prefix(prefix.key, part))
+            async for page in scan:
+                for key, version, row in page.rows:
+                    garbage = Garbage(self._rows, RowAddress(prefix.database, key), version)
+                    deleted += await garbage.delete(r.decode_garbage(row))
+        return deleted

@@ -1,0 +1,60 @@
+"""The scripts that run at a gateway, and `busy-reply-threshold`.
+
+A script blocks no other client, so the default is 0: no command is refused. With a threshold, the clients of a user get
+BUSY while one of its scripts has run for longer, as programs for Redis expect before SCRIPT KILL.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from zkv.gateway.redis.commands.scripts.worker_handles import Worker
+from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.net import machine
+
+_WHILE_BUSY: Final = frozenset(("auth", "hello", "quit", "reset", "multi", "discard", "watch", "unwatch"))
+
+
+class Script(NamedTuple):
+    """One run. `call`: the words of FCALL; empty: it is no function."""
+
+    user: str
+    call: Sequence[bytes]
+    began_s: float
+    timer: asyncio.TimerHandle | None
+
+
+class RunningScripts:
+    """`overdue`: those above the threshold."""
+
+    def __init__(self) -> None:
+        self.threshold_ms = 0
+        self.overdue: dict[Worker, Script] = {}
+        self._scripts: dict[Worker, Script] = {}
+
+    def begin(self, worker: Worker, user: str, call: Sequence[bytes]) -> None:
+        """A worker gets a script."""
+        timer = None
+        if self.threshold_ms:
+            timer = asyncio.get_running_loop().call_later(self.threshold_ms / 1_000, self._exceed, worker)
+        self._scripts[worker] = Script(user, call, machine.monotonic_s(), timer)
+
+    def _exceed(self, worker: Worker) -> None:
+        self.overdue[worker] = self._scripts[worker]
+
+    def end(self, worker: Worker) -> None:
+        """The worker has no script now."""
+        script = self._scripts.pop(worker, None)
+        if script is not None and script.timer is not None:
+            script.timer.cancel()
+            self.overdue.pop(worker, None)
+
+    def function_of(self, user: str) -> Script | None:
+        """The function of a user that has run longest."""
+        return next((one for one in self._scripts.values() if one.user == user and one.call), None)
+
+    def admit(self, command: str, user: str) -> None:
+        """Raise RedisError if the user must first end a script."""
+        kinds = ["function" if one.call else "script" for one in self.overdue.values() if one.user == user]
+        if kinds and command not in (*_WHILE_BUSY, "function|stats", *[f"{kind}|kill" for kind in kinds]):
+            raise RedisError(f"BUSY Redis is busy running a script. You can only call {kinds[0].upper()} KILL.")

@@ -1,0 +1,249 @@
+"""The two kinds of workers: a process, and for simulations and tests an engine in the process of the gateway."""
+
+import asyncio
+import os
+import signal
+import socket
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final, Protocol, cast
+
+import msgspec
+
+import zkv
+from zkv.gateway.redis.commands.scripts import messages as m
+from zkv.gateway.redis.protocol import limits
+from zkv.net import machine
+
+_MAIN: Final = "zkv.gateway.redis.commands.scripts.worker_main"
+_INHERITED: Final = ("PYTHONHOME", "PYTHONDONTWRITEBYTECODE", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH")
+_EXIT_POLL_S: Final = 0.005
+
+
+class WorkerFailed(Exception):
+    """A worker has ended or cannot be used. The text says why."""
+
+
+class Worker(Protocol):
+    """Runs one request at a time. `used_s`: the CPU time of the last one, in the worker and in the gateway."""
+
+    used_s: float
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether it can run another request."""
+
+    async def run(self, request: m.Request, ask: m.Ask, left_s: float) -> m.Outcome:
+        """Run a request with at most `left_s` of CPU time. Raises WorkerFailed, and what `ask` raises."""
+
+    def interrupt(self, error: Exception) -> None:
+        """Make `run` raise the error."""
+
+    async def stop(self) -> None:
+        """End the worker, and return when it has ended."""
+
+    def close(self) -> None:
+        """End the worker without the event loop."""
+
+
+def _settings() -> m.Settings:
+    return m.Settings(
+        limits.SCRIPT_MEMORY_BYTES_MAX,
+        limits.SCRIPT_WORKER_BYTES_MAX,
+        limits.SCRIPT_MESSAGE_BYTES_MAX,
+        limits.LUA_STATE_BYTES,
+        limits.LUA_STATES,
+    )
+
+
+class WorkerProcess(asyncio.Protocol):
+    """A new interpreter, which has none of the memory, descriptors and environment of the gateway."""
+
+    def __init__(self) -> None:
+        self.used_s = 0.0
+        self._process: subprocess.Popen[bytes] | None = None
+        self._transport: asyncio.Transport | None = None
+        self._is_usable = True
+        self._input = bytearray()
+        self._ask: m.Ask | None = None
+        self._left_s = 0.0
+        self._outcome: asyncio.Future[m.Outcome | None] | None = None  # None: the process has closed its socket
+
+    @property
+    def is_usable(self) -> bool:
+        """See Worker."""
+        return self._is_usable
+
+    async def run(self, request: m.Request, ask: m.Ask, left_s: float) -> m.Outcome:
+        """See Worker."""
+        if not self._is_usable:
+            raise WorkerFailed("it has ended")
+        loop = asyncio.get_running_loop()
+        self.used_s, self._ask, self._left_s = 0.0, ask, left_s
+        waiting = self._outcome = loop.create_future()
+        timer = loop.call_later(limits.SCRIPT_WALL_S_MAX, self._fail, "it has not replied")
+        try:
+            if self._process is None:
+                await self._start()
+            self._send(request, min(left_s, limits.SCRIPT_S_MAX))
+            outcome = await waiting
+        finally:
+            timer.cancel()
+            self._ask = self._outcome = None
+        return await self._cause_of_exit() if outcome is None else outcome
+
+    async def _start(self) -> None:
+        environment = {name: os.environ[name] for name in _INHERITED if name in os.environ}
+        paths = [*filter(os.path.isabs, sys.path), str(Path(zkv.__file__).parents[1])]
+        environment["PYTHONPATH"] = os.pathsep.join(paths)
+        try:
+            ours, theirs = socket.socketpair()
+            with ours, theirs:
+                self._process = subprocess.Popen(
+                    [sys.executable, "-S", "-P", "-m", _MAIN, msgspec.json.encode(_settings()).decode()],
+                    stdin=subprocess.PIPE,
+                    stdout=theirs.fileno(),
+                    stderr=subprocess.DEVNULL,
+                    env=environment,
+                    process_group=0,  # so that it can finish its script after Ctrl-C
+                )
+                kept = ours.dup()
+            await asyncio.get_running_loop().create_connection(lambda: self, sock=kept)
+        except OSError as error:
+            raise WorkerFailed(f"it cannot be started: {error.strerror}") from error
+
+    async def _cause_of_exit(self) -> m.Outcome:
+        await self.stop()
+        status = cast("subprocess.Popen[bytes]", self._process).returncode
+        if status == -signal.SIGPROF:
+            self.used_s += min(self._left_s, limits.SCRIPT_S_MAX)
+            return m.Exceeded("time")
+        if status == m.OUT_OF_MEMORY_STATUS:
+            return m.Exceeded("memory")
+        raise WorkerFailed(f"it has ended with the status {status}")
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Keep the socket."""
+        self._transport = cast(asyncio.Transport, transport)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        """The process has ended."""
+        self._is_usable = False
+        if self._outcome is not None and not self._outcome.done():
+            self._outcome.set_result(None)
+
+    def data_received(self, data: bytes) -> None:
+        """Handle a message when it is complete. Questions are answered here, which saves a turn of the loop."""
+        self._input += data
+        if len(self._input) < m.HEADER.size:
+            return
+        size, reported_s = m.HEADER.unpack_from(self._input)
+        missing = m.HEADER.size + size - len(self._input)
+        is_expected = self._outcome is not None and not self._outcome.done()
+        if not is_expected or missing < 0 or size > limits.SCRIPT_MESSAGE_BYTES_MAX + m.ITEM_BYTES:
+            self._fail("it has sent an unexpected message")
+        elif not missing:
+            try:
+                self._handle(reported_s)
+            except Exception as error:  # `run` raises it
+                self.interrupt(error)
+
+    def _handle(self, reported_s: float) -> None:
+        assert self._ask is not None
+        assert self._outcome is not None
+        began_s, data, self._input = machine.thread_cpu_s(), self._input, bytearray()
+        try:
+            message = m.decode_in_gateway(memoryview(data)[m.HEADER.size :])
+        except (ValueError, msgspec.DecodeError, RecursionError):
+            raise WorkerFailed("it has sent a damaged message") from None
+        if not isinstance(message, m.Question):
+            self.used_s += reported_s if reported_s >= 0 else self._left_s  # also for nan
+            self._outcome.set_result(message)
+        elif self.used_s > min(self._left_s, limits.SCRIPT_COMMANDS_S_MAX):
+            self._outcome.set_result(m.Exceeded("time"))
+        else:
+            self._send(self._ask(message), 0)
+            self.used_s += machine.thread_cpu_s() - began_s
+
+    def _send(self, message: m.Request | m.Answer, seconds: float) -> None:
+        assert self._transport is not None
+        if self._transport.get_write_buffer_size() > limits.SCRIPT_MESSAGE_BYTES_MAX:
+            raise WorkerFailed("it does not read its messages")
+        if not self._transport.is_closing():
+            data = m.encode(message)
+            self._transport.write(m.HEADER.pack(len(data), seconds) + data)
+
+    def _fail(self, reason: str) -> None:
+        self.interrupt(WorkerFailed(reason))
+
+    def interrupt(self, error: Exception) -> None:
+        """See Worker."""
+        if self._outcome is not None and not self._outcome.done():
+            self._outcome.set_exception(error)
+        self._kill()
+
+    async def stop(self) -> None:
+        """See Worker."""
+        self._kill()
+        while self._process is not None and self._process.poll() is None:
+            await asyncio.sleep(_EXIT_POLL_S)
+
+    def close(self) -> None:
+        """See Worker."""
+        self._fail("the gateway is stopping")
+        if self._process is not None:
+            self._process.wait()
+
+    def _kill(self) -> None:
+        self._is_usable = False
+        if self._process is not None and self._process.stdin is not None:
+            self._process.kill()
+            self._process.stdin.close()
+        if self._transport is not None:
+            self._transport.abort()
+
+
+class LocalWorker:
+    """The same engine and messages without a process. It holds the event loop, and ends only plain endless loops."""
+
+    def __init__(self) -> None:
+        from zkv.gateway.redis.commands.scripts.engine import Engine  # a gateway with processes needs none of it
+
+        self.used_s = 0.0
+        self.is_usable = True
+        self._engine = Engine(_settings(), self._answer, lambda: machine.monotonic_s() > self._deadline_s)
+        self._deadline_s = 0.0
+        self._ask: m.Ask | None = None
+        self._error: Exception | None = None
+
+    async def run(self, request: m.Request, ask: m.Ask, left_s: float) -> m.Outcome:
+        """See Worker."""
+        await asyncio.sleep(0)  # other commands run meanwhile, as with a process
+        began_s = machine.monotonic_s()
+        self._ask, self._deadline_s = ask, began_s + min(left_s, limits.SCRIPT_S_MAX)
+        outcome = self._engine.handle(m.decode_in_worker(m.encode(request)))
+        self._ask, self.used_s = None, machine.monotonic_s() - began_s
+        if self._error is not None:
+            raise self._error
+        return cast(m.Outcome, m.decode_in_gateway(m.encode(outcome)))
+
+    def _answer(self, question: m.Question) -> m.Answer:
+        assert self._ask is not None
+        try:
+            return cast(m.Answer, m.decode_in_worker(m.encode(self._ask(m.decode_in_gateway(m.encode(question))))))
+        except Exception as error:  # `run` raises it
+            self._error = error
+            return m.Answer(None, is_aborted=True)
+
+    def interrupt(self, error: Exception) -> None:
+        """See Worker."""
+        self._error, self.is_usable = error, False
+
+    async def stop(self) -> None:
+        """See Worker."""
+        self.close()
+
+    def close(self) -> None:
+        """See Worker."""
+        self.is_usable = False

@@ -1,0 +1,111 @@
+"""The main module of a worker process. Its standard output is a socket to the gateway.
+
+The kernel ends the process when a request has used its CPU time, and when the gateway has ended. So neither depends on
+the code that runs.
+"""
+
+import fcntl
+import os
+import resource
+import signal
+import socket
+import sys
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from zkv.gateway.redis.commands.scripts import messages as m
+from zkv.gateway.redis.commands.scripts.engine import Engine
+from zkv.net import machine
+
+_NICE: Final = 5  # the gateway comes first; with much more, scripts would hardly run on a busy machine
+_EXTENSION_S: Final = 0.01  # of the timer, at least
+
+
+class _Timer:
+    """The CPU time of a request. That of questions does not count: it depends on the load of the machine."""
+
+    def __init__(self, seconds: float) -> None:
+        self._began_s = machine.thread_cpu_s()
+        self._end_s = self._began_s + seconds
+        self._spared_s = 0.0
+        signal.setitimer(signal.ITIMER_PROF, seconds)
+
+    def spare(self, since_s: float) -> None:
+        """The CPU time since then does not count."""
+        now_s = machine.thread_cpu_s()
+        self._spared_s += now_s - since_s
+        if self._spared_s >= _EXTENSION_S:
+            self._end_s, self._spared_s = self._end_s + self._spared_s, 0.0
+            signal.setitimer(signal.ITIMER_PROF, max(self._end_s - now_s, 1e-6))
+
+    def stop(self) -> float:
+        """Return all CPU time of the request."""
+        signal.setitimer(signal.ITIMER_PROF, 0)
+        return machine.thread_cpu_s() - self._began_s
+
+
+class _Gateway:
+    """The socket to the gateway. The process exits when it is closed."""
+
+    def __init__(self) -> None:
+        self._socket = socket.socket(fileno=1)
+        self._input = open(1, "rb", closefd=False)  # noqa: SIM115
+        self.timer = _Timer(0)
+
+    def receive(self) -> tuple[Any, float]:
+        """The next message, and the CPU time that it grants."""
+        header = self._input.read(m.HEADER.size)
+        if len(header) < m.HEADER.size:
+            os._exit(0)
+        size, seconds = m.HEADER.unpack(header)
+        return m.decode_in_worker(self._input.read(size)), seconds
+
+    def send(self, message: m.Question | m.Outcome, used_s: float) -> None:
+        """Send a message."""
+        data = m.encode(message)
+        self._socket.sendall(m.HEADER.pack(len(data), used_s) + data)
+
+    def ask(self, question: m.Question) -> m.Answer:
+        """Send a question and wait for its answer."""
+        since_s = machine.thread_cpu_s()
+        self.send(question, 0)
+        answer: m.Answer = self.receive()[0]
+        self.timer.spare(since_s)
+        return answer
+
+
+def _confine(settings: m.Settings) -> None:
+    signals = (signal.SIGPROF, signal.SIGIO, signal.SIGPIPE)
+    for number in signals:
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, signals)
+    # The standard input is a pipe to which the gateway never writes. On Linux, its end sends SIGIO, which is fatal.
+    with suppress(OSError):
+        fcntl.fcntl(0, fcntl.F_SETOWN, os.getpid())
+        fcntl.fcntl(0, fcntl.F_SETFL, os.O_ASYNC)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(ValueError, OSError):  # the limit is already lower, or the system has none
+        resource.setrlimit(resource.RLIMIT_AS, (settings.address_bytes, settings.address_bytes))
+
+
+def main() -> None:
+    """Handle requests until the gateway ends. The only argument has the settings."""
+    settings = msgspec.json.decode(sys.argv[1], type=m.Settings)
+    _confine(settings)
+    gateway = _Gateway()
+    engine = Engine(settings, gateway.ask)
+    os.nice(_NICE)
+    try:
+        while True:
+            request, seconds = gateway.receive()
+            gateway.timer = _Timer(seconds)
+            outcome = engine.handle(request)
+            gateway.send(outcome, gateway.timer.stop())
+    except MemoryError:
+        os._exit(m.OUT_OF_MEMORY_STATUS)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,403 @@
+"""Repeats the execution of commands until its result rests on rows of one moment.
+
+Every result takes the same way out: replies, writes, and exceptions. A result that rests on a cached or guessed row is
+used only after a commit that required the version of that row, or a load that found it.
+
+A script waits for a worker, a long execution pauses, and the cache can change meanwhile. The rule still holds: a view
+keeps each row as it first saw it, and the commit requires the versions of all rows from the cache.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from types import CoroutineType
+from typing import Any, Final, Generic, TypeVar, cast
+
+from msgspec.structs import replace
+
+from zkv.core.client.large_values.uploads import put_operation
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.commands import Delete, Put
+from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
+from zkv.documents.meter import NotBrief
+from zkv.errors import NotPossible, Overloaded, QuotaExceeded, StorageError, TooLarge, ValueReplaced, ZkvError
+from zkv.gateway import client_log
+from zkv.gateway.redis.engine.reply_copies import ReplyCopies
+from zkv.gateway.redis.model.collections import HashValue
+from zkv.gateway.redis.model.event_rows import key_of
+from zkv.gateway.redis.model.expired_keys import delete_expired
+from zkv.gateway.redis.model.missing import (
+    Missing,
+    MissingContent,
+    MissingDigest,
+    MissingGate,
+    MissingNames,
+    MissingPage,
+    UnrecordedExpiry,
+)
+from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
+from zkv.gateway.redis.model.rows import now_ms
+from zkv.gateway.redis.model.store import Placed, RowAddress, Rows, StoredRow, version_of
+from zkv.gateway.redis.model.used_rows import UsedRows
+from zkv.gateway.redis.model.view import LargeWrite, View
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.gateway.redis.protocol.turns import briefly, in_slices, on_rows, slices_of
+from zkv.limits import BATCH_OPERATIONS_MAX
+from zkv.net import machine
+
+T = TypeVar("T")
+_PAUSE_S: Final = 0.002  # after a conflict
+_SMALL_CONFLICT: Final = 0.25  # a read that has loaded its rows again at one moment still gets a level further
+_HASHES_MAX: Final = 16  # whose expired fields one execution records at the same time
+
+
+class Abandoned(Exception):
+    """A command cannot go on, so the execution writes nothing. The text is the error reply."""
+
+
+class Attempts(Generic[T]):
+    """`run` executes the commands on a view. `is_divisible`: they need not take effect together.
+
+    `is_shared`: they are of several clients. `long_executions` limits those that pause.
+    `written`: the rows of the commit, after `result` has returned.
+    """
+
+    def __init__(
+        self,
+        rows: Rows,
+        recent: RecentRows,
+        used: UsedRows,
+        run: Callable[[View], T | Coroutine[Any, Any, T]],
+        long_executions: asyncio.Semaphore,
+        *,
+        is_divisible: bool,
+        is_shared: bool = False,
+    ) -> None:
+        self._rows = rows
+        self._recent = recent
+        self._used = used
+        self._run = run
+        self._long_executions = long_executions
+        self._is_long = False
+        self._is_divisible = is_divisible
+        self._may_have_parts = not (is_divisible or is_shared)  # smaller commits need no locks
+        self._began_s = machine.monotonic_s()
+        self._conflicts = 0.0
+        self._has_writes = False  # the last execution that has ended
+        self._may_only_read = used.has_reads  # otherwise a snapshot is of no use: the commit checks the versions
+        self._snapshot_ms = 0  # when the snapshot began that has the loaded rows; 0: they are not of a snapshot
+        self._view: View | None = None
+        self._copies: dict[RowAddress, tuple[LargeWrite, LargeValue]] = {}  # uploads that no commit has named
+        self._reply_copies: ReplyCopies | None = None
+        self.written: dict[RowAddress, StoredRow | None] = {}
+
+    async def result(self) -> T:
+        """The result of the execution that took effect.
+
+        Raises RedisError if the commands cannot take effect together, and nothing was written. Raises ZkvError.
+        """
+        used, generation = self._used, machine.token_bytes(8)
+        while True:
+            if used.charge.size:
+                self._close_view()
+            view = self._view = result = writes = None  # their memory is not counted any more
+            while used.wanted:
+                await self._load()
+            view = self._view = View(
+                used,
+                self._snapshot_ms or now_ms(),
+                generation,
+                allows_trees=self._rows.allows_trees,
+                event_flags=self._rows.events.for_writes(),
+            )
+            try:
+                result = await self._run_long(view) if self._is_long else briefly(self._run, view)
+                if type(result) is CoroutineType:
+                    result = await result
+                is_large = self._is_long or view.key_count > BATCH_OPERATIONS_MAX
+                writes = await in_slices(View.writes, view) if is_large else view.writes()
+            except NotBrief:
+                self._is_long = True
+                continue
+            except (Missing, MissingNames) as missing:
+                await self._want(view, missing)
+                continue
+            except Exception as error:
+                if not await self._finish_refused(view):
+                    continue
+                raise _refusal(error) from error
+            has_writes = bool(writes or view.flushed or view.large_writes)
+            self._may_only_read |= not (has_writes or view.guessed)
+            try:
+                if await self._finish(view, writes if has_writes else None):
+                    return cast(T, result)
+            except (TooLarge, NotPossible) as error:
+                if error.effect != "none":
+                    raise
+                if used.assumed:  # loaded pages need no check, which makes the commit smaller
+                    used.restart()
+                elif await self._finish_refused(view):
+                    raise RedisError(f"ERR zkv: {error.what}") from error
+
+    def release(self, error: BaseException | None = None) -> None:
+        """The execution has ended. An `error` becomes a reply, so its traceback must not keep the rows in memory."""
+        if self._used.charge.size:
+            self._close_view()
+            self._used.charge.set(0)
+        if error is not None:
+            self._used.restart()
+        while error is not None:
+            error = error.with_traceback(None).__context__
+
+    @property
+    def has_conflicted(self) -> bool:
+        """Whether a row was not as an attempt had seen it."""
+        return self._used.has_restarted
+
+    @property
+    def lookups(self) -> tuple[int, int]:
+        """The hits and misses of the last execution."""
+        return (0, 0) if self._view is None else (self._view.hits, self._view.misses)
+
+    @property
+    def is_streamed(self) -> bool:
+        """Whether a reply of the last execution has a LargeString."""
+        return self._view is not None and self._view.is_streamed
+
+    def _close_view(self) -> None:
+        if self._view is not None:
+            self._view.close()
+
+    def version(self, address: RowAddress, *, after_commit: bool) -> int:
+        """The version of a row before or after the commit; 0: there is no row, or it is not known."""
+        for rows in (self.written if after_commit else {}, self._used.assumed, self._used.loaded):
+            if address in rows:
+                return version_of(rows[address])
+        return 0
+
+    async def _run_long(self, view: View) -> T | Coroutine[Any, Any, T]:
+        async with self._long_executions:
+            view.now_ms = self._snapshot_ms or now_ms()
+            return await in_slices(self._run, view)
+
+    async def _load(self) -> None:
+        used, self._snapshot_ms = self._used, 0
+        self._may_only_read |= len(used.loaded) + len(used.wanted) > limits.LOAD_ROWS_MAX  # it may never end to tell
+        if self._has_writes or not self._may_only_read or self._conflicts < limits.READ_CONFLICTS_MAX:
+            load = await (self._rows.load_cached if used.only_reads else self._rows.load)(used.next_load())
+            if not await on_rows(len(load.rows) + len(used.loaded), used.add, load):
+                self._count_conflict(_SMALL_CONFLICT if load.is_one_moment and used.only_reads else 1)
+            return
+        self._count_conflict()  # a script can name other keys in each snapshot
+        began_ms = now_ms()
+        rows = await self._rows.snapshot(used.all_heads())
+        if rows is not None:
+            await on_rows(len(rows), used.replace, rows)
+            self._snapshot_ms = began_ms
+
+    async def _want(self, view: View, missing: Missing | MissingNames) -> None:
+        used = self._used
+        used.wanted = [*view.guessed]
+        if isinstance(missing, MissingContent | MissingDigest):
+            await self._load_content(missing)
+        elif isinstance(missing, UnrecordedExpiry):
+            await self._expire_fields(view)
+        elif isinstance(missing, MissingGate):
+            await self._rows.read_gate()
+            used.knows_gate = True
+        elif isinstance(missing, MissingNames):
+            used.add_names(missing.database, dict((await self._rows.names(missing.database, 0, 0))[0]))
+        elif self._snapshot_ms:  # it has all pages that exist
+            used.loaded |= dict.fromkeys(missing.addresses)
+        else:
+            used.wanted = [*dict.fromkeys((*missing.addresses, *missing.ahead, *view.guessed))]
+
+    async def _load_content(self, missing: MissingContent | MissingDigest) -> None:
+        used, spans = self._used, missing.spans if isinstance(missing, MissingContent) else ()
+        used.expect(spans)
+        try:
+            for span in spans:
+                used.content[span] = await self._rows.large.read(span)
+            if isinstance(missing, MissingDigest):
+                used.digests[tuple(missing.string.parts)] = await self._rows.large.digest(missing.string)
+        except ValueReplaced:
+            self._count_conflict()
+            used.conflict()
+            used.restart()
+
+    async def _finish(self, view: View, writes: Sequence[Placed] | None) -> bool:
+        """Commit the writes, or without writes check what was read. False: execute the commands again."""
+        used, self._has_writes = self._used, writes is not None
+        if not await on_rows(len(view.guessed), partial(used.accept, has_writes=self._has_writes), view.guessed):
+            return False
+        if used.assumed and (writes is None or view.expired):
+            seen = used.loaded | used.assumed
+            used.restart()
+            await self._load()
+            if view.expired or not await on_rows(len(seen), used.has_loaded, seen):
+                return False
+        if view.expired and not self._snapshot_ms:
+            await self._delete_expired(view)
+        elif (view.copied or self._reply_copies) and not await self._copy_replies(view):
+            pass
+        elif await (self._holds(view) if writes is None else self._commit(view, writes)):
+            return True
+        if used.assumed:
+            await on_rows(len(used.assumed), UsedRows.conflict, used)
+        else:
+            self._count_conflict()
+            await asyncio.sleep(machine.random() * _PAUSE_S)
+        await on_rows(len(used.loaded) + len(used.assumed), partial(UsedRows.restart, keeps_content=True), used)
+        return False
+
+    async def _finish_refused(self, view: View) -> bool:
+        """As `_finish`, if an error replaces all replies."""
+        view.copied.clear()
+        return await self._finish(view, None)
+
+    async def _delete_expired(self, view: View) -> None:
+        """Delete keys before a reply treats them as expired, so that no gateway with an earlier time uses them."""
+        try:
+            await delete_expired(self._rows, view.expired)
+        except ZkvError as error:
+            raise error.with_effect("none") from None  # of the commands
+
+    async def _expire_fields(self, view: View) -> None:
+        """The same for the fields of hashes, also of those that the execution has not reached."""
+        used, had_full_disk = self._used, self._used.has_full_disk
+        used.fields_ms = view.fields_ms
+        heads = await on_rows(len(used.loaded) + len(used.assumed), used.due_hashes, used.fields_ms)
+        used.restart()
+        for start in range(0, len(heads), _HASHES_MAX):
+            some = [expire_fields(self._rows, self._recent, one, used.fields_ms) for one in heads[start:][:_HASHES_MAX]]
+            for result in await asyncio.gather(*some, return_exceptions=True):
+                if is_full_disk(result) and not had_full_disk:  # a second time, WATCH needs the record
+                    used.has_full_disk = True
+                elif isinstance(result, BaseException):
+                    raise result.with_effect("none") if isinstance(result, ZkvError) else result
+        self._count_conflict(_SMALL_CONFLICT)
+
+    async def _copy_replies(self, view: View) -> bool:
+        self._reply_copies = self._reply_copies or ReplyCopies(self._rows.large)
+        try:
+            await self._reply_copies.make(view.copied)
+        except ValueReplaced:
+            return False
+        return True
+
+    async def _holds(self, view: View) -> bool:
+        try:
+            return self._used.is_one_moment or await self._rows.hold(view.required)
+        except (TooLarge, NotPossible):  # only a snapshot helps
+            self._conflicts, self._may_only_read = max(self._conflicts, limits.READ_CONFLICTS_MAX), True
+            return False
+
+    async def _commit(self, view: View, writes: Sequence[Placed]) -> bool:
+        if view.large_writes or self._copies:
+            self._used.fields_ms = view.fields_ms
+            try:
+                writes = [*writes, *await self._uploaded(view.large_writes)]
+            except ValueReplaced:
+                return False
+        versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts)
+        if versions is None:
+            return False
+        if view.left_pages:
+            self._rows.sweep_at(view.left_pages)
+        if view.flushed:
+            self._recent.clear()
+        self.written = {}
+        for some in slices_of(len(writes)):
+            if some.start:
+                await asyncio.sleep(0)
+            written = {
+                RowAddress(database, one.key): None if isinstance(one, Delete) else StoredRow(one.value, version)
+                for (database, one), version in zip(writes[some], versions[some], strict=True)
+                if isinstance(one, Delete | Put | PutWithTtl)
+            }
+            self.written |= written
+            self._recent.written(written)
+        if view.large_writes:  # with an unknown version, the cache forgets a row
+            self._recent.written({one.address: StoredRow(b"", 0) for one in view.large_writes})
+        return True
+
+    async def _uploaded(self, writes: Sequence[LargeWrite]) -> list[Placed]:
+        """Uploads of an earlier attempt are used again. Otherwise a busy key would change during each of them."""
+        large, copies = self._rows.large, self._copies
+        reused = {one.address: _reused(one, *copies[one.address]) for one in writes if one.address in copies}
+        for address in [one for one in copies if reused.get(one) is None]:
+            await large.discard(address, copies.pop(address)[1])
+        placed: list[Placed] = []
+        for write in writes:
+            row = reused.get(write.address) or await large.row(write.address, write.header, write.string)
+            if isinstance(row, LargeValue) and write.string.own_row(write.address) is None:
+                copies[write.address] = write, row
+            placed.append((write.address.database, put_operation(write.address.key, row, ttl_ms=write.ttl_ms)))
+        return placed
+
+    def _count_conflict(self, weight: float = 1) -> None:
+        self._conflicts += weight
+        is_late = self._conflicts >= limits.CONFLICTS_MAX and machine.monotonic_s() - self._began_s >= limits.REQUEST_S
+        if is_late or (self._is_divisible and self._conflicts >= limits.PIPELINE_CONFLICTS_MAX):
+            raise RedisError(
+                f"LOADING zkv: other clients changed the keys during each of {self._conflicts:.0f} attempts"
+            )
+
+
+async def expire_fields(rows: Rows, recent: RecentRows, head: RowAddress, until_ms: int, count: int = 0) -> bool:
+    """Record in a head row that fields have expired, unless it has all up to a time. Returns whether it has written.
+
+    `count`: in any case, delete so many expired fields if there are some. Raises as `Attempts.result`.
+    """
+
+    def run(view: View) -> bool:
+        value = view.entry(head.database, key_of(head.key)).value
+        if not isinstance(value, HashValue) or not (value.times.is_due(until_ms) or (count and value.times.expired)):
+            return False
+        value.now_ms, value.to_delete, value.has_new_extra = max(value.now_ms, until_ms), count or 1, True
+        return True
+
+    used = UsedRows(recent, NewKeys(), ("", 0))
+    used.want([head])
+    attempts = Attempts[bool](rows, recent, used, run, asyncio.Semaphore(), is_divisible=count > 1)
+    try:
+        return await attempts.result()
+    finally:
+        attempts.release()
+
+
+def is_full_disk(error: object) -> bool:
+    """Whether it is the error of a write for which a disk has no space."""
+    return isinstance(error, StorageError) or (isinstance(error, Overloaded) and "disk" in error.what)
+
+
+def lacks_room(error: ZkvError) -> bool:
+    """Whether a full table or disk has refused a write, which has had no effect."""
+    return error.effect == "none" and (isinstance(error, QuotaExceeded) or is_full_disk(error))
+
+
+def _reused(write: LargeWrite, before: LargeWrite, row: LargeValue) -> LargeValue | None:
+    """The row of a write, if it differs from an upload only in its first bytes: an expiry time, or an id."""
+    new, old = write.string.parts, before.string.parts
+    if new == old:
+        return replace(row, first=write.header + row.first[len(write.header) :])
+    if write.header or new[1:] != old[1:] or not isinstance(new[0], bytes) or not isinstance(old[0], bytes):
+        return None
+    is_alike = len(new[0]) == len(old[0]) and new[0].endswith(memoryview(old[0])[FIRST_BYTES:])
+    return replace(row, first=new[0][:FIRST_BYTES] + row.first[len(new[0]) :]) if is_alike else None
+
+
+def _refusal(error: Exception) -> RedisError:
+    """The reply for an exception of an execution whose rows were current."""
+    if isinstance(error, RedisError | Abandoned):
+        return RedisError(str(error))
+    if isinstance(error, MissingPage):
+        name = error.key.decode(errors="replace")
+        return RedisError(
+            f"ERR zkv: the key '{name}' is damaged: a page is missing; delete the key or restore a backup"
+        )
+    client_log.unexpected("redis", error)
+    return RedisError(
+        f"ERR zkv: the command failed with {type(error).__name__} and wrote nothing; see the gateway's log"
+    )

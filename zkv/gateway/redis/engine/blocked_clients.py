@@ -1,0 +1,110 @@
+"""The clients of one gateway whose command waits for a key.
+
+The cluster wakes each of them after a change of its keys. A change through this gateway also wakes the pop that has
+waited longest, and later commands on its keys wait for its attempt. So they cannot take its element, as in Redis.
+"""
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from itertools import chain
+
+from zkv.gateway.redis.engine.command_batch import CommandBatch
+from zkv.gateway.redis.model.store import RowAddress, StoredRow
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import Reply
+from zkv.net import machine
+
+
+class BlockedCommand:
+    """`woken`: it must be executed again, unless it has an `interruption` as its reply.
+
+    `deadline`: by the loop's time. `is_interrupted`: it has ended with that reply.
+    """
+
+    def __init__(self, batch: CommandBatch, timeout_s: float) -> None:
+        self.batch = batch
+        self.name = batch.calls[0].command.name
+        self.awaited = [*batch.awaited]
+        self.deadline = asyncio.get_running_loop().time() + (timeout_s or float("inf"))
+        self.woken = asyncio.Event()
+        self.ended = asyncio.Event()
+        self.interruption: Reply = None
+        self.is_interrupted = False
+
+
+class BlockedClients:
+    """`ready`: the pops whose key has changed, each with the end of its next attempt."""
+
+    def __init__(self) -> None:
+        self.ready: dict[BlockedCommand, asyncio.Event] = {}
+        self.by_key: dict[RowAddress, dict[BlockedCommand, None]] = {}
+        self._by_session: dict[int, BlockedCommand] = {}
+
+    def __len__(self) -> int:
+        return len(self._by_session)
+
+    def statistics(self) -> dict[str, int]:
+        """The fields of INFO. Only XREADGROUP also ends when its key is deleted."""
+        streams = [one.awaited for one in self._by_session.values() if one.name == "xreadgroup"]
+        return {
+            "blocked_clients": len(self),
+            "total_blocking_keys": len(self.by_key),
+            "total_blocking_keys_on_nokey": len({*chain.from_iterable(streams)}),
+        }
+
+    @contextmanager
+    def waiting(self, session: int, batch: CommandBatch, timeout_s: float) -> Iterator[BlockedCommand]:
+        """The command of a session is blocked during the block. `timeout_s` 0: without a limit."""
+        command = self._by_session[session] = BlockedCommand(batch, timeout_s)
+        for key in command.awaited:
+            self.by_key.setdefault(key, {})[command] = None
+        try:
+            yield command
+        finally:
+            del self._by_session[session]
+            for key in command.awaited:
+                del self.by_key[key][command]
+                if not self.by_key[key]:
+                    del self.by_key[key]
+            command.woken.clear()
+            self.attempted(command)
+            command.ended.set()
+
+    def changed(self, written: Mapping[RowAddress, StoredRow | None], batches: Sequence[CommandBatch]) -> None:
+        """These batches have written these rows."""
+        for key in [key for key in written if key in self.by_key and written[key] is not None]:
+            pops = (one for one in self.by_key[key] if one.batch not in batches and not one.name.startswith("xread"))
+            if (first := next(pops, None)) is not None:
+                self.ready.setdefault(first, asyncio.Event())
+                first.woken.set()
+
+    def attempted(self, command: BlockedCommand) -> None:
+        """An attempt has ended. It does not count if the command was woken after its beginning."""
+        if not command.woken.is_set() and command in self.ready:
+            self.ready.pop(command).set()
+
+    async def after_ready(self, batch: CommandBatch) -> None:
+        """Wait for the ready pops that use a key of this batch, at most READY_POPS_S."""
+        deadline_s = machine.monotonic_s() + limits.READY_POPS_S
+        while attempt := next((end for one, end in self.ready.items() if _have_common_keys(one.batch, batch)), None):
+            try:
+                await asyncio.wait_for(attempt.wait(), deadline_s - machine.monotonic_s())
+            except TimeoutError:
+                return
+
+    async def unblock(self, session: int, reply: Reply) -> bool:
+        """End the command of a session with this reply. False: there was none, or it has got its own reply first."""
+        command = self._by_session.get(session)
+        if command is not None and command in self.ready:
+            await self.ready[command].wait()
+        if command is None or command.interruption is not None:
+            return False
+        command.interruption = reply
+        command.woken.set()
+        await command.ended.wait()
+        return command.is_interrupted
+
+
+def _have_common_keys(pop: CommandBatch, other: CommandBatch) -> bool:
+    return not (pop.keys.keys().isdisjoint(other.keys.keys()) and pop.keys.keys().isdisjoint(other.watched.keys()))

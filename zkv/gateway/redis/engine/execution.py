@@ -1,0 +1,377 @@
+"""Executes commands: loads the keys that they use, runs them in memory, and commits what they have changed.
+
+Commands that write wait for their keys in queues. Scripts first wait in queues of their user, so that the queue of all
+commands has at most one script of a user for each key. Transactions and commands with several keys first wait in a
+queue of exactly these keys, in which they share commits: the workers of a job queue all send the same ones.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection, Coroutine, Hashable, Sequence
+from functools import partial
+from itertools import chain, takewhile
+from typing import NamedTuple, TypeVar
+from zlib import crc32
+
+from zkv.documents.meter import tick
+from zkv.errors import QuotaExceeded, Timeout, Unavailable, ZkvError
+from zkv.gateway.large_replies import LargeReplies
+from zkv.gateway.redis.cluster.pubsub import Relay
+from zkv.gateway.redis.commands.flags import BLIND, RUNS_SCRIPT
+from zkv.gateway.redis.commands.registry import Blocked, Context, Message
+from zkv.gateway.redis.commands.scripting import named_scripts
+from zkv.gateway.redis.commands.scripts.memory import ViewMemory
+from zkv.gateway.redis.commands.scripts.runner import Lua, Runner, ScriptContext, ScriptEnded
+from zkv.gateway.redis.engine.attempts import Attempts, is_full_disk, lacks_room
+from zkv.gateway.redis.engine.blocked_clients import BlockedClients
+from zkv.gateway.redis.engine.busy_keys import BusyKeys
+from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
+from zkv.gateway.redis.engine.key_queues import KeyQueues, ScriptLocks
+from zkv.gateway.redis.engine.tracking.tracked_keys import TrackedKeys
+from zkv.gateway.redis.model.known_scripts import KnownScripts, Scripts
+from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
+from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.store import RowAddress, Rows, Versions
+from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.model.used_rows import UsedRows
+from zkv.gateway.redis.model.view import View
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import NULL_ARRAY, RedisError, Reply, large_strings_of, reply_bytes
+from zkv.gateway.redis.protocol.turns import Turn, in_slices, on_rows
+from zkv.gateway.redis.server.statistics import Statistics
+from zkv.limits import BATCH_OPERATIONS_MAX
+from zkv.net import machine
+
+C = TypeVar("C", bound=Context)
+
+
+class _Outcome(NamedTuple):
+    """Of one execution of a batch. `messages`: to publish after the commit, by the place of their command."""
+
+    replies: list[Reply]
+    messages: dict[int, list[Message]]
+    memory: dict[object, object]
+    is_refused: bool = False
+    reply_bytes: int = 0
+
+
+class Executor:
+    """Executes the commands of all connections of a gateway. `relay` sends the messages of commands that have ended.
+
+    `subscribers` returns the number of clients that get a message of a channel.
+    """
+
+    def __init__(self, rows: Rows, relay: Relay, subscribers: Callable[[Message], int], lua: Lua) -> None:
+        self.rows = rows
+        self.recent = RecentRows()
+        self.statistics = Statistics()
+        self.large_replies = LargeReplies()
+        self._relay = relay
+        self._subscribers = subscribers
+        self.new_keys = NewKeys()
+        self.blocked = BlockedClients()
+        self.tracked = TrackedKeys()
+        self._scripts = KnownScripts(rows, SYSTEM_DATABASE)
+        self._lua = lua
+        self.running_scripts = lua.running
+        self._long_executions = asyncio.Semaphore(limits.LONG_EXECUTIONS)
+        self._busy = BusyKeys()
+        self.queues = KeyQueues(self._commit)
+        self._script_queues = KeyQueues(self._commit_scripts)
+        self._key_set_queues = KeyQueues(self._commit_with_keys)
+
+    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
+        """See Rows.names. Raises RedisError."""
+        try:
+            return await self.rows.names(database, start, limit)
+        except ZkvError as error:
+            raise error_reply(error) from error
+
+    async def flush(self, databases: Sequence[int]) -> None:
+        """Delete all keys of some databases. Raises RedisError."""
+        self.recent.clear()
+        try:
+            await self.rows.flush(databases)
+        except ZkvError as error:
+            raise error_reply(error) from error
+        self.tracked.lose(databases)
+
+    async def execute(self, batch: CommandBatch) -> list[Reply]:
+        """Return the replies. An error of the store is a reply, too. Raises RedisError if a key is too long.
+
+        The commands of a pipeline after PIPELINE_REPLY_BYTES of replies are not executed, and have no reply.
+        """
+        if batch.arguments > BATCH_OPERATIONS_MAX:
+            await in_slices(CommandBatch.list_keys, batch)
+        else:
+            batch.list_keys()
+        events = self.rows.events
+        if batch.writes and events.renewal is not None and not events.is_known:
+            await events.renewal()
+        keys = _lock_order(batch.keys)
+        if self.blocked.ready and not batch.awaited:
+            await self.blocked.after_ready(batch)
+        if not batch.flags & RUNS_SCRIPT:
+            if batch.writes and (len(keys) > 1 or (keys and batch.is_transaction)) and not batch.watched:
+                return await self._wait_for_keys(self._key_set_queues, [tuple(keys)], batch)
+            return await self._wait_for_keys(self.queues, keys, batch)
+        named = [one for call in batch.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
+        try:
+            scripts = await self._scripts.current(chain.from_iterable(named)) if named else Scripts()
+        except ZkvError as error:
+            return batch.refuse(error_reply(error))
+        user = "" if batch.rights is None else batch.rights.owner
+        batch.runner = Runner(self._lua, user, scripts)
+        replies = await self._wait_for_keys(self._script_queues, [(user, key) for key in keys], batch)
+        if any(call.command.name == "script|flush" for call in batch.calls):
+            await self._scripts.flushed()
+        return replies
+
+    async def _wait_for_keys(self, queues: KeyQueues, keys: Sequence[Hashable], batch: CommandBatch) -> list[Reply]:
+        """Commit the batch when no other command of the queues changes its keys."""
+        if not batch.writes:
+            return (await queues.commit([batch]))[0]
+        may_share = not batch.is_transaction or queues is self._key_set_queues
+        if not (may_share and len(keys) == 1 and keys[0] in queues.waiting):
+            return (await _commit_locked(queues, keys, [batch]))[0]
+        try:
+            return await queues.join(keys[0], batch)
+        except Unavailable as error:  # of the commands that had the key before
+            return _refuse_all([batch], error)[0]
+
+    async def _commit_with_keys(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
+        """Commit batches that have the same keys when no other command changes these."""
+        return await _commit_locked(self.queues, _lock_order(batches[0].keys), batches)
+
+    async def _commit_scripts(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
+        """Commit batches with scripts when no other command changes their keys."""
+        locks = ScriptLocks(self.queues, _lock_order({key for one in batches if one.writes for key in one.keys}))
+        try:
+            await locks.lock()
+            return await self._commit(batches, locks)
+        except Unavailable as error:  # of the commands that had the key before
+            return _refuse_all(batches, error)
+        finally:
+            locks.release(batches[-1].outage)
+
+    async def _commit(self, batches: Sequence[CommandBatch], locks: ScriptLocks | None = None) -> list[list[Reply]]:
+        """Execute batches with one commit. If that is refused, execute parts of them, one after the other.
+
+        `locks`: the batches have scripts.
+        """
+        run = partial(self._outcomes, batches) if locks is None else partial(self._script_outcomes, batches, locks)
+        is_divisible = len(batches) == 1 and batches[0].is_divisible
+        key = next(iter(batches[0].keys), None) if batches[0].writes else None
+        if key in self._busy.turns and (pause_s := self._busy.pause_s(key, machine.monotonic_s())):
+            await asyncio.sleep(pause_s)
+        used, began_s = await self._used_rows(batches), machine.monotonic_s()
+        attempts = Attempts[list[_Outcome]](
+            self.rows,
+            self.recent,
+            used,
+            run,
+            self._long_executions,
+            is_divisible=is_divisible,
+            is_shared=len(batches) > 1,
+        )
+        try:
+            outcomes = await attempts.result()
+        except (RedisError, ZkvError) as error:  # a full table or disk accepts the reads and deletions among them
+            attempts.release(error)
+            if isinstance(error, ZkvError) and not (lacks_room(error) and (len(batches) > 1 or is_divisible)):
+                return _refuse_all(batches, error)
+            if isinstance(ended := error.__cause__, ScriptEnded) and ended.runner is not None:
+                ended.runner.ending = ended  # it does not run again with each half
+            if len(batches) > 1:
+                middle = len(batches) // 2
+                return [*await self._commit(batches[:middle], locks), *await self._commit(batches[middle:], locks)]
+            if not is_divisible and isinstance(error, RedisError):
+                return [batches[0].refuse(error)]
+            return [await self._commit_halves(batches[0])]
+        attempts.release()
+        if attempts.written and (len(batches) > 1 or key in self._busy.turns):
+            self._busy.committed(key, began_s, machine.monotonic_s(), has_conflicted=attempts.has_conflicted)
+        self.statistics.add_lookups(*attempts.lookups)
+        is_last = True  # otherwise the commit can have an element that the blocked command has not seen
+        for batch, outcome in zip(reversed(batches), reversed(outcomes), strict=True):
+            batch.memory, batch.is_refused = outcome.memory, outcome.is_refused
+            batch.reply_bytes = outcome.reply_bytes
+            batch.is_streamed = attempts.is_streamed and any(large_strings_of(outcome.replies))
+            if outcome.replies and isinstance(blocked := outcome.replies[0], Blocked):
+                addresses = [RowAddress(batch.calls[0].database, head_key(key)) for key in blocked.keys]
+                batch.awaited = {address: attempts.version(address, after_commit=is_last) for address in addresses}
+            else:
+                is_last = False
+        if self.tracked.feeds:  # before the changefeed has them, so that a client reads its own writes
+            self.tracked.changed(attempts.written)
+        if self.blocked.by_key:
+            self.blocked.changed(attempts.written, batches)
+        if any(outcome.messages for outcome in outcomes):
+            await self._publish(batches, outcomes)
+        return [outcome.replies for outcome in outcomes]
+
+    async def _commit_halves(self, batch: CommandBatch) -> list[Reply]:
+        """After a streamed reply, the second half is left for later: it can replace the string.
+
+        The same holds for tracked reads: `reads` has only one version of a key.
+        """
+        first, second = batch.halves()
+        replies, room = (await self._commit([first]))[0], limits.PIPELINE_REPLY_BYTES
+        may_go_on = len(replies) == len(first.calls) and not first.is_streamed and batch.reads is None
+        if may_go_on and reply_bytes(replies, room) <= room:
+            replies = replies + (await self._commit([second]))[0]
+        batch.is_streamed = first.is_streamed or second.is_streamed
+        batch.reply_bytes = first.reply_bytes + second.reply_bytes
+        return replies
+
+    async def _publish(self, batches: Sequence[CommandBatch], outcomes: Sequence[_Outcome]) -> None:
+        """Send the messages. If that fails, an error replaces the reply of each command that has published."""
+        try:
+            await self._relay.publish(
+                [one for outcome in outcomes for sent in outcome.messages.values() for one in sent]
+            )
+        except ZkvError as error:
+            for batch, outcome in zip(batches, outcomes, strict=True):
+                reply = error_reply(error)
+                if batch.writes:
+                    reply = RedisError(
+                        f"UNKNOWN zkv: {error.what}; the writes were done, but perhaps no message was sent"
+                    )
+                for place in outcome.messages:
+                    outcome.replies[place] = reply
+
+    async def _used_rows(self, batches: Sequence[CommandBatch]) -> UsedRows:
+        calls = batches[0].calls if len(batches) == 1 else [call for batch in batches for call in batch.calls]
+        if not batches[0].writes:  # only batches that write share a commit
+            used = UsedRows(None, self.new_keys, ("", 0))
+        else:
+            name = calls[0].command.name
+            script = calls[0].arguments[0] if name.startswith("eval") else b""
+            used = UsedRows(self.recent, self.new_keys, (name, crc32(script)))
+            used.has_reads = any(not call.command.writes or call.command.flags & RUNS_SCRIPT for call in calls)
+        if not _is_blind(calls) or batches[0].watched:
+            wanted: dict[RowAddress, object] = {}
+            for batch in batches:
+                wanted |= batch.keys
+                wanted |= batch.watched
+            await on_rows(len(wanted), used.want, wanted)
+        return used
+
+    def _outcomes(self, batches: Sequence[CommandBatch], view: View) -> list[_Outcome]:
+        return together(partial(self._outcome, view), batches)
+
+    def _outcome(self, view: View, batch: CommandBatch) -> _Outcome:
+        if batch.watched and _has_changed(view, batch.watched):
+            return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
+        outcome = _Outcome([], {}, {**batch.memory})  # a copy, because the view can be outdated
+
+        def run(call: Call) -> None:
+            tick()
+            self._run(call, self._context(Context, view, batch, call, outcome), outcome)
+            view.count_reply(outcome.replies[-1])
+
+        def has_room(_: Call) -> bool:
+            return view.reply_bytes <= limits.PIPELINE_REPLY_BYTES or batch.is_transaction or not outcome.replies
+
+        before = view.reply_bytes
+        together(run, takewhile(has_room, batch.calls))
+        return _Outcome(outcome.replies, outcome.messages, outcome.memory, reply_bytes=view.reply_bytes - before)
+
+    async def _script_outcomes(self, batches: Sequence[CommandBatch], locks: ScriptLocks, view: View) -> list[_Outcome]:
+        used = ViewMemory(view)
+        with locks:
+            outcomes = [await self._script_outcome(view, batch, used) for batch in batches]
+        await locks.ended()
+        return outcomes
+
+    async def _script_outcome(self, view: View, batch: CommandBatch, used: ViewMemory) -> _Outcome:
+        """As `_outcome`. The handler of a command with the flag RUNS_SCRIPT can be a coroutine function."""
+        if _has_changed(view, batch.watched):
+            return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
+        assert batch.runner is not None
+        batch.runner.begin_attempt()
+        outcome, scripts = _Outcome([], {}, {**batch.memory}), batch.runner.scripts
+        turn, before = Turn(), view.reply_bytes
+        for place, call in enumerate(batch.calls):
+            if turn.is_over():
+                await turn.pause()
+            context = self._context(ScriptContext, view, batch, call, outcome)
+            context.runner, context.scripts, context.used = batch.runner, scripts, used
+            self._run(call, context, outcome)
+            if isinstance(running := outcome.replies[place], Coroutine):
+                try:
+                    outcome.replies[place] = await running
+                except RedisError as error:
+                    outcome.replies[place] = error
+                if context.messages:
+                    outcome.messages[place] = context.messages
+            view.count_reply(outcome.replies[place])
+            scripts = context.scripts
+        return outcome._replace(reply_bytes=view.reply_bytes - before)
+
+    def _context(self, kind: type[C], view: View, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:
+        c = kind(view, call.database, view.random, self._subscribers, version=batch.version, rights=batch.rights)
+        c.is_last_attempt, c.memory, c.is_cluster = batch.is_last_attempt, outcome.memory, batch.is_cluster
+        c.may_stream, c.may_write = batch.may_stream and not batch.flags & RUNS_SCRIPT, batch.writes
+        c.reads = batch.reads
+        return c
+
+    def _run(self, call: Call, context: Context, outcome: _Outcome) -> None:
+        try:
+            outcome.replies.append(context.call(call.command, call.arguments))
+        except RedisError as error:
+            outcome.replies.append(error.with_traceback(None))  # it would keep the view until a garbage collection
+        if context.messages:
+            outcome.messages[len(outcome.replies) - 1] = context.messages
+
+
+async def _commit_locked(
+    queues: KeyQueues, keys: Sequence[Hashable], batches: Sequence[CommandBatch]
+) -> list[list[Reply]]:
+    locked: list[Hashable] = []
+    try:
+        for key in keys:
+            await queues.lock(key)
+            locked.append(key)
+        return await queues.commit(batches)
+    except Unavailable as error:  # of the commands that had the key before
+        return _refuse_all(batches, error)
+    finally:
+        for key in locked:
+            queues.release(key, batches[-1].outage)
+
+
+def _lock_order(keys: Collection[RowAddress]) -> list[RowAddress]:
+    """The keys to wait for. With more than one batch can have, the versions alone order the commit."""
+    return sorted(keys) if len(keys) <= BATCH_OPERATIONS_MAX else []
+
+
+def _has_changed(view: View, watched: Versions) -> bool:
+    return any(view.version(address) != version for address, version in watched.items())
+
+
+def _refuse_all(batches: Sequence[CommandBatch], error: ZkvError) -> list[list[Reply]]:
+    for batch in batches:
+        batch.outage = error if is_outage(error) else None
+    return [batch.refuse(error_reply(error)) for batch in batches]
+
+
+def is_outage(error: ZkvError) -> bool:
+    """Whether the cluster did not reply."""
+    return isinstance(error, Unavailable | Timeout)
+
+
+def _is_blind(calls: Sequence[Call]) -> bool:
+    """Whether the only command replaces its keys, so that nothing has to be read before."""
+    return len(calls) == 1 and bool(calls[0].command.flags & BLIND)
+
+
+def error_reply(error: ZkvError) -> RedisError:
+    """The reply for an error of the store. Clients repeat a command after LOADING, but not after UNKNOWN."""
+    if error.effect != "none":
+        return RedisError(f"UNKNOWN zkv: {error.what}; the write may have been done")
+    if isinstance(error, QuotaExceeded):
+        return RedisError("OOM command not allowed when used memory > 'maxmemory'.")
+    if is_full_disk(error):
+        return RedisError(f"OOM command not allowed: {error.what}; {error.advice}")
+    return RedisError(f"LOADING zkv: {error.what}")

@@ -1,0 +1,144 @@
+"""Queues of the commands that change a key.
+
+Commands on one key that arrive during a commit wait, and then run together and are committed together. So a queue that
+many clients use costs one commit for a round trip, not one for each client. The queues only avoid conflicts: each
+commit checks the versions of its rows.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from zkv.errors import Unavailable, ZkvError
+from zkv.gateway.redis.engine.command_batch import CommandBatch
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import Reply
+from zkv.net import machine
+
+QUEUED_S: Final = 0.5  # a command that has waited longer for one that got no reply of the cluster fails too
+
+
+class _Waiter(NamedTuple):
+    """A client that waits for a key. `batch`: it is executed with others; None: the client executes its commands."""
+
+    batch: CommandBatch | None
+    result: asyncio.Future[list[Reply]]
+    since_s: float
+
+
+class KeyQueues:
+    """`commit` executes batches with one commit. `waiting` has the keys that are in use."""
+
+    def __init__(self, commit: Callable[[Sequence[CommandBatch]], Awaitable[list[list[Reply]]]]) -> None:
+        self.commit = commit
+        self.waiting: dict[Hashable, deque[_Waiter]] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def join(self, key: Hashable, batch: CommandBatch | None) -> asyncio.Future[list[Reply]]:
+        """Queue a batch for a key that is in use. The future has its replies, or raises Unavailable."""
+        result: asyncio.Future[list[Reply]] = asyncio.get_running_loop().create_future()
+        self.waiting[key].append(_Waiter(batch, result, machine.monotonic_s()))
+        return result
+
+    def try_lock(self, key: Hashable) -> bool:
+        """Take the key, unless another command has it."""
+        if key in self.waiting:
+            return False
+        self.waiting[key] = deque()
+        return True
+
+    async def lock(self, key: Hashable) -> None:
+        """Wait until no other command has the key. Raises Unavailable."""
+        if self.try_lock(key):
+            return
+        turn = self.join(key, None)
+        try:
+            await turn
+        except asyncio.CancelledError:
+            if turn.done() and not turn.cancelled() and turn.exception() is None:
+                self.release(key, None)
+            raise
+
+    def release(self, key: Hashable, outage: ZkvError | None) -> None:
+        """The key is free: let the next ones have it. `outage`: the last commands got no reply of the cluster."""
+        waiting = self.waiting[key]
+        while outage is not None and waiting and machine.monotonic_s() - waiting[0].since_s > QUEUED_S:
+            result = waiting.popleft().result
+            if not result.cancelled():
+                result.set_exception(Unavailable(outage.what))
+        together: list[_Waiter] = []
+        while waiting and len(together) < limits.COMMANDS_OF_KEY_MAX and not (together and waiting[0].batch is None):
+            waiter = waiting.popleft()
+            if waiter.result.cancelled():
+                continue
+            if waiter.batch is None:
+                waiter.result.set_result([])
+                return
+            together.append(waiter)
+        if not together:
+            del self.waiting[key]
+            return
+        task = asyncio.get_running_loop().create_task(self._commit_together(key, together))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _commit_together(self, key: Hashable, waiting: Sequence[_Waiter]) -> None:
+        batches = [waiter.batch for waiter in waiting if waiter.batch is not None]
+        try:
+            for waiter, replies in zip(waiting, await self.commit(batches), strict=True):
+                if not waiter.result.done():
+                    waiter.result.set_result(replies)
+        except Exception as error:  # a bug: each connection answers it
+            for waiter in waiting:
+                if not waiter.result.done():
+                    waiter.result.set_exception(error)
+        finally:
+            for waiter in waiting:
+                waiter.result.cancel()
+            self.release(key, batches[-1].outage)
+
+
+class ScriptLocks:
+    """The keys of scripts, in the queues of all commands. A script that takes long releases them while it runs.
+
+    Other commands can then cause a conflict. So a script that has ended late keeps its keys longer in its next run.
+    """
+
+    def __init__(self, queues: KeyQueues, keys: Sequence[Hashable]) -> None:
+        self._queues = queues
+        self._keys = keys
+        self._locked: list[Hashable] = []
+        self._began_s = 0.0  # of the last run
+        self._timer: asyncio.TimerHandle | None = None
+        self.hold_s = limits.SCRIPT_HOLD_S
+
+    async def lock(self) -> None:
+        """Wait for the keys. Raises Unavailable."""
+        for key in self._keys[len(self._locked) :]:
+            await self._queues.lock(key)
+            self._locked.append(key)
+
+    def release(self, outage: ZkvError | None = None) -> None:
+        """See KeyQueues.release."""
+        locked, self._locked = self._locked, []
+        for key in locked:
+            self._queues.release(key, outage)
+
+    def __enter__(self) -> None:
+        """The scripts run, or wait for a worker."""
+        self._began_s = machine.monotonic_s()
+        self._timer = asyncio.get_running_loop().call_later(self.hold_s, self.release) if self._locked else None
+
+    def __exit__(self, *error: object) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    async def ended(self) -> None:
+        """The scripts have returned. Wait for the keys if they were released."""
+        if len(self._locked) < len(self._keys):
+            took_s = max(machine.monotonic_s() - self._began_s, self.hold_s)
+            self.hold_s = min(2 * took_s, limits.SCRIPT_S_MAX + limits.SCRIPT_COMMANDS_S_MAX)
+            with suppress(Unavailable):  # the commit needs no lock, and reports the outage by itself
+                await self.lock()

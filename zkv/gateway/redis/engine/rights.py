@@ -1,0 +1,129 @@
+"""The user of a connection, and what that user may do."""
+
+from typing import Final
+
+from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.access.scram import LoginRefused
+from zkv.gateway.access.access import Access
+from zkv.gateway.access.logins import Login, LoginPostponed
+from zkv.gateway.redis.commands.needs import INSPECT, LISTEN, MANAGE
+from zkv.gateway.redis.commands.registry import Command
+from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED
+from zkv.gateway.redis.model.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, TABLES
+from zkv.gateway.redis.protocol.replies import RedisError
+
+WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is disabled."
+
+
+class Rights:
+    """What the user of one connection may do. `login` None: the client has not logged in. `host`: its address."""
+
+    def __init__(self, access: Access, host: str) -> None:
+        self.access = access
+        self._host = host
+        self.login: Login | None = None
+
+    @property
+    def is_limited(self) -> bool:
+        """Whether there are users, so that commands must be checked."""
+        return self.access.has_users
+
+    @property
+    def is_admitted(self) -> bool:
+        """Whether the client has logged in, or does not need to."""
+        return self.access.is_admitted(self.login)
+
+    @property
+    def user(self) -> str:
+        """The name that Redis clients see."""
+        return self.login.user if self.login is not None else "default"
+
+    @property
+    def owner(self) -> str:
+        """The user that owns what the client leaves in the gateway; "": the client has not logged in."""
+        return self.login.user if self.login is not None else ""
+
+    async def log_in(self, user: bytes, password: bytes) -> None:
+        """Log in with a password. After a failure, an earlier login stays. Raises RedisError."""
+        access, name, text = self.access, user.decode(errors="replace"), password.decode(errors="surrogateescape")
+        try:
+            self.login = await access.logins.check(name, text, access.rules, self._host)
+        except LoginPostponed as error:
+            self._require_rules()
+            raise RedisError(f"WRONGPASS {error}") from error
+        except LoginRefused as error:
+            raise RedisError(WRONG_PASSWORD) from error
+
+    def require(self, command: Command, database: int) -> None:
+        """Check that the client has the right that a command declares. Raises RedisError."""
+        need = command.right
+        if not self.access.has_users or not need.needs_login:
+            return
+        if not self.is_admitted:
+            self._require_rules()
+            raise RedisError("NOAUTH Authentication required.")
+        self._require(need.right, (TABLES[database],) if need.tables is None else need.tables, command.name)
+
+    def require_read(self, database: int) -> None:
+        """Check that the client may read a database. Each user may read the scripts. Raises RedisError."""
+        if self.access.has_users and not (database == SYSTEM_DATABASE and self.is_admitted):
+            self._require(Right.READ, (TABLES[database],))
+
+    def require_write(self, database: int, key: bytes = b"") -> None:
+        """Check that the client may change a database, or this key of it. Raises RedisError.
+
+        The writers of any database may store and flush scripts: the name of a script follows from its text, and
+        clients send the text again after NOSCRIPT.
+        """
+        if not self.access.has_users:
+            return
+        is_script = database == SYSTEM_DATABASE and (key.startswith(STORED) or key == FLUSHED)
+        if not (is_script and any(map(self.may_use, range(DATABASES)))):
+            self._require(Right.WRITE, (TABLES[database],))
+
+    def require_channels(self, right: Right) -> None:
+        """Check that the client may listen (READ) or publish (WRITE). Raises RedisError."""
+        self._require(right, (CHANNELS_TABLE,))
+
+    def require_admin(self, name: str) -> None:
+        """Check that the client administers all databases, for the command `name`. Raises RedisError."""
+        if self.access.has_users:
+            self._require(Right.ADMIN, TABLES[:DATABASES], name)
+
+    def may_read(self, database: int) -> bool:
+        """Whether the client may read a database."""
+        return self.access.permits(self.login, Right.READ, TABLES[database])
+
+    def may_use(self, database: int) -> bool:
+        """Whether the client may read and write a database."""
+        return self.access.permits(self.login, Right.WRITE, TABLES[database])
+
+    def may_administer(self) -> bool:
+        """Whether `require_admin` succeeds."""
+        return all(self.access.permits(self.login, Right.ADMIN, table) for table in TABLES[:DATABASES])
+
+    def may_listen(self) -> bool:
+        """Whether the client may get messages of channels."""
+        return self.access.permits(self.login, LISTEN.right, CHANNELS_TABLE)
+
+    def may_monitor(self) -> bool:
+        """Whether the client may see the commands of all others."""
+        return self.access.permits(self.login, INSPECT.right, CLUSTER)
+
+    def may_manage(self) -> bool:
+        """Whether the client is an administrator."""
+        return self.access.permits(self.login, MANAGE.right, CLUSTER)
+
+    def _require_rules(self) -> None:
+        if self.access.failure is not None:
+            raise RedisError(f"ERR {self.access.logins.refusal}; {self.access.failure.advice}")
+
+    def _require(self, right: Right, tables: tuple[str, ...], name: str = "") -> None:
+        """`name`: of the command that declares the right; empty: the data is opened now."""
+        for table in tables:
+            if not self.access.decide(self.login, right, (table,), self._host, name or "open"):
+                self._require_rules()
+                where = f"table {table}" if table != CLUSTER else "all tables (*)"
+                action = f"run the '{name}' command" if name else "access the data"
+                what = f"User {self.user} has no permissions to {action}"
+                raise RedisError(f"NOPERM {what}: it needs the right {right} on {where}")

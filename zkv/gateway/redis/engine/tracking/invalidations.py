@@ -1,0 +1,151 @@
+"""The tracked keys of one connection, and its invalidations (rule 73).
+
+A key is tracked from the reply of its read on. Invalidations during a command follow its reply.
+"""
+
+import asyncio
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from zkv.gateway.redis.commands.flags import RUNS_SCRIPT
+from zkv.gateway.redis.engine.command_batch import CommandBatch
+from zkv.gateway.redis.model.event_rows import key_of
+from zkv.gateway.redis.model.rows import now_ms
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.view import KeyRead
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import Push, Reply
+
+if TYPE_CHECKING:
+    from zkv.gateway.redis.server.sessions.session import Session
+
+_KEY_BYTES: Final = 1_024  # the memory of a tracked key with its timer, besides its name
+
+
+class Tracking:
+    """`option`: "optin", "optout" or "". `redirect`: the number of the connection that gets the messages; 0: this one.
+
+    `caching`: the number of commands for which CLIENT CACHING holds, with the present one.
+    """
+
+    def __init__(self, session: "Session", option: str) -> None:
+        self.option = option
+        self.redirect = 0
+        self.caching = 0
+        self._session = session
+        self._all = session.executor.tracked
+        self._keys: dict[RowAddress, tuple[KeyRead, asyncio.TimerHandle | None]] = {}
+        self._bytes = 0  # of `_keys` and `_due`
+        self._due: list[RowAddress] | None = []  # to be sent; None: all keys
+        self._began: int | None = None  # the serial before the command in progress
+        self._reads: dict[RowAddress, KeyRead] = {}  # of that command
+
+    async def before(self, batch: CommandBatch) -> None:
+        """The connection executes a batch. `take` follows."""
+        if not self.option or (self.option == "optin") == bool(self.caching):
+            batch.reads = self._reads
+            for command, arguments, database in batch.calls:
+                may_read = command.flags & RUNS_SCRIPT or (not command.writes and command.keys(arguments))
+                if may_read and self._session.tracking is self and self._session.rights.may_read(database):
+                    await self._all.await_feed(database, self)
+        if self._began is None:
+            self._began = self._all.serial
+
+    def after(self, replies: list[bytes]) -> list[bytes]:
+        """The replies of commands with the invalidations that follow them. The caller writes them at once."""
+        is_kept = self.caching == 1 and self.option == "optin" and self._session.command.startswith("client|")
+        if self.caching and self._session.queue is None and not is_kept:
+            self.caching -= 1
+        return [*replies[:-1], replies[-1] + self.take()] if replies else replies
+
+    def take(self) -> bytes:
+        """The command has a reply, or waits for a key. Track what it has read, and return the bytes to write."""
+        reads, self._reads = self._reads, {}
+        for head, read in reads.items():
+            if self._due is not None:
+                self._add(head, read)
+        self._began = None
+        return self._messages()
+
+    def end(self) -> None:
+        """The connection tracks no more."""
+        self._forget()
+        self._due = None
+        self._all.leave(self)
+
+    def invalidate(self, head: RowAddress, version: float = inf) -> None:
+        """See Reader."""
+        if head in self._keys and version > self._keys[head][0].version and self._due is not None:
+            self._remove(head)
+            self._due.append(head)
+            self._send()
+
+    def invalidate_all(self) -> None:
+        """See Reader."""
+        self._forget()
+        self._due = None
+        self._send()
+
+    def _add(self, head: RowAddress, read: KeyRead) -> None:
+        assert self._began is not None
+        if head in self._keys:
+            if self._keys[head][0] != read:  # the client can still have the earlier reply
+                self.invalidate(head)
+            return
+        if not self._hold(len(head.key) + _KEY_BYTES):
+            self.invalidate_all()
+            return
+        left_s, loop = (read.changes_ms - now_ms()) / 1_000, asyncio.get_running_loop()
+        self._keys[head] = read, loop.call_later(left_s, self.invalidate, head) if read.changes_ms else None
+        self._all.add(head, self, self._began)
+
+    def _remove(self, head: RowAddress) -> None:
+        self._all.remove(head, self)
+        if (timer := self._keys.pop(head)[1]) is not None:
+            timer.cancel()
+
+    def _forget(self) -> None:
+        for head in [*self._keys]:
+            self._remove(head)
+        self._hold(-self._bytes)
+
+    def _hold(self, size: int) -> bool:
+        self._bytes += size
+        if self._bytes > limits.TRACKED_BYTES_MAX or not self._session.wire.hold(size):
+            self._bytes -= size
+            return False
+        return True
+
+    def _send(self) -> None:
+        if self._began is None and (data := self._messages()):
+            self._session.wire.write(data)
+
+    def _messages(self) -> bytes:
+        """Those that are due, unless they are redirected. A connection that cannot get them is closed."""
+        due, self._due, session = self._due, [], self._session
+        if due == []:
+            return b""
+        self._hold(-sum([len(head.key) + _KEY_BYTES for head in due or ()]))
+        target = session.sessions.by_number.get(self.redirect or session.number)
+        if target is None and session.version == 3:
+            return Push([b"tracking-redir-broken", self.redirect]).encoded(3)
+        if target is None or not self._reaches(target):
+            asyncio.get_running_loop().call_soon(session.wire.close)
+            return b""
+        if due is None or not all(target.rights.may_read(one) for one in {head.database for head in due}):
+            self._forget()
+            due = None
+        front = [b"invalidate"] if target.version == 3 else [b"message", b"__redis__:invalidate"]
+        names: list[Reply] = [None] if due is None else [[key_of(head.key)] for head in due]
+        pushes = [Push([*front, one]) for one in names]
+        if not self.redirect:
+            return b"".join([push.encoded(3) for push in pushes])
+        for push in pushes:
+            asyncio.get_running_loop().call_soon(target.receive, push)  # after the reply
+        return b""
+
+    def _reaches(self, target: "Session") -> bool:
+        """Only a subscriber gets redirected messages: it streams no reply, which a message would interrupt."""
+        if not self.redirect:
+            return target.version == 3
+        return any(target.subscriptions.values()) and target.rights.owner == self._session.rights.owner

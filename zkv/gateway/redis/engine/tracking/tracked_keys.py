@@ -1,0 +1,131 @@
+"""The keys that the connections of a gateway track, and the changefeeds of their databases (rule 73)."""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from math import inf
+from typing import Final, NamedTuple, Protocol
+
+from zkv.errors import ZkvError
+from zkv.gateway.background import keep_running
+from zkv.gateway.redis.engine.tracking.changes import no_changes
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.protocol.turns import in_turns
+
+# Yields nothing once it gets each later change of a database, and then the keys and versions of changed head rows.
+# It ends, or raises ZkvError, if it may miss a change.
+Changes = Callable[[int], AsyncIterator[list[tuple[bytes, int]]]]
+
+_RECENT_MAX: Final = 1_024  # a read during which more keys change is invalidated at once
+_BEGIN_S: Final = 1.0  # reads wait so long for a new changefeed. Later ones are invalidated at once until it begins.
+
+
+class Reader(Protocol):
+    """A connection that tracks keys."""
+
+    def invalidate(self, head: RowAddress, version: float = inf) -> None:
+        """A key that it has added has got this version. A changefeed can report one that was read already."""
+
+    def invalidate_all(self) -> None:
+        """Any key can have changed."""
+
+
+class _Change(NamedTuple):
+    serial: int
+    version: float
+
+
+@dataclass(slots=True)
+class _Feed:
+    task: "asyncio.Task[None]"
+    patient_until_s: float
+    since: float = inf  # the serial from which on it has each change
+    has_begun: asyncio.Event = field(default_factory=asyncio.Event)
+    readers: dict[Reader, None] = field(default_factory=dict)
+
+
+class TrackedKeys:
+    """`serial` counts the changes. `feeds`: by database; empty while no connection tracks."""
+
+    def __init__(self) -> None:
+        self.changes: Changes = no_changes
+        self.serial = 0
+        self.feeds: dict[int, _Feed] = {}
+        self._readers: dict[RowAddress, dict[Reader, None]] = {}
+        self._recent = OrderedDict[RowAddress, _Change]()
+        self._older = _Change(0, inf)  # stands for the changes of all other keys
+
+    def follow(self, database: int, reader: Reader) -> _Feed:
+        """Follow the changes of a database until the reader leaves."""
+        if database not in self.feeds:
+            task = keep_running("redis", partial(self._receive, database))
+            self.feeds[database] = _Feed(task, task.get_loop().time() + _BEGIN_S)
+        self.feeds[database].readers[reader] = None
+        return self.feeds[database]
+
+    async def await_feed(self, database: int, reader: Reader) -> None:
+        """As `follow`, and give a new changefeed time to begin."""
+        feed = self.follow(database, reader)
+        if feed.since == inf:
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(feed.patient_until_s):
+                    await feed.has_begun.wait()
+
+    def add(self, head: RowAddress, reader: Reader, began: int) -> None:
+        """Track a key whose read began at this serial. The reader learns of a change since then at once."""
+        self._readers.setdefault(head, {})[reader] = None
+        if self.follow(head.database, reader).since > began:
+            reader.invalidate(head)
+        elif (last := self._recent.get(head, self._older)).serial > began:
+            reader.invalidate(head, last.version)
+
+    def remove(self, head: RowAddress, reader: Reader) -> None:
+        """The reverse of `add`."""
+        del self._readers[head][reader]
+        if not self._readers[head]:
+            del self._readers[head]
+
+    def leave(self, reader: Reader) -> None:
+        """The reader has removed its keys, and tracks no more."""
+        for feed in self.feeds.values():
+            feed.readers.pop(reader, None)
+        self.lose([database for database, feed in self.feeds.items() if not feed.readers])
+
+    def changed(self, heads: Iterable[RowAddress], version: float = inf) -> None:
+        """These rows have changed."""
+        self.serial += 1
+        for head in heads:
+            self._recent[head] = _Change(self.serial, version)
+            self._recent.move_to_end(head)
+            if len(self._recent) > _RECENT_MAX:
+                self._older = _Change(self._recent.popitem(last=False)[1].serial, inf)
+            for reader in [*self._readers.get(head, ())]:
+                reader.invalidate(head, version)
+
+    def lose(self, databases: Iterable[int]) -> None:
+        """Any key of these databases can have changed. The next read begins a new changefeed."""
+        feeds = [self.feeds.pop(database) for database in databases if database in self.feeds]
+        for feed in feeds:
+            feed.task.cancel()
+            feed.has_begun.set()
+        for reader in dict.fromkeys([reader for feed in feeds for reader in feed.readers]):
+            reader.invalidate_all()
+
+    async def _receive(self, database: int) -> None:
+        feed = self.feeds[database]
+        try:
+            async for changes in self.changes(database):
+                if feed.since == inf:
+                    feed.since = self.serial = self.serial + 1
+                    feed.has_begun.set()
+                async for key, version in in_turns(changes):
+                    self.changed([RowAddress(database, key)], version)
+        except ZkvError:
+            pass
+        except Exception:
+            self.lose([database])
+            raise
+        self.lose([database])

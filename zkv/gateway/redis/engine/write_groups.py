@@ -1,0 +1,79 @@
+"""Commits the SETs of several pipelines together.
+
+The SETs of a pipeline are one transaction. Over several shards, that costs log entries in each, and locks the keys. So
+pipelines that arrive during such a commit wait for it, and then share the next one.
+"""
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final
+
+from zkv.client.aio import AsyncClient
+from zkv.core.client.transactions.transaction import commit_request
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.protocol import limits
+from zkv.limits import BATCH_BYTES_MAX
+
+_WAIT_S_MAX: Final = 0.02  # the commit in progress can be for a shard that is not available
+
+
+class _Group:
+    """The rows of pipelines that wait."""
+
+    def __init__(self, result: asyncio.Future[None], timer: asyncio.TimerHandle) -> None:
+        self.rows: dict[bytes, bytes] = {}
+        self.size = 0
+        self.result = result
+        self.timer = timer
+
+
+class WriteGroups:
+    """The pipelines of one table."""
+
+    def __init__(self, client: AsyncClient, table: str) -> None:
+        self._client = client
+        self._table = table
+        self._commits = 0  # in progress
+        self._next: _Group | None = None
+
+    def write(self, rows: Mapping[bytes, bytes], size: int) -> asyncio.Future[None]:
+        """Write the rows, of `size` bytes, at one moment. The future has the result or error of the commit."""
+        if not self._commits and self._next is None:
+            return self._commit(rows)
+        group = self._next
+        if group and (len(group.rows) + len(rows) > limits.PLAIN_COMMANDS_MAX or group.size + size > BATCH_BYTES_MAX):
+            self._send_next()
+        if self._next is None:
+            loop = asyncio.get_running_loop()
+            self._next = _Group(loop.create_future(), loop.call_later(_WAIT_S_MAX, self._send_next))
+        self._next.rows.update(rows)
+        self._next.size += size
+        return self._next.result
+
+    def _commit(self, rows: Mapping[bytes, bytes]) -> asyncio.Future[None]:
+        now_ms = r.now_ms()
+        request = commit_request((), [(self._table, r.put_head(key, row, now_ms)) for key, row in rows.items()])
+        commit = self._client.ask(request, timeout_s=limits.REQUEST_S)
+        self._commits += 1
+        commit.add_done_callback(self._ended)
+        return commit
+
+    def _ended(self, commit: asyncio.Future[None]) -> None:
+        self._commits -= 1
+        self._send_next()
+
+    def _send_next(self) -> None:
+        group, self._next = self._next, None
+        if group is not None:
+            group.timer.cancel()
+            self._commit(group.rows).add_done_callback(partial(_pass_on, group.result))
+
+
+def _pass_on(result: asyncio.Future[None], commit: asyncio.Future[Any]) -> None:
+    if commit.cancelled():
+        result.cancel()
+    elif (error := commit.exception()) is not None:
+        result.set_exception(error)
+    else:
+        result.set_result(None)

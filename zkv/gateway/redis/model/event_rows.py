@@ -1,0 +1,77 @@
+"""The keyspace events of one execution, and their rows.
+
+A changefeed does not say which command has changed a row. So a commit also writes its events, to a row with a short TTL
+in the slot of their keys. The changefeed has each version of that row.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.documents.meter import each
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.store import Placed, RowAddress
+from zkv.gateway.redis.protocol import limits
+
+_KIND: Final = b"v"  # after the head rows and pages of a slot
+_EVENT_BYTES: Final = 32  # besides the key
+
+
+class Event(NamedTuple):
+    """`flag`: the letter of its class."""
+
+    flag: str
+    name: str
+    key: bytes
+
+
+_pack = msgspec.msgpack.Encoder().encode
+_unpack = msgspec.msgpack.Decoder(tuple[str, list[Event]]).decode
+
+
+class EventLog:
+    """Keeps the events of the classes in `flags`."""
+
+    def __init__(self, flags: str) -> None:
+        self.flags = flags
+        self._by_slot: dict[tuple[int, bytes], list[Event]] = {}
+
+    def add(self, head: RowAddress, flag: str, name: str) -> None:
+        """The key with this head row has had an event."""
+        if flag in self.flags:
+            event = Event(flag, name, key_of(head.key))
+            self._by_slot.setdefault((head.database, head.key[: r.SLOT_BYTES]), []).append(event)
+
+    def writes(self, expired: Sequence[RowAddress]) -> list[Placed]:
+        """The rows of the events. `expired`: head rows that had expired before, and that the commit removes."""
+        first = EventLog(self.flags)
+        for head in expired:
+            first.add(head, "x", "expired")
+        slots = {one: first._by_slot.get(one, []) + events for one, events in each(self._by_slot.items())}
+        return [
+            (database, PutWithTtl(slot + _KIND + number.to_bytes(2, "big"), row, limits.EVENT_ROW_TTL_MS))
+            for (database, slot), events in each((first._by_slot | slots).items())
+            for number, row in enumerate(self._rows(events))
+        ]
+
+    def _rows(self, events: Sequence[Event]) -> Iterator[bytes]:
+        count = max(limits.EVENT_ROW_BYTES // (_EVENT_BYTES + max([len(one.key) for one in events])), 1)
+        for start in range(0, len(events), count):
+            yield r.encode_string(_pack((self.flags, events[start : start + count])))
+
+
+def key_of(row_key: bytes) -> bytes:
+    """The key that has this head row."""
+    return row_key[r.SLOT_BYTES + 1 :]
+
+
+def is_event_row(row_key: bytes) -> bool:
+    """Whether a row with this key has events."""
+    return row_key.startswith(_KIND, r.SLOT_BYTES)
+
+
+def decode_events(row: bytes) -> tuple[str, list[Event]]:
+    """(the flags of the writer, the events). Raises ValueError."""
+    return _unpack(row[r.HEADER_BYTES :])

@@ -1,0 +1,128 @@
+"""The keys of one database, opened for one client. Commands reach a view only through them."""
+
+from collections.abc import Iterable
+from typing import TypeVar, cast
+
+from zkv.documents.meter import tick
+from zkv.gateway.redis.model.collections import Collection, Value, new
+from zkv.gateway.redis.model.large_strings import LargeString, String
+from zkv.gateway.redis.model.rows import SLOT_BYTES
+from zkv.gateway.redis.model.view import DatabaseRights, Entry, View
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import WRONG_TYPE, RedisError, above_limit
+
+C = TypeVar("C", bound=Collection)
+
+
+class Keys:
+    """The keys of one database. `rights` None: the client may do everything.
+
+    The first use raises RedisError if the client may not read the database.
+    """
+
+    def __init__(self, view: View, database: int, rights: DatabaseRights | None) -> None:
+        self._view = view
+        self._rights = self._unchecked = rights
+        self.database = database
+
+    def select(self, database: int) -> None:
+        """Use the keys of another database from now on."""
+        self.database, self._unchecked = database, self._rights
+
+    def _opened(self) -> View:
+        tick()
+        if self._unchecked is not None:
+            self._view.open(self.database, self._unchecked)
+            self._unchecked = None
+        return self._view
+
+    @property
+    def allows_trees(self) -> bool:
+        """See View."""
+        return self._view.allows_trees
+
+    def require_field_ttls(self) -> None:
+        """See View."""
+        self._view.require_field_ttls()
+
+    def _entry(self, key: bytes) -> Entry:
+        return self._opened().entry(self.database, key)
+
+    def find(self, key: bytes) -> Value | None:
+        """The value, whatever its type, or None."""
+        return self._entry(key).value
+
+    def string(self, key: bytes) -> bytes | None:
+        """The bytes of the string, to compute with, or None. Raises RedisError for another type."""
+        value = self.any_string(key)
+        return self.content(value) if isinstance(value, LargeString) else value
+
+    def any_string(self, key: bytes) -> String | None:
+        """As `string`, but a large one is not loaded."""
+        value = self.find(key)
+        if value is not None and not isinstance(value, bytes) and not isinstance(value, LargeString):
+            raise RedisError(WRONG_TYPE)
+        return value
+
+    def content(self, string: String) -> bytes:
+        """The bytes of a string, to compute with. Raises RedisError."""
+        if len(string) > limits.COMPUTED_STRING_BYTES_MAX:
+            raise above_limit("the value for this command", limits.COMPUTED_STRING_BYTES_MAX)
+        return self._view.content(string)
+
+    def read(self, key: bytes, kind: type[C]) -> C | None:
+        """The collection, or None. Raises RedisError for another type."""
+        value = self.find(key)
+        if value is not None and type(value) is not kind:
+            raise RedisError(WRONG_TYPE)
+        return value
+
+    def open(self, key: bytes, kind: type[C]) -> C:
+        """The collection, to be changed. A missing one is created."""
+        value = self.read(key, kind)
+        if value is None:
+            value = new(kind)
+            self._view.set(self._entry(key), value)
+        return cast(C, value)
+
+    def set(self, key: bytes, value: Value, expires_ms: int = 0) -> None:
+        """Replace the key, whatever it was."""
+        self._view.set(self._opened().replaced(self.database, key), value, expires_ms)
+
+    def update(self, key: bytes, value: String) -> None:
+        """Change a string that was read. It keeps its time of expiry."""
+        entry = self._entry(key)
+        self._view.set(entry, value, entry.expires_ms)
+
+    def delete(self, key: bytes) -> bool:
+        """Delete the key. Returns whether it existed."""
+        entry = self._entry(key)
+        if entry.value is None:
+            return False
+        self._view.delete(entry)
+        return True
+
+    def rename(self, key: bytes, name: bytes) -> None:
+        """Give a key that exists another name. A large collection keeps its pages, also in another slot."""
+        entry, target = self._entry(key), self._entry(name)
+        value = entry.value
+        assert value is not None
+        if isinstance(value, Collection) and value.origin is not None:
+            is_near = entry.address.key[:SLOT_BYTES] == target.address.key[:SLOT_BYTES]
+            if not self._view.allows_trees or not (is_near or value.size > limits.RENAME_COPIED_BYTES):
+                value = value.copy()
+        self._view.set(target, value, entry.expires_ms)
+        self._view.delete(entry)
+
+    def expires_ms(self, key: bytes) -> int:
+        """The time of expiry, in ms since the epoch; 0: there is none, or no such key."""
+        return self._entry(key).expires_ms
+
+    def names(self) -> dict[bytes, str]:
+        """All keys with the names of their types. The commit does not require that they stay so."""
+        return self._opened().names(self.database)
+
+    def flush(self, databases: Iterable[int]) -> None:
+        """Delete all keys of some databases."""
+        for database in databases:
+            Keys(self._view, database, self._rights)._opened().flush(database)

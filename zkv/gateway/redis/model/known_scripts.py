@@ -1,0 +1,81 @@
+"""The scripts that a gateway knows: those of its clients, and those that SCRIPT LOAD has stored.
+
+SCRIPT FLUSH writes a row, and replies after SCRIPTS_KNOWN_S. A gateway uses its scripts for that long after it has read
+the row, and forgets them when the row has another version.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from typing import Final
+
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.sized_cache import SizedCache
+from zkv.gateway.redis.model.store import RowAddress, Rows, version_of
+from zkv.gateway.redis.protocol import limits
+from zkv.net import machine
+
+STORED: Final = b"script:"  # the prefix of the key of a stored script; its SHA-1 follows
+FLUSHED: Final = b"scripts-flushed"  # the key that SCRIPT FLUSH writes
+_DIGEST_BYTES: Final = 40
+
+
+class Scripts:
+    """The sources that a command can use, by their SHA-1 in lower case. `known`: those of the gateway."""
+
+    def __init__(self, known: SizedCache[bytes] | None = None) -> None:
+        self._known = known or SizedCache()
+        self._kept: dict[bytes, bytes] = {}  # the gateway can drop a script while the command waits
+
+    def get(self, digest: bytes) -> bytes | None:
+        """The source, or None."""
+        source = self._kept.get(digest)
+        if source is None and (source := self._known.get(digest)) is not None:
+            self._kept[digest] = source
+        return source
+
+    def add(self, digest: bytes, source: bytes) -> None:
+        """Make a script known."""
+        self._kept[digest] = source
+        self._known.add(digest, source, len(source))
+
+
+class KnownScripts:
+    """`database`: has the stored scripts. The methods raise ZkvError."""
+
+    def __init__(self, rows: Rows, database: int) -> None:
+        self._rows = rows
+        self._database = database
+        self._scripts = SizedCache[bytes]()
+        self._version = 0
+        self._read_s = float("-inf")  # when the read of that version began
+
+    async def current(self, digests: Iterable[bytes]) -> Scripts:
+        """The scripts for a command that has begun before this call, with the stored ones among `digests`.
+
+        The command can add to them. After a flush, later commands get others.
+        """
+        began_s = machine.monotonic_s()
+        if began_s - self._read_s >= limits.SCRIPTS_KNOWN_S:
+            flushed = self._address(FLUSHED)
+            version = version_of((await self._rows.load([flushed])).rows[flushed])
+            if began_s >= self._read_s:
+                self._scripts = self._scripts if version == self._version else SizedCache()
+                self._version, self._read_s = version, began_s
+        scripts = Scripts(self._scripts)
+        unknown = {
+            self._address(STORED + one): one
+            for one in digests
+            if scripts.get(one) is None and len(one) == _DIGEST_BYTES
+        }
+        if unknown:
+            for address, row in (await self._rows.load([*unknown])).rows.items():
+                if row is not None:
+                    scripts.add(unknown[address], row.value[r.HEADER_BYTES :])
+        return scripts
+
+    async def flushed(self) -> None:
+        """SCRIPT FLUSH was committed. Return when no gateway uses the earlier scripts."""
+        await asyncio.sleep(limits.SCRIPTS_KNOWN_S * limits.CLOCK_MARGIN)
+
+    def _address(self, key: bytes) -> RowAddress:
+        return RowAddress(self._database, r.head_key(key))

@@ -1,0 +1,141 @@
+"""Strings above the size of a row. Commands cut, join and move them without their content."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from zkv.core.shard.large_values.messages import LargeValue
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.protocol import limits
+
+HEADER_BYTES: Final = 9  # of a head row: the type and the time of expiry
+_SPAN_BYTES: Final = 200  # the memory of a part, besides its content
+_JOINED_BYTES: Final = 16 * 1024  # shorter neighbours become one part
+_ZEROS_BYTES: Final = 1024 * 1024
+
+
+class Span(NamedTuple):
+    """The bytes [start, end) of a stored or uploaded row, which begins with the type and the time of expiry."""
+
+    address: RowAddress
+    row: LargeValue
+    start: int
+    end: int
+
+    def pieces(self) -> Iterator["Span"]:
+        """The same bytes, cut at the borders of the pieces."""
+        size = self.row.piece_bytes
+        for first in range(self.start - self.start % size, self.end, size):
+            yield self._replace(start=max(first, self.start), end=min(first + size, self.end))
+
+
+class Zeros(NamedTuple):
+    """So many zero bytes."""
+
+    length: int
+
+
+Part = bytes | Span | Zeros
+
+
+class LargeString:
+    """A string as a sequence of parts. `size`: their memory."""
+
+    name: Final = "string"
+    is_empty: Final = False
+
+    def __init__(self, parts: Iterable[Part]) -> None:
+        self.parts: list[Part] = []
+        for part in filter(_length, parts):
+            last = self.parts[-1] if self.parts else None
+            if isinstance(part, bytes) and isinstance(last, bytes) and len(last) + len(part) <= _JOINED_BYTES:
+                self.parts[-1] = last + part
+            else:
+                self.parts.append(part)
+        self._length = sum(map(_length, self.parts))
+        self.size = sum([_SPAN_BYTES + (len(part) if isinstance(part, bytes) else 0) for part in self.parts])
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __getitem__(self, wanted: slice) -> "LargeString":
+        start, end, _ = wanted.indices(self._length)
+        parts: list[Part] = []
+        for part in self.parts:
+            length = _length(part)
+            if max(start, 0) < min(end, length):
+                parts.append(_cut(part, max(start, 0), min(end, length)))
+            start, end = start - length, end - length
+        return LargeString(parts)
+
+    def own_row(self, address: RowAddress) -> LargeValue | None:
+        """The row at this address whose whole string this is, if there is one."""
+        only = self.parts[0] if len(self.parts) == 1 else None
+        return only.row if isinstance(only, Span) and only == _whole(address, only.row) else None
+
+    def pieces(self) -> Iterator[bytes | Span]:
+        """The parts, with each span inside one piece."""
+        for part in self.parts:
+            if isinstance(part, Span):
+                yield from part.pieces()
+            elif isinstance(part, Zeros):
+                yield from (bytes(min(left, _ZEROS_BYTES)) for left in range(part.length, 0, -_ZEROS_BYTES))
+            else:
+                yield part
+
+
+class LargeElement(LargeString):
+    """An element of a list, or a value of a hash or a stream, that is not in memory. See `large_elements`."""
+
+
+class CopiedString(LargeString):
+    """A string of a reply, which a commit can delete. Before that, `parts` are replaced by those of an upload."""
+
+
+String = bytes | LargeString
+
+
+class Received(bytes):
+    """An argument that was uploaded while it arrived. Its own bytes only describe it, for MONITOR.
+
+    `string` None: the upload has failed, and `refusal` is the reply of the command.
+    """
+
+    string: String | None = None
+    refusal = ""
+
+
+def stored_string(address: RowAddress, row: LargeValue) -> LargeString:
+    """The string in a row."""
+    return LargeString([_whole(address, row)])
+
+
+def string_of(argument: bytes) -> String:
+    """The value that an argument stands for."""
+    if not isinstance(argument, Received):
+        return argument
+    assert argument.string is not None, "the session refuses the command"
+    return argument.string
+
+
+def joined(*strings: String | Zeros) -> String:
+    """The strings one after the other. A result that fits into a row is bytes, if all its content is at hand."""
+    parts: Sequence[Part] = [part for one in strings for part in (one.parts if isinstance(one, LargeString) else [one])]
+    if sum(map(_length, parts)) > limits.PIECE_BYTES or any(isinstance(part, Span) for part in parts):
+        return LargeString(parts)
+    return b"".join([part if isinstance(part, bytes) else bytes(_length(part)) for part in parts])
+
+
+def _whole(address: RowAddress, row: LargeValue) -> Span:
+    return Span(address, row, HEADER_BYTES, row.size)
+
+
+def _length(part: Part) -> int:
+    if isinstance(part, Span):
+        return part.end - part.start
+    return part.length if isinstance(part, Zeros) else len(part)
+
+
+def _cut(part: Part, start: int, end: int) -> Part:
+    if isinstance(part, Span):
+        return part._replace(start=part.start + start, end=part.start + end)
+    return Zeros(end - start) if isinstance(part, Zeros) else part[start:end]

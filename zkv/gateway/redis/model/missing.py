@@ -1,0 +1,89 @@
+"""The exceptions by which an execution asks for rows, and how it asks for many in one round."""
+
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+from zkv.documents.meter import NotBrief
+from zkv.gateway.redis.model.large_strings import LargeString, Span
+from zkv.gateway.redis.model.store import RowAddress
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+class Missing(Exception):
+    """These pages must be loaded. `ahead`: further ones that may be needed next."""
+
+    def __init__(self, addresses: Iterable[RowAddress], ahead: Iterable[RowAddress] = ()) -> None:
+        super().__init__()
+        self.addresses = list(addresses)
+        self.ahead = ahead
+
+
+class MissingContent(Missing):
+    """These parts of large strings or pages must be loaded."""
+
+    def __init__(self, spans: list[Span]) -> None:
+        super().__init__(())
+        self.spans = spans
+
+
+class MissingDigest(Missing):
+    """The digest of this string must be computed."""
+
+    def __init__(self, string: LargeString) -> None:
+        super().__init__(())
+        self.string = string
+
+
+class UnrecordedExpiry(Missing):
+    """A field has expired by this gateway's clock. The head row of its hash must record that first."""
+
+
+class MissingGate(Missing):
+    """The cluster must be asked whether it can have gateways of release 0.2.0."""
+
+
+class MissingNames(Exception):
+    """The names of all keys of this database must be loaded."""
+
+    def __init__(self, database: int) -> None:
+        super().__init__()
+        self.database = database
+
+
+class MissingPage(Exception):
+    """A page of this key does not exist. The key has changed since its head row was read, or it is damaged."""
+
+    def __init__(self, key: bytes) -> None:
+        super().__init__()
+        self.key = key
+
+
+class OutdatedPage(Exception):
+    """A page does not fit its branch, because one of them is from a cache. The execution must be repeated."""
+
+
+def together(step: Callable[[T], R], items: Iterable[T]) -> list[R]:
+    """The result of a step for each item. If steps lack pages, one `Missing` names those of all steps.
+
+    So the number of executions grows with the depth of a tree, and not with the items. The steps after the first that
+    lacks a page can meet a half-done change. That does no harm, because the view is discarded.
+    """
+    results: list[R] = []
+    addresses: dict[RowAddress, None] = {}
+    ahead: Iterable[RowAddress] = ()
+    for item in items:
+        try:
+            results.append(step(item))
+        except Exception as error:
+            if type(error) is Missing:
+                ahead = () if addresses else error.ahead
+                addresses |= dict.fromkeys(error.addresses)
+                continue
+            if addresses and not isinstance(error, NotBrief):
+                break
+            raise
+    if addresses:
+        raise Missing(addresses, ahead)
+    return results

@@ -1,0 +1,81 @@
+"""Values in memory as a whole, between RDB and the pages of zkv. Equal values have equal contents."""
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from zkv.documents.meter import each, ordered
+from zkv.gateway.redis.model.collections import Collection, HashValue, StreamValue, new
+from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.pages import item_bytes
+from zkv.gateway.redis.model.pending_entries import by_consumer
+from zkv.gateway.redis.model.tree_writes import PagedList
+from zkv.gateway.redis.protocol import limits
+
+_FEW_ITEMS: Final = 512  # more never fit into one page
+
+
+class Items(NamedTuple):
+    """A collection. `lists`: the items of its paged lists in their order, without those that follow from the others."""
+
+    kind: type[Collection]
+    lists: list[list[Any]]
+    extra: Any = None
+
+
+Content = bytes | Items
+
+
+def items_of(value: Collection) -> Items:
+    """Read all pages. Can raise Missing."""
+    if isinstance(value, HashValue):
+        return Items(HashValue, [value.live(_all_items(value.lists[0]))])
+    lists: list[list[Any]] = [*together(_all_items, value.lists[:2])]
+    if not isinstance(value, StreamValue):
+        return Items(type(value), lists)
+    return Items(StreamValue, lists, msgspec.msgpack.decode(msgspec.msgpack.encode(value.extra)))  # without tuples
+
+
+def _all_items(items: PagedList[Any]) -> list[Any]:
+    if len(items.root.numbers) == len(items.leaves) == items.root.level == 1:  # for speed: the only leaf is at hand
+        leaf = items.leaves.get(items.root.numbers[0])
+        if leaf is not None:
+            return [*leaf.items]
+    return [*items]
+
+
+def has_field_ttls(content: object) -> bool:
+    """Whether it is a hash in which a field has a TTL."""
+    return isinstance(content, Items) and content.kind is HashValue and 3 in map(len, content.lists[0])
+
+
+def without_expired(items: Items, at_ms: int) -> Items | None:
+    """The value without the fields that have expired at this time. None: it has no others."""
+    if not has_field_ttls(items):
+        return items
+    live = [one for one in each(items.lists[0]) if len(one) == 2 or one[2] > at_ms]
+    return Items(HashValue, [live]) if live else None
+
+
+def stored_lists(items: Items, *, may_index: bool) -> Sequence[list[Any]]:
+    """The items of all paged lists. `may_index`: see PendingEntries."""
+    if has_field_ttls(items):
+        return [*items.lists, ordered([(one[2], one[0]) for one in each(items.lists[0]) if len(one) > 2])]
+    if items.kind is not StreamValue:
+        return items.lists
+    is_indexed = may_index and len(items.lists[1]) >= limits.INDEXED_PENDING_MIN
+    return [*items.lists, by_consumer(items.lists[1]) if is_indexed else []]
+
+
+def collection_of(items: Items, *, may_index: bool) -> Collection:
+    """A new collection. It shares no paged list with `items`."""
+    value: Collection = new(items.kind)
+    for part, some in enumerate(stored_lists(items, may_index=may_index)):
+        target = value.paged_list(part)
+        if some and len(some) <= _FEW_ITEMS and item_bytes(some) <= limits.PAGE_BYTES:
+            target.begin_with([*some])
+        else:
+            target.extend(some)
+    value.extra, value.has_new_extra = items.extra, True
+    return value

@@ -1,0 +1,308 @@
+"""How keys lie in a zkv table, and the encoding of their rows.
+
+A key's head row has its type, its time of expiry and, if it is small, its whole value. Larger collections have a row
+for each page. All rows of a key begin with the hash slot of its name, as in Redis Cluster, and the delimiter of the
+table. So they are in one shard with all keys of the same hash tag, until the slot outgrows it (see `group_cuts`).
+
+A large key that is renamed keeps its pages in the slot where they are. Its head row then names that slot, and an owner
+row, whose key is the prefix of the pages, names the head row. Garbage rows name pages that a trim has cut off.
+
+A string above the size of a row is a large value of zkv. Its type and time of expiry are read from the first bytes,
+which its header has. A new time of expiry changes only these. A page with a large element is a large value too.
+
+A hash whose fields all have a TTL has the expiry time of the last one in its head row, so it expires as any key does.
+
+A watched key that does not exist has a marker in place of its head row. Each write of the key replaces or deletes the
+marker, so its version shows that the key has not existed since. The marker's time of expiry is for the sweeper only.
+"""
+
+from binascii import crc_hqx
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.commands import Put
+from zkv.gateway.redis.model.collections import KINDS, Collection, HashValue, Value, whole_item
+from zkv.gateway.redis.model.field_times import NO_TIMES, FieldTimes, decode_times
+from zkv.gateway.redis.model.large_strings import HEADER_BYTES as HEADER_BYTES
+from zkv.gateway.redis.model.large_strings import LargeElement, Part
+from zkv.gateway.redis.model.page_tree import Key, Source
+from zkv.gateway.redis.model.pages import Branch, cut, item_bytes
+from zkv.gateway.redis.model.tree_writes import ROOT, PagedList, PageName
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.limits import KEY_BYTES_MAX as ROW_KEY_BYTES_MAX
+from zkv.limits import TTL_MS_MAX
+from zkv.net import machine
+
+SLOTS: Final = 16_384
+SLOT_BYTES: Final = 5  # four hexadecimal digits and the delimiter
+KEY_BYTES_MAX: Final = ROW_KEY_BYTES_MAX - SLOT_BYTES - 1  # of a key; a command with a longer one is refused
+_RECENT_KEYS: Final = 2_000  # whose row keys are not computed again; at most 16 MiB
+_STRING: Final = ord("s")
+_MARKER: Final = ord("w")
+_TYPES: Final = dict(zip(b"lhezx", KINDS, strict=True))
+_TYPE_BYTES: Final = {kind: byte for byte, kind in _TYPES.items()}
+_LONG_STRING: Final = b"\xc6"  # in msgpack, before a length of 4 bytes
+_COPIED_BYTES_MAX: Final = 2**16 - 1  # longer strings have that form
+GENERATION_BYTES: Final = 8
+LARGE_PAGE_NUMBERS: Final = 1 << 50  # the first one; cursors have these numbers, and some clients keep them in doubles
+_BRANCH: Final = 0x40  # in the key of a page, with the number of the paged list
+_GARBAGE: Final = 0x80
+_Item = bytes | tuple[Any, ...]
+_Columns = tuple[list[int], list[int], list[int], list[_Item | None]]
+decode_page: Final[Callable[[bytes], list[Any]]] = msgspec.msgpack.Decoder(list[_Item]).decode
+decode_branch: Final[Callable[[bytes], _Columns]] = msgspec.msgpack.Decoder(_Columns).decode
+decode_garbage: Final[Callable[[bytes], list[PageName]]] = msgspec.msgpack.Decoder(list[PageName]).decode
+_pack = msgspec.msgpack.Encoder().encode
+_unpack_head = msgspec.msgpack.Decoder(tuple[bytes, list[list[msgspec.Raw]], Any]).decode
+_unpack_number = msgspec.msgpack.Decoder(int).decode
+_unpack_directory = msgspec.msgpack.Decoder(list[tuple[int, int, int, _Item | None]]).decode
+
+
+class Head(NamedTuple):
+    """A decoded head row. `generation` names the rows of the pages; empty: there are none.
+
+    If they are not in the slot of the key, their slot follows its GENERATION_BYTES.
+    """
+
+    value: Value
+    expires_ms: int
+    generation: bytes
+
+
+def slot_of(key: bytes) -> int:
+    """Return the hash slot of a key: that of its hash tag, if it has one."""
+    return crc_hqx(hash_tag(key) or key, 0) % SLOTS
+
+
+def hash_tag(key: bytes) -> bytes | None:
+    """Return the text in the first pair of braces, unless it is empty."""
+    start = key.find(b"{")
+    end = key.find(b"}", start + 1) if start >= 0 else -1
+    return key[start + 1 : end] if end > start + 1 else None
+
+
+@lru_cache(_RECENT_KEYS)
+def head_key(key: bytes) -> bytes:
+    """Return the row key of the head of a key. Raises RedisError if the key is too long."""
+    if len(key) > KEY_BYTES_MAX:
+        raise RedisError(f"ERR the key is larger than {KEY_BYTES_MAX} bytes, the maximum of zkv")
+    return b"%04x/h%b" % (slot_of(key), key)
+
+
+def page_key(prefix: bytes, part: int, level: int, number: int) -> bytes:
+    """Return the row key of a page. `part`: which of the paged lists of the value."""
+    return b"%b%c%b" % (prefix, part | _BRANCH if level else part, number.to_bytes(8 if number >> 32 else 4, "big"))
+
+
+def garbage_key(prefix: bytes, part: int, number: int) -> bytes:
+    """Return the key of a garbage row of a paged list."""
+    return page_key(prefix, part | _GARBAGE, 0, number)
+
+
+def garbage_prefix(prefix: bytes, part: int) -> bytes:
+    """Return the prefix of the garbage rows of a paged list."""
+    return b"%b%c" % (prefix, part | _GARBAGE)
+
+
+def part_of_garbage(row_key: bytes) -> int | None:
+    """Return the number of the paged list, if this row under the prefix of some pages is a garbage row."""
+    part = row_key[len(prefix_of_page(row_key)) :][:1]
+    return part[0] ^ _GARBAGE if part and part[0] & _GARBAGE else None
+
+
+def large_page_number(secret: bytes, place: int) -> int:
+    """Return the number of a large page, which is above all counted ones. `secret`: 8 random bytes."""
+    return LARGE_PAGE_NUMBERS + (int.from_bytes(secret, "big") + place) % LARGE_PAGE_NUMBERS
+
+
+def heads_prefix(slot: bytes) -> bytes:
+    """Return the prefix of the head rows of a slot. `slot`: the first SLOT_BYTES of a row key."""
+    return slot + b"h"
+
+
+def pages_prefix(row_key: bytes, generation: bytes) -> bytes:
+    """Return the prefix of the pages of one value, which is also the key of their owner row. `row_key`: of the head."""
+    return b"%bp%b" % (generation[GENERATION_BYTES:] or row_key[:SLOT_BYTES], generation[:GENERATION_BYTES])
+
+
+def prefix_of_page(row_key: bytes) -> bytes:
+    """Return that prefix for a page, a garbage row or an owner row."""
+    return row_key[: SLOT_BYTES + 1 + GENERATION_BYTES]
+
+
+def prefix_of_head(row_key: bytes, row: bytes) -> bytes:
+    """Return that prefix for a head row; empty for a string or a marker."""
+    generation = generation_of(row)
+    return generation and pages_prefix(row_key, generation)
+
+
+def generation_at(prefix: bytes, row_key: bytes) -> bytes:
+    """Return the generation by which this head row names the pages with a prefix."""
+    slot = prefix[:SLOT_BYTES]
+    return prefix[SLOT_BYTES + 1 :] + (b"" if row_key.startswith(slot) else slot)
+
+
+def is_head(row_key: bytes) -> bool:
+    """Whether this is the row key of a head row or a marker."""
+    return row_key.startswith(b"h", SLOT_BYTES)
+
+
+def generation_of_page(row_key: bytes) -> bytes | None:
+    """Return the generation in the row key of a page; None for a head row."""
+    return row_key[SLOT_BYTES + 1 : SLOT_BYTES + 9] if row_key[SLOT_BYTES : SLOT_BYTES + 1] == b"p" else None
+
+
+def generation_of(row: bytes) -> bytes:
+    """Return the generation of the pages that a head row names; empty for a string or a marker."""
+    generation: bytes = b"" if row[0] not in _TYPES else _unpack_head(row[HEADER_BYTES:])[0]
+    return generation
+
+
+def name_of(row_key: bytes, row: bytes, at_ms: int) -> tuple[bytes, str] | None:
+    """Return the key and the name of its type, if this is the head row of a key that exists at that time."""
+    if not is_head(row_key) or is_marker(row) or has_expired(row, at_ms):
+        return None
+    return row_key[SLOT_BYTES + 1 :], "string" if row[0] == _STRING else _TYPES[row[0]].name
+
+
+def now_ms() -> int:
+    """Return the time that times of expiry are compared with: in ms since the epoch."""
+    return int(machine.wall_s() * 1_000)
+
+
+def has_expired(row: bytes, at_ms: int) -> bool:
+    """Whether a head row has expired. The cluster deletes it later, and much later after an outage or a restore."""
+    return 0 < expiry_of(row) <= at_ms
+
+
+def expiry_of(row: bytes) -> int:
+    """Return the expiry time of a head row, in ms since the epoch; 0: it has none."""
+    return int.from_bytes(row[1:HEADER_BYTES], "big")
+
+
+def field_times(row: bytes) -> FieldTimes:
+    """Return what a head row records about the TTLs of fields."""
+    return decode_times(_unpack_head(row[HEADER_BYTES:])[2]) if _TYPES.get(row[0]) is HashValue else NO_TIMES
+
+
+def encode_marker(expires_ms: int) -> bytes:
+    """Return the marker of a watched key that does not exist."""
+    return b"w" + expires_ms.to_bytes(8, "big")
+
+
+def is_marker(row: bytes) -> bool:
+    """Whether a head row is a marker."""
+    return row[0] == _MARKER
+
+
+def encode_string(value: bytes, expires_ms: int = 0) -> bytes:
+    """Return the head row of a string. `expires_ms`: since the epoch; 0: never."""
+    return b"s" + expires_ms.to_bytes(8, "big") + value
+
+
+def put_head(row_key: bytes, row: bytes, at_ms: int) -> Put | PutWithTtl:
+    """Return the write of a head row at this time. The cluster deletes the row after its key has expired."""
+    left_ms = ttl_ms(row, at_ms)
+    return PutWithTtl(row_key, row, left_ms) if left_ms else Put(row_key, row)
+
+
+def ttl_ms(row: bytes, at_ms: int) -> int:
+    """Return the TTL of a head row that is written at this time; 0: none."""
+    expires_ms = expiry_of(row)
+    return expires_ms and min(max(expires_ms - at_ms, 1), TTL_MS_MAX)
+
+
+def is_string(row: bytes) -> bool:
+    """Whether a head row is that of a string. Its value follows after HEADER_BYTES."""
+    return row[0] == _STRING
+
+
+def decode_head(row: bytes, source: Callable[[bytes, int], Source]) -> Head:
+    """Decode a head row that is no marker. `source` gets the generation and the number of a paged list."""
+    expires_ms = expiry_of(row)
+    if row[0] == _STRING:
+        return Head(row[HEADER_BYTES:], expires_ms, b"")
+    kind = _TYPES[row[0]]
+    generation, lists, extra = _unpack_head(row[HEADER_BYTES:])
+    keys = kind.keys if len(lists) <= len(kind.keys) else (*kind.keys, whole_item)
+    decoded = [_decode_list(one, source(generation, part), keys[part]) for part, one in enumerate(lists)]
+    decoded += [
+        PagedList(key, 0, None, source(generation, part)) for part, key in enumerate(kind.keys) if part >= len(lists)
+    ]
+    value = kind(decoded, extra)
+    if extra is not None and isinstance(value, HashValue):
+        value.times = decode_times(extra)
+        expires_ms = value.times.key_ms
+    return Head(value, expires_ms, generation)
+
+
+def encode_collection(value: Collection, expires_ms: int, generation: bytes) -> bytes:
+    """Return the head row of a collection. A third paged list is left out until it is used: 0.2.0 has none.
+
+    A gateway of 0.2.0 fails at such a list, and at the second one of a hash, before it uses or changes the value.
+    """
+    lists = [_encode_list(one) for part, one in enumerate(value.lists) if part < 2 or one.next_number]
+    return (
+        _TYPE_BYTES[type(value)].to_bytes(1, "big")
+        + expires_ms.to_bytes(8, "big")
+        + _pack((generation, lists, value.extra))
+    )
+
+
+def encode_branch(branch: Branch) -> bytes:
+    """Return the row of a branch. The first separator only matters if it has no text."""
+    return _pack(_columns(branch))
+
+
+def _columns(branch: Branch) -> tuple[list[Any], ...]:
+    return branch.numbers, branch.counts, branch.sizes, [cut(branch.separators[0], 0), *branch.separators[1:]]
+
+
+def encode_page(items: list[Any]) -> bytes:
+    """Return the row of a leaf, or a garbage row."""
+    return _pack(items)
+
+
+def reply_copy_key(row_key: bytes) -> bytes:
+    """The key for the pieces of a copy of this row. It never has a row, and a full table accepts its pieces."""
+    return row_key[:SLOT_BYTES] + b"r"
+
+
+def encode_in_parts(value: object) -> list[Part]:
+    """As `encode_page`, but each large string is a part of its own, and is not copied."""
+    if isinstance(value, LargeElement):
+        return [_LONG_STRING + len(value).to_bytes(4, "big"), *value.parts]
+    if isinstance(value, bytes) and len(value) > _COPIED_BYTES_MAX:
+        return [_LONG_STRING + len(value).to_bytes(4, "big"), value]
+    if not isinstance(value, list | tuple) or item_bytes(value) <= min(_COPIED_BYTES_MAX, limits.PIECE_BYTES):
+        return [_pack(value)]
+    head = _pack([None] * len(value))[: -len(value)]
+    return [head, *[part for one in value for part in encode_in_parts(one)]]
+
+
+def _encode_list(value: PagedList[Any]) -> tuple[object, ...]:
+    """A gateway of 0.2.0 fails at the third form before it uses or changes the value."""
+    if value.is_inline:
+        return value.next_number, [*value]
+    if not value.separator_bytes:
+        return value.next_number, None, [*zip(*value.root.columns, strict=True)]
+    return value.next_number, None, value.root.level, value.separator_bytes, _columns(value.root)
+
+
+def _decode_list(stored: list[msgspec.Raw], source: Source, key: Key | None) -> PagedList[Any]:
+    next_number = _unpack_number(stored[0])
+    if len(stored) == 2:
+        result: PagedList[Any] = PagedList(key, next_number, None, source)
+        if inline := decode_page(bytes(stored[1])):
+            result.begin_with(inline)
+        return result
+    if len(stored) == 3:
+        columns = [list(column) for column in zip(*_unpack_directory(stored[2]), strict=True)]
+        return PagedList(key, next_number, Branch(ROOT, 1, columns), source)
+    root = Branch(ROOT, _unpack_number(stored[2]), decode_branch(bytes(stored[4])))
+    return PagedList(key, next_number, root, source, _unpack_number(stored[3]))

@@ -1,0 +1,35 @@
+"""A cache that is bounded in bytes."""
+
+from collections import OrderedDict
+from typing import Final, Generic, TypeVar
+
+from zkv.gateway.redis.protocol import limits
+
+T = TypeVar("T")
+_ENTRY_BYTES: Final = 300
+
+
+class SizedCache(Generic[T]):
+    """Values by bytes. The least recently used ones are dropped above SCRIPTS_BYTES_MAX."""
+
+    def __init__(self) -> None:
+        self._entries: OrderedDict[bytes, tuple[T, int]] = OrderedDict()
+        self._bytes = 0
+
+    def get(self, key: bytes) -> T | None:
+        """The value, or None."""
+        entry = self._entries.get(key)
+        if entry is None:
+            return None
+        self._entries.move_to_end(key)
+        return entry[0]
+
+    def add(self, key: bytes, value: T, size: int) -> None:
+        """Keep a value of this size, unless the key has one."""
+        if key in self._entries:
+            return
+        size += len(key) + _ENTRY_BYTES
+        self._entries[key] = (value, size)
+        self._bytes += size
+        while self._bytes > limits.SCRIPTS_BYTES_MAX:
+            self._bytes -= self._entries.popitem(last=False)[1][1]

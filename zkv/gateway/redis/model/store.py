@@ -1,0 +1,138 @@
+"""What commands need from the tables of the databases."""
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+from zkv.core.protocol.quotas import Quota, WhenFull
+from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.key_counts import KeyCounts
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.gateway.redis.model.event_setting import EventSetting
+
+if TYPE_CHECKING:
+    from zkv.gateway.redis.cluster.large_rows import LargeRows
+
+Placed = tuple[int, AtomicOperation]  # number of the database, operation
+
+
+class RowAddress(NamedTuple):
+    """A row: the number of the database and the key of the row in its table."""
+
+    database: int
+    key: bytes
+
+
+class StoredRow(NamedTuple):
+    """A row as it was read. The cluster never gives a row the same version twice.
+
+    `large`: the header of a large string or page. Then `value` has only the first bytes of the row.
+    """
+
+    value: bytes
+    version: int
+    large: LargeValue | None = None
+
+
+RowsByAddress = Mapping[RowAddress, StoredRow | None]  # None: there is no such row
+Versions = Mapping[RowAddress, int]  # 0: there is no such row
+
+
+class Loaded(NamedTuple):
+    """The result of a load. `is_one_moment`: all rows were like this at the same time. `size`: bytes."""
+
+    rows: RowsByAddress
+    is_one_moment: bool
+    size: int = 0
+
+
+class PagesOfKey(NamedTuple):
+    """The pages of one value of a key."""
+
+    head: RowAddress
+    generation: bytes
+
+
+class Rows(Protocol):
+    """The tables with the rows of all databases. The methods raise ZkvError."""
+
+    @property
+    def events(self) -> EventSetting:
+        """Which keyspace events the commits must store."""
+
+    @property
+    def allows_trees(self) -> bool:
+        """Whether collections may get forms that gateways of release 0.2.0 do not know."""
+
+    @property
+    def large(self) -> "LargeRows":
+        """The content of large strings."""
+
+    async def read_gate(self) -> None:
+        """Bring `allows_trees` up to date."""
+
+    async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
+        """Read rows. Raises RedisError if they are larger than what one execution may read."""
+
+    async def load_cached(self, addresses: Sequence[RowAddress]) -> Loaded:
+        """As `load`, for commands that write nothing. It can use the read cache."""
+
+    async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
+        """Read head rows and all their pages at one moment, whatever is written meanwhile. None: try again."""
+
+    async def hold(self, versions: Versions) -> bool:
+        """Whether rows that were loaded before all had these versions at one moment of this call.
+
+        Raises TooLarge or NotPossible if more of them are absent than a transaction can check.
+        """
+
+    async def commit(
+        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = (), in_parts: bool = False
+    ) -> Sequence[int] | None:
+        """If the rows have the required versions, delete all keys of the `flushed` databases and then write.
+
+        Returns the versions of the writes; 0: unknown. None: there was a conflict, and nothing was written.
+        Raises TooLarge above the limits of one batch; with `in_parts`, above those of a transaction.
+        """
+
+    async def delete(self, versions: Versions) -> None:
+        """Delete each of these rows that still has its version."""
+
+    def sweep_at(self, pages: Mapping[PagesOfKey, int]) -> None:
+        """These pages, or those that garbage rows name, probably belong to no key from these times on (ms)."""
+
+    async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
+        """Return True when the row has another version, or False after the timeout."""
+
+    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
+        """The (key, type) pairs of some hash slots from `start` on, and the next slot; 0: these were the last ones.
+
+        `limit`: the least number of keys after which the reply ends with a slot; 0: return all, at one moment.
+        """
+
+    async def count(self, database: int) -> int:
+        """The number of keys: of a small database at one moment, and else as `key_counts`."""
+
+    async def databases(self) -> Sequence[int]:
+        """The databases that have a table in the gateway's shard map."""
+
+    async def key_counts(self, database: int) -> KeyCounts:
+        """The sums of the counts that the leaders of the shards keep."""
+
+    async def flush(self, databases: Sequence[int]) -> None:
+        """Delete all keys of these databases, however many they have."""
+
+    async def quotas(self, timeout_s: float) -> Sequence[tuple[Quota, int]]:
+        """The quotas of all tables, each with the bytes of its table."""
+
+    async def set_quotas(self, max_bytes: int | None, when_full: WhenFull | None, label: str) -> None:
+        """Change the quota of each database. None: unchanged."""
+
+
+def stored_row(value: StoredValue, version: int) -> StoredRow:
+    """A row with a value or a header."""
+    return StoredRow(value.first, version, value) if isinstance(value, LargeValue) else StoredRow(value, version)
+
+
+def version_of(row: StoredRow | None) -> int:
+    """The version that a condition on this row requires."""
+    return 0 if row is None else row.version

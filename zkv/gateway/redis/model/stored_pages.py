@@ -1,0 +1,145 @@
+"""The rows of the pages of a collection: how an execution reads them, and what its commit writes."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple, Protocol, cast
+
+from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.commands import Delete, Put
+from zkv.documents.meter import each
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.collections import Collection
+from zkv.gateway.redis.model.large_elements import loaded_bytes_max
+from zkv.gateway.redis.model.large_strings import LargeString
+from zkv.gateway.redis.model.missing import Missing, MissingPage
+from zkv.gateway.redis.model.page_tree import Key
+from zkv.gateway.redis.model.pages import Branch, Leaf
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.tree_writes import PagedList, PageName
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import above_limit
+from zkv.limits import LARGE_VALUE_BYTES_MAX
+
+_SHORT_FIELD_BYTES: Final = 64  # do not count with their value, so that a hash can keep a copy of any list element
+
+
+class PageRows(Protocol):
+    """The rows of an execution."""
+
+    def is_known(self, address: RowAddress) -> bool:
+        """Whether the row is loaded or cached."""
+
+    def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
+        """A known row, decoded. None: it does not exist."""
+
+
+class StoredPages:
+    """The pages of one paged list of the key with this head row. See `Source`."""
+
+    __slots__ = ("_generation", "_head", "_part", "_rows")
+
+    def __init__(self, rows: PageRows, head: RowAddress, generation: bytes, part: int) -> None:
+        self._rows = rows
+        self._head = head
+        self._generation = generation
+        self._part = part
+
+    def require(self, level: int, numbers: Sequence[int], ahead: Sequence[int] = ()) -> None:
+        """See Source.require."""
+        is_known = self._rows.is_known
+        if missing := [one for number in each(numbers) if not is_known(one := self._address(level, number))]:
+            raise Missing(missing, (one for number in ahead if not is_known(one := self._address(level, number))))
+
+    def read(self, level: int, number: int) -> Sequence[Any] | None:
+        """See Source.read."""
+        address = self._address(level, number)
+        if not self._rows.is_known(address):
+            raise Missing([address])
+        return self._rows.page(address, r.decode_branch if level else r.decode_page)
+
+    def absent(self) -> Exception:
+        """See Source.absent."""
+        return MissingPage(self._head.key[r.SLOT_BYTES + 1 :])
+
+    def _address(self, level: int, number: int) -> RowAddress:
+        prefix = r.pages_prefix(self._head.key, self._generation)
+        return RowAddress(self._head.database, r.page_key(prefix, self._part, level, number))
+
+
+class LargePage(NamedTuple):
+    """The write of a leaf in pieces."""
+
+    key: bytes
+    content: LargeString
+
+
+class PageWrites:
+    """The writes for the pages of a collection under this prefix. `secret`: 8 random bytes, the same in all attempts.
+
+    `has_garbage`: there is a row that names pages for the sweeper.
+    """
+
+    def __init__(self, value: Collection, prefix: bytes, secret: bytes) -> None:
+        self.operations: list[AtomicOperation] = []
+        self.large: list[LargePage] = []
+        self.has_garbage = False
+        self._prefix = prefix
+        self._secret = secret
+        self._large_leaves = 0
+        for part, one in enumerate(value.lists):
+            if one.is_inline:
+                self._remove(part, one, one.stored_pages())
+                continue
+            for parent, page in each([*one.changed_pages()]):
+                self._write(part, parent, page, one.key)
+            self._remove(part, one, one.removed)
+
+    def _write(self, part: int, parent: Branch, page: Leaf | Branch, sort_key: Key | None) -> None:
+        key = r.page_key(self._prefix, part, page.level, page.number)
+        if isinstance(page, Branch):
+            self.operations.append(Put(key, r.encode_branch(page)))
+        elif page.size <= limits.PIECE_BYTES:
+            self._put(key, LargeString([r.encode_page(page.items)]))
+        else:  # its row key is the same in each attempt, so that it is uploaded once
+            _check_sizes(page, sort_key)
+            self.operations += [Delete(key)] if page.is_stored else []
+            number = r.large_page_number(self._secret, self._large_leaves)
+            self._large_leaves += 1
+            parent.numbers[parent.numbers.index(page.number)] = number
+            self._put(r.page_key(self._prefix, part, 0, number), LargeString(r.encode_in_parts(page.items)))
+
+    def _put(self, key: bytes, row: LargeString) -> None:
+        """A large leaf is not copied: the shorter an attempt is, the less often another gateway interferes."""
+        if len(row) <= limits.PIECE_BYTES:
+            self.operations.append(Put(key, b"".join(cast(list[bytes], row.parts))))
+        elif len(row) > LARGE_VALUE_BYTES_MAX:
+            raise above_limit("the value with its fields", LARGE_VALUE_BYTES_MAX)
+        else:
+            self.large.append(LargePage(key, row))
+
+    def _remove(self, part: int, value: PagedList[Any], names: Sequence[PageName]) -> None:
+        """Delete a few pages, and name the others in rows for the sweeper."""
+        known = [one for one in names if not one.has_pages]
+        deleted = known[: limits.DELETED_PAGES_MAX]
+        self.operations += [Delete(r.page_key(self._prefix, part, one.level, one.number)) for one in deleted]
+        left = [*known[len(deleted) :], *[one for one in names if one.has_pages]]
+        for start in range(0, len(left), limits.SWEEP_ROWS_MAX):
+            row = r.encode_page(left[start : start + limits.SWEEP_ROWS_MAX])
+            self.operations.append(Put(r.garbage_key(self._prefix, part, value.next_number), row))
+            value.next_number += 1
+            self.has_garbage = True
+
+
+def _check_sizes(leaf: Leaf, sort_key: Key | None) -> None:
+    """Raise RedisError if a reader would have to load too much of an item."""
+    for item in leaf.items:
+        key_bytes = _text_bytes(sort_key(item), leaf.size) if sort_key is not None else 0
+        item_bytes = _text_bytes(item, loaded_bytes_max()) - min(key_bytes, _SHORT_FIELD_BYTES)
+        if max(key_bytes, item_bytes) > loaded_bytes_max():
+            raise above_limit("the value", limits.MEMBER_BYTES_MAX)
+
+
+def _text_bytes(item: object, longest: int) -> int:
+    """The size of the strings in an item of a page, without those above `longest`."""
+    if isinstance(item, tuple | list):
+        return sum([_text_bytes(one, longest) for one in item])
+    return len(item) if isinstance(item, bytes) and len(item) <= longest else 0

@@ -1,0 +1,109 @@
+"""The tables of the Redis databases: their names, and how they are created and scanned.
+
+No commit can require that a table is absent. So before a gateway creates the table of a database, it marks the database
+as used, by a row that is never deleted. A flush that has found no table requires that there is no mark (rule 41).
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from zkv.client.aio import AsyncClient
+from zkv.core.client.scan import Scan, ScanPage, encode_cursor
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.core.shardmap.known_tables import is_redis_database
+from zkv.errors import AccessDeniedError, NoSuchTable, ZkvError
+from zkv.gateway.redis.protocol import limits
+from zkv.monitoring import gateways
+
+DATABASES: Final = 16
+SYSTEM_DATABASE: Final = 16  # has the scripts and functions; clients cannot select it
+CHANNELS_TABLE: Final = "redis-channels"
+TABLES: Final = tuple([f"redis-{database}" for database in range(SYSTEM_DATABASE + 1)])
+
+
+def table_name(database: int) -> str:
+    """The table of a database."""
+    return TABLES[database]
+
+
+async def create_table(client: AsyncClient, table: str) -> None:
+    """Create the table with one shard, where a transaction is one log entry. Load and size split it later."""
+    try:
+        if is_redis_database(table):
+            with suppress(AccessDeniedError):  # only an import has fewer rights than a gateway
+                await _mark_used(client, table)
+        await _create(client, table)
+    except ZkvError as error:
+        raise error.with_effect("none") from None  # of the command that needs the table
+
+
+async def _create(client: AsyncClient, table: str) -> None:
+    await client.create_table(table, "range", delimiter=b"/", if_not_exists=True, timeout_s=limits.REQUEST_S)
+
+
+def _mark_of(table: str) -> bytes:
+    return gateways.USED_PREFIX + table.encode()
+
+
+async def _mark_used(client: AsyncClient, table: str) -> None:
+    if not await _is_used(client, table):
+        await client.put(_mark_of(table), b"", table=gateways.TABLE, timeout_s=limits.REQUEST_S)
+
+
+async def _is_used(client: AsyncClient, table: str) -> bool:
+    """Creates the table of the marks if it is missing."""
+    try:
+        return await client.get(_mark_of(table), table=gateways.TABLE, timeout_s=limits.REQUEST_S) is not None
+    except NoSuchTable:
+        await _create(client, gateways.TABLE)
+        return False
+
+
+def unused_checks(databases: Iterable[int]) -> list[tuple[str, AtomicOperation]]:
+    """The conditions of a commit that no gateway has begun to create the tables of these databases."""
+    return [(gateways.TABLE, CheckVersion(_mark_of(table_name(database)), 0)) for database in databases]
+
+
+async def create_used(client: AsyncClient, databases: Sequence[int]) -> None:
+    """Create the tables of those databases for which `unused_checks` fail: a gateway may be about to do so."""
+
+    async def create(table: str) -> None:
+        if await _is_used(client, table):
+            await _create(client, table)
+
+    try:
+        await asyncio.gather(*[create(table_name(database)) for database in databases])
+    except ZkvError as error:
+        raise error.with_effect("none") from None
+
+
+async def scan_pages(
+    client: AsyncClient, table: str, *, start: bytes = b"", prefix: bytes = b"", limit: int | None = None
+) -> AsyncIterator[ScanPage]:
+    """Iterate over the pages of a scan. Each shows a range of one shard at one moment. Without a table, it ends.
+
+    Of a large string, a page has only the first bytes. `start`: a key, or the position of a page.
+    """
+    cursor = encode_cursor(start, reverse=False) if start else None
+    scan = Scan(table, cursor=cursor, prefix=prefix, limit=limit, page_size=limits.SCAN_ROWS_MAX, headers=True)
+    while (request := scan.next_request()) is not None:
+        try:
+            page = await client.ask(request, timeout_s=limits.REQUEST_S)
+        except NoSuchTable:
+            return
+        scan.add_page(page)
+        rows = [(key, version, first_bytes(value)) for key, version, value in page.rows]
+        yield page._replace(rows=tuple(rows))
+
+
+async def has_table(client: AsyncClient, table: str) -> bool:
+    """Whether the table exists."""
+    return bool([page async for page in scan_pages(client, table, limit=1)])
+
+
+def first_bytes(value: StoredValue) -> bytes:
+    """A row, or as much of a large string as shows its type and its time of expiry."""
+    return value.first if isinstance(value, LargeValue) else value

@@ -1,0 +1,329 @@
+"""An ordered list of items in a tree of pages. A change writes one leaf and the branches above it.
+
+No two pages of a list ever have the same number. Items leave a leaf only for a later one, or together with the leaf,
+so the number of a leaf can be the cursor of a scan. A list with one small leaf is stored in the head row as a whole.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple, TypeVar, cast
+
+from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.page_tree import Key, PageTree, Path, Source
+from zkv.gateway.redis.model.pages import Branch, Leaf, cut, item_bytes, no_children, separator_of, text_of
+from zkv.gateway.redis.protocol import limits
+
+T = TypeVar("T")
+ROOT: Final = -1  # as the number of a branch that has no row
+_SPLIT_CHILDREN_MIN: Final = 4
+
+
+class PageName(NamedTuple):
+    """A stored page. `has_pages`: it stands for the pages below it too, which were not read."""
+
+    level: int
+    number: int
+    has_pages: bool = False
+
+
+class PagedList(PageTree[T]):
+    """A list of items. Without a `root`, it is a new one.
+
+    `removed`: the stored pages that are no longer part of it. `needs_tree`: 0.2.0 could not read it as it is stored.
+    """
+
+    def __init__(
+        self,
+        key: Key | None,
+        next_number: int = 0,
+        root: Branch | None = None,
+        source: Source | None = None,
+        separator_bytes: int = 0,
+    ) -> None:
+        super().__init__(root or no_children(ROOT), key, source, separator_bytes if root else limits.SEPARATOR_BYTES)
+        self.next_number = next_number
+        self.needs_tree = separator_bytes > 0
+        self.removed: list[PageName] = []
+        self.edits = 0  # since it was read
+
+    @property
+    def is_changed(self) -> bool:
+        """Whether the items can differ from the stored ones."""
+        return self.edits > 0
+
+    def begin_with(self, items: list[T]) -> None:
+        """Give an empty list the items of its head row."""
+        self.root.add(0, self._new_leaf(items), self._key_of(items[0]))
+        self._length = len(items)
+
+    def insert(self, index: int, item: T) -> None:
+        """Insert an item before `index`, which can be the length. In a sorted list, it must be the length."""
+        if not self._length:
+            self.begin_with([item])
+            self.edits += 1
+            return
+        path, offset = self._path_to(max(index - 1, 0))
+        branch, at = path[-1]
+        offset += index > 0
+        if branch.sizes[at] > limits.PIECE_BYTES and offset in (0, branch.counts[at]):
+            self._insert_leaf(path, item, is_after=offset > 0)  # a page in pieces is neither read nor written again
+        else:
+            self._insert(path, cast(Leaf, self._child(branch, at)), offset, item)
+
+    def extend(self, items: Iterable[T]) -> None:
+        """Append all items."""
+        for item in items:
+            self.insert(self._length, item)
+
+    def __setitem__(self, index: int, item: T) -> None:
+        self._replace(*self._locate(index), item)
+
+    def pop(self, index: int) -> T:
+        """Remove and return an item."""
+        return self._pop(*self._locate(index))
+
+    def delete(self, start: int, stop: int) -> None:
+        """Remove the items [start, stop). Only the pages at both ends of the range are read."""
+        start, stop = max(start, 0), min(stop, self._length)
+        if start >= stop:
+            return
+        together(self._read_if_divided, (start, stop))
+        self._delete(self.root, start, stop)
+        self._length -= stop - start
+        self.edits += 1
+        if not self._length:
+            self.root = no_children(ROOT)
+
+    def put(self, item: T) -> T | None:
+        """Insert an item into a sorted list, or replace the one of the same key. Returns the old one."""
+        if not self._length:
+            self.insert(0, item)
+            return None
+        path, leaf, offset, is_found = self._search(self._key_of(item))
+        if not is_found and leaf.size > limits.PIECE_BYTES and offset in (0, leaf.count):
+            self._insert_leaf(path, item, is_after=offset > 0)
+            return None
+        if not is_found:
+            self._insert(path, leaf, offset, item)
+            return None
+        old: T = leaf.items[offset]
+        if old != item:
+            self._replace(path, leaf, offset, item)
+        return old
+
+    def remove(self, key: object) -> T | None:
+        """Remove and return the item with this key, or None."""
+        if not self._length:
+            return None
+        path, leaf, offset, is_found = self._search(key)
+        return self._pop(path, leaf, offset) if is_found else None
+
+    # Changes of a leaf -----------------------------------------------------------------------------------------------
+
+    def _insert(self, path: Path, leaf: Leaf, offset: int, item: T) -> None:
+        leaf.items.insert(offset, item)
+        self._changed(path, leaf, offset, 1, item_bytes(item))
+
+    def _replace(self, path: Path, leaf: Leaf, offset: int, item: T) -> None:
+        old, leaf.items[offset] = leaf.items[offset], item
+        self._changed(path, leaf, offset, 0, item_bytes(item) - item_bytes(old))
+
+    def _pop(self, path: Path, leaf: Leaf, offset: int) -> T:
+        item: T = leaf.items.pop(offset)
+        self._changed(path, leaf, offset, -1, -item_bytes(item))
+        branch, at = path[-1]
+        before = branch.children.get(branch.numbers[at - 1]) if at else None
+        if leaf.items and isinstance(before, Leaf) and leaf.size + before.size < limits.PAGE_BYTES // 2:
+            before.items += leaf.items
+            before.size, before.is_changed, leaf.items = before.size + leaf.size, True, []
+            branch.measure(at - 1)
+        if not leaf.items:
+            self._drop_empty(path)
+        return item
+
+    def _changed(self, path: Path, leaf: Leaf, offset: int, count: int, size: int) -> None:
+        leaf.size += size
+        leaf.is_changed = True
+        self._count(path, count, size)
+        if not offset and leaf.items and self.key is not None:
+            self._keep_first_keys(path)
+        if count >= 0 and leaf.size > limits.PAGE_BYTES and len(leaf.items) > 1:
+            self._split_leaf(path, leaf, offset)
+
+    def _count(self, path: Path, count: int, size: int) -> None:
+        self._length += count
+        self.edits += 1
+        for branch, at in path:
+            branch.counts[at] += count
+            branch.sizes[at] += size
+            branch.is_changed = True
+
+    def _keep_first_keys(self, path: Path) -> None:
+        """A separator stays the first key of its child if it has no text to shorten, or in the form of 0.2.0."""
+        for branch, at in reversed(path):
+            child = branch.children[branch.numbers[at]]
+            first = self._key_of(child.items[0]) if isinstance(child, Leaf) else child.separators[0]
+            if not self.separator_bytes or text_of(first) is None:
+                branch.separators[at] = first
+
+    # Splits ----------------------------------------------------------------------------------------------------------
+
+    def _new_leaf(self, items: list[T]) -> Leaf:
+        leaf = self.leaves[self.next_number] = Leaf(self.next_number, items, sum(map(item_bytes, items)))
+        self.next_number += 1
+        return leaf
+
+    def _insert_leaf(self, path: Path, item: T, *, is_after: bool) -> None:
+        """Give an item a leaf of its own, beside that of the path."""
+        (branch, at), leaf = path[-1], self._new_leaf([item])
+        branch.add(at + is_after, leaf, branch.separators[at])
+        if self.key is not None:
+            first = self._first_key(branch, at + 1)
+            branch.separators[at + 1] = cut(first, self.separator_bytes) if self.separator_bytes else first
+            self._keep_first_keys([] if is_after else path)
+        self._count(path[:-1], 1, leaf.size)
+        self._split_branches(path)
+
+    def _split_leaf(self, path: Path, leaf: Leaf, offset: int) -> None:
+        """Split a leaf whose item `offset` has changed. At an end of the list, only that item moves, so leaves fill."""
+        items, (branch, at) = leaf.items, path[-1]
+        if item_bytes(items[offset]) > limits.VALUE_BYTES_MAX or leaf.size > limits.PIECE_BYTES:
+            starts = [one for one in (offset + 1, offset) if 0 < one < len(items)]  # a large item stays alone
+        elif offset == len(items) - 1 and all(place == len(one.numbers) - 1 for one, place in path):
+            starts = [offset]
+        else:
+            starts = [1 if not offset and not any(place for _, place in path) else len(items) // 2]
+        for start in starts:
+            rest, separator = self._new_leaf(items[start:]), self._key_of(items[start])
+            if self.separator_bytes:
+                separator = separator_of(self._key_of(items[start - 1]), separator, self.separator_bytes)
+            del items[start:]
+            leaf.size -= rest.size
+            branch.add(at + 1, rest, separator)
+        branch.measure(at)
+        self._split_branches(path)
+
+    def _split_branches(self, path: Path) -> None:
+        """The last branch of the path has got children."""
+        for parent, at in reversed(path[:-1]):
+            if not self._split_child(parent, at):
+                return
+        self._split_root()
+
+    def _split_root(self) -> None:
+        while self.separator_bytes and _is_too_large(self.root):
+            old, self.root = self.root, no_children(ROOT, self.root.level + 1)
+            old.number, old.is_stored, old.is_changed = self.next_number, False, True
+            self.next_number += 1
+            self.root.add(0, old, cut(old.separators[0], self.separator_bytes))
+            self._split_child(self.root, 0)
+
+    def _split_child(self, parent: Branch, at: int) -> bool:
+        """Halve a branch until its parts are small enough. Returns whether it was too large."""
+        child = cast(Branch, parent.children[parent.numbers[at]])
+        if not _is_too_large(child):
+            return False
+        rest = child.take(len(child.numbers) // 2, len(child.numbers), self.next_number)
+        self.next_number += 1
+        parent.add(at + 1, rest, rest.separators[0])
+        parent.measure(at)
+        self._split_child(parent, at + 1)
+        self._split_child(parent, at)
+        return True
+
+    # Deletions -------------------------------------------------------------------------------------------------------
+
+    def _drop_empty(self, path: Path) -> None:
+        """Remove the leaf of the path, and the branches that have nothing else."""
+        while path:
+            branch, at = path.pop()
+            self._forget(branch.take(at, at + 1))
+            if branch.numbers:
+                self._keep_first_keys(path)
+                return
+        self.root = no_children(ROOT)
+
+    def _read_if_divided(self, index: int) -> None:
+        if 0 < index < self._length and self.leaf_at(index)[1] != index:
+            self._locate(index)
+
+    def _delete(self, page: Leaf | Branch, start: int, stop: int) -> None:
+        """Remove the items [start, stop) of a page."""
+        if isinstance(page, Leaf):
+            page.size -= sum(map(item_bytes, page.items[start:stop]))
+            del page.items[start:stop]
+            page.is_changed = True
+            return
+        whole, first = [], 0
+        for at, count in enumerate([*page.counts]):
+            if start <= first and first + count <= stop:
+                whole.append(at)
+            elif start < first + count and first < stop:
+                self._delete(self._child(page, at), max(start - first, 0), min(stop - first, count))
+                page.measure(at)
+                self._keep_first_keys([(page, at)])
+            first += count
+        if whole:
+            self._forget(page.take(whole[0], whole[-1] + 1))
+
+    def _forget(self, taken: Branch) -> None:
+        self.removed += _stored_below(taken)
+
+    # Storage ---------------------------------------------------------------------------------------------------------
+
+    def stored_pages(self) -> list[PageName]:
+        """All pages that have a row. It reads none."""
+        return [*self.removed, *_stored_below(self.root)]
+
+    def settle(self, *, may_be_tree: bool) -> None:
+        """Give the list the form in which it is stored. `may_be_tree`: no gateway of 0.2.0 can read it."""
+        root = self.root
+        while root.level > 1 and len(root.numbers) == 1:
+            root = self.root = cast(Branch, self._child(root, 0))
+            self.removed += [PageName(root.level, root.number)] if root.is_stored else []
+        if self.is_inline:
+            return
+        if may_be_tree and not self.separator_bytes:
+            self.separator_bytes = limits.SEPARATOR_BYTES
+            root.separators = [cut(one, self.separator_bytes) for one in root.separators]
+            self._split_root()
+        elif self.separator_bytes and not (may_be_tree or self.needs_tree):  # so all its pages are new
+            self.root, self.separator_bytes = no_children(ROOT), 0
+            for leaf in [*_leaves(root)]:
+                self.root.add(len(self.root.numbers), leaf, self._key_of(leaf.items[0]))
+
+    @property
+    def is_inline(self) -> bool:
+        """Whether the head row has all items: there is at most one leaf, and it is small."""
+        root = self.root
+        return not root.numbers or (root.level == len(root.numbers) == 1 and root.sizes[0] <= limits.PAGE_BYTES)
+
+    def changed_pages(self) -> Iterator[tuple[Branch, Leaf | Branch]]:
+        """The pages to write, each with its parent, and before it."""
+        return _changed_below(self.root)
+
+
+def _is_too_large(branch: Branch) -> bool:
+    return len(branch.numbers) >= _SPLIT_CHILDREN_MIN and branch.row_bytes > limits.PAGE_BYTES
+
+
+def _stored_below(branch: Branch) -> Iterator[PageName]:
+    for number in branch.numbers:
+        child = branch.children.get(number)
+        if child is None or child.is_stored:
+            yield PageName(branch.level - 1, number, child is None and branch.level > 1)
+        if isinstance(child, Branch):
+            yield from _stored_below(child)
+
+
+def _leaves(branch: Branch) -> Iterator[Leaf]:
+    for number in branch.numbers:
+        child = branch.children[number]
+        yield from (child,) if isinstance(child, Leaf) else _leaves(child)
+
+
+def _changed_below(branch: Branch) -> Iterator[tuple[Branch, Leaf | Branch]]:
+    for child in [*branch.children.values()]:
+        if isinstance(child, Branch):
+            yield from _changed_below(child)
+        if child.is_changed:
+            yield branch, child

@@ -1,0 +1,539 @@
+"""What one execution of commands has read and written. Commands work on it as if all keys were in memory.
+
+A key that is not loaded is taken as absent, so that one execution finds most of the keys that it needs. A page that is
+not loaded raises `Missing`. The caller loads the rows and executes the commands again, on a new view. So a command must
+have no effect outside its view.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from hashlib import blake2b
+from typing import Any, Final, NamedTuple, Protocol, cast
+
+from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.commands import Delete, Put
+from zkv.core.shard.large_values.messages import LargeValue
+from zkv.documents.meter import each
+from zkv.errors import Overloaded
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.collections import Collection, HashValue, StreamValue, Value
+from zkv.gateway.redis.model.event_rows import EventLog, key_of
+from zkv.gateway.redis.model.field_times import earliest
+from zkv.gateway.redis.model.large_elements import LeafReader, loaded_bytes_max
+from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Span, String, stored_string
+from zkv.gateway.redis.model.missing import (
+    MissingContent,
+    MissingDigest,
+    MissingGate,
+    MissingNames,
+    UnrecordedExpiry,
+    together,
+)
+from zkv.gateway.redis.model.pages import Leaf
+from zkv.gateway.redis.model.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
+from zkv.gateway.redis.model.stored_pages import PageWrites, StoredPages
+from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
+from zkv.gateway.redis.model.used_rows import UsedRows
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import ELEMENT_BYTES, RedisError, Reply, above_limit, reply_bytes
+from zkv.limits import (
+    BATCH_OPERATIONS_MAX,
+    SMALL_WORK_BYTES,
+    TRANSACTION_BYTES_MAX,
+    TRANSACTION_OPERATIONS_MAX,
+)
+
+_ENTRY_BYTES: Final = 512  # the memory of a key in a view, besides its value
+_ITEM_BYTES: Final = 48  # and that of an item of a page
+_COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX  # of strings into the writes; no commit would take more
+NO_FIELD_TTLS: Final = (
+    "a field with a TTL, which older gateways cannot read; after the upgrade, run `zkv tune --spread on`"
+)
+
+
+class LargeWrite(NamedTuple):
+    """The write of a string or a page in pieces. `header`: the first bytes of its row. `ttl_ms` 0: no TTL."""
+
+    address: RowAddress
+    header: bytes
+    string: LargeString
+    ttl_ms: int
+
+
+class DatabaseRights(Protocol):
+    """What a client may do with the databases now. The methods raise RedisError if it may not."""
+
+    def require_read(self, database: int) -> None:
+        """Check that the client may read a database."""
+
+    def require_write(self, database: int, key: bytes = b"") -> None:
+        """Check that the client may change a database, or this key of it."""
+
+
+class KeyState(NamedTuple):
+    """What the events of a command depend on. `assignments` and `edits` count changes of the key and of its items."""
+
+    exists: bool
+    expires_ms: int
+    assignments: int
+    edits: int = 0
+    length: int = 0
+    groups: int = 0
+    consumers: int = 0
+
+
+class KeyRead(NamedTuple):
+    """`version`: of the head row; 0: none. `changes_ms`: when the key or one of its fields expires next; 0: never."""
+
+    version: int
+    changes_ms: int
+
+
+class Entry:
+    """A key in a view."""
+
+    __slots__ = ("address", "assignments", "expires_ms", "made_bytes", "stored", "value")
+
+    def __init__(self, address: RowAddress) -> None:
+        self.address = address
+        self.value: Value | None = None
+        self.expires_ms = 0
+        self.stored: Collection | None = None  # the collection that was read, also after the key has another value
+        self.assignments = 0  # of a value or an expiry time; deletions count
+        self.made_bytes = 0  # of a value that the execution has made
+
+    @property
+    def key(self) -> bytes:
+        """The name of the key."""
+        return key_of(self.address.key)
+
+    def state(self) -> KeyState:
+        """The present state."""
+        value = self.value
+        if not isinstance(value, Collection):
+            return KeyState(value is not None, self.expires_ms, self.assignments)
+        groups = cast(Any, value.extra)["groups"].values() if isinstance(value, StreamValue) and value.extra else ()
+        edits, consumers = sum([one.edits for one in value.lists]), sum([len(one[2]) for one in groups])
+        counts = edits, len(value.lists[0]), len(groups), consumers
+        return KeyState(not value.is_empty, self.expires_ms, self.assignments, *counts)
+
+
+class View:
+    """The keys of one execution. `generation`: 8 random bytes, the same in all attempts.
+
+    Rows that were not loaded are taken from `used.recent`, and added to `used.assumed`.
+    `allows_trees`: no gateway of release 0.2.0 uses the cluster. `event_flags`: see EventSetting.for_writes.
+    """
+
+    def __init__(
+        self, used: UsedRows, now_ms: int, generation: bytes, *, allows_trees: bool = True, event_flags: str = ""
+    ) -> None:
+        self.now_ms = now_ms
+        self.allows_trees = allows_trees
+        self.events = EventLog(event_flags) if event_flags else None
+        self.watched_entries: dict[Entry, KeyState] | None = None  # as they were before the command with events
+        self.hits = self.misses = 0  # of the keys of commands that only read
+        self.guessed: dict[RowAddress, None] = {}  # head rows that were taken as absent
+        self.required: dict[RowAddress, int] = {}  # the versions on which the result depends
+        self.expired: dict[RowAddress, int] = {}  # head rows that were taken as absent, and that no write replaces
+        self.flushed: list[int] = []  # databases whose stored keys the commit deletes before the writes
+        self.left_pages: dict[PagesOfKey, int] = {}  # see Rows.sweep_at
+        self.assigned: list[Entry] = []  # the keys of all calls of `set`; scripts count their memory by it
+        self.reply_bytes = ELEMENT_BYTES  # of the replies so far, as one array
+        self.large_writes: list[LargeWrite] = []  # of the commit, besides the result of `writes`
+        self.is_streamed = False  # a reply has a LargeString
+        self.has_large_elements = False  # replies can have a LargeElement
+        self.copied: list[CopiedString] = []  # of the replies
+        self._shown_bytes = 0  # of the large strings that were loaded for replies
+        self._bytes = 0  # of the values that were read and made
+        self._written_keys = 0
+        self._counted = 0  # of these and the replies, for the process
+        self._refusal = ""  # not the error, whose traceback would keep this view until a garbage collection
+        self._used = used
+        self._generation = generation
+        self._draws = 0
+        self._entries: dict[tuple[int, bytes], Entry] = {}
+        self._users: dict[int, dict[DatabaseRights, None]] = {}  # the clients that have opened each database
+
+    def open(self, database: int, rights: DatabaseRights) -> None:
+        """Let a client read a database. Raises RedisError. `writes` checks its right to write."""
+        rights.require_read(database)
+        self._users.setdefault(database, {})[rights] = None
+
+    @property
+    def row_bytes(self) -> int:
+        """The size of the rows that the execution keeps in memory."""
+        rows = (*self._used.loaded.values(), *self._used.assumed.values())
+        return sum([len(row.value) for row in rows if row is not None])
+
+    @property
+    def fields_ms(self) -> int:
+        """The time by which fields expire, and from which their TTLs count."""
+        return earliest(self._used.fields_ms, self.now_ms)
+
+    def require_field_ttls(self) -> None:
+        """Raise RedisError if no field may get a TTL. Raises MissingGate."""
+        if not self.allows_trees:
+            raise RedisError(f"ERR zkv: {NO_FIELD_TTLS}") if self._used.knows_gate else MissingGate(())
+
+    @property
+    def key_count(self) -> int:
+        """The number of keys that were used."""
+        return len(self._entries)
+
+    def random(self) -> float:
+        """A number in [0, 1). Each attempt gets the same ones, so that it needs the pages that were loaded for it."""
+        self._draws += 1
+        digest = blake2b(b"%d" % self._draws, key=self._generation, digest_size=6).digest()
+        return int.from_bytes(digest, "big") / 2**48
+
+    def count_reply(self, reply: Reply) -> None:
+        """A command has this reply. Raises RedisError if the execution has exceeded a limit."""
+        self.reply_bytes += reply_bytes(reply, limits.REPLY_BYTES_MAX - self.reply_bytes)
+        if self.reply_bytes > limits.REPLY_BYTES_MAX:
+            raise above_limit("the reply", limits.REPLY_BYTES_MAX)
+        if self.reply_bytes > SMALL_WORK_BYTES:
+            self._count(0)
+        if self._refusal:
+            raise RedisError(self._refusal)
+
+    def content(self, string: String) -> bytes:
+        """The bytes of a string. Raises MissingContent, and RedisError as `_count` does."""
+        if isinstance(string, bytes):
+            return string
+        self._count(len(string))
+        pieces, loaded = [*string.pieces()], self._used.content
+        if missing := [one for one in pieces if isinstance(one, Span) and one not in loaded]:
+            raise MissingContent(missing)
+        return b"".join([loaded[one] if isinstance(one, Span) else one for one in pieces])
+
+    def digest(self, string: String) -> bytes:
+        """A hash of the bytes of a string, which needs no memory for them. Raises MissingDigest."""
+        if isinstance(string, bytes):
+            return blake2b(string).digest()
+        if (parts := tuple(string.parts)) not in self._used.digests:
+            raise MissingDigest(string)
+        return self._used.digests[parts]
+
+    def shown(self, string: LargeString, *, may_stream: bool, is_copied: bool = False) -> String:
+        """The string for a reply. Once it is loaded, no other client can make the reply fail by replacing the key.
+
+        `is_copied`: a streamed one is read from a copy, because the commit can delete it.
+        """
+        if may_stream and self._shown_bytes + len(string) > limits.LOADED_STRINGS_BYTES:
+            self.is_streamed = True
+            self.copied += [CopiedString(string.parts)] if is_copied else []
+            return self.copied[-1] if is_copied else string
+        self._shown_bytes += len(string)
+        if self._shown_bytes > limits.REPLY_BYTES_MAX:
+            self._refusal = str(above_limit("the reply", limits.REPLY_BYTES_MAX))
+        return self.content(string)
+
+    def close(self) -> None:
+        """Free the values at once. Collections refer to their view, so they would wait for a garbage collection."""
+        for entry in self._entries.values():
+            entry.value = entry.stored = None
+
+    def _count(self, size: int) -> None:
+        """Raises RedisError above the limit. That leaves a command half done, so `writes` raises it again."""
+        self._bytes += size
+        if self._bytes > limits.EXECUTION_BYTES_MAX:
+            self._refusal = str(too_much_data())
+        elif self._bytes + self.reply_bytes > self._counted + SMALL_WORK_BYTES and not self._refusal:
+            self._counted = self._bytes + self.reply_bytes
+            try:
+                self._used.count(self._counted + min(self._bytes, _COPIED_BYTES_MAX))
+            except Overloaded as error:
+                self._refusal = f"LOADING zkv: {error.what}"
+        if self._refusal:
+            raise RedisError(self._refusal)
+
+    def entry(self, database: int, key: bytes) -> Entry:
+        """The key with its stored value."""
+        entry = self._entries.get((database, key))
+        if entry is None:
+            entry = self._unread(database, key)
+            if database not in self.flushed:
+                self._load(entry)
+        if type(entry.value) is not bytes and entry.value is not None and cast(Collection, entry.value).is_empty:
+            self.delete(entry)
+        if self.watched_entries is not None and entry not in self.watched_entries:
+            self.watched_entries[entry] = entry.state()
+        return entry
+
+    def count_lookups(self, database: int, keys: Sequence[bytes]) -> None:
+        """A command has read these keys, or the first ones."""
+        for key in keys:
+            if (entry := self._entries.get((database, key))) is not None:
+                self.hits += entry.value is not None
+                self.misses += entry.value is None
+
+    def read_of(self, entry: Entry) -> KeyRead:
+        """What a command has seen of a key."""
+        field_ms = entry.value.times.next_ms if type(entry.value) is HashValue else 0
+        return KeyRead(self.required.get(entry.address, 0), earliest(entry.expires_ms, field_ms))
+
+    def replaced(self, database: int, key: bytes) -> Entry:
+        """The key, to be given a new value whatever the stored one is. It is read only for its events."""
+        has_events = self.events is not None and (self.watched_entries is not None or "x" in self.events.flags)
+        return self.entry(database, key) if has_events else self._unread(database, key)
+
+    def _unread(self, database: int, key: bytes) -> Entry:
+        entry = self._entries.get((database, key))
+        if entry is None:
+            self._count(_ENTRY_BYTES + 2 * len(key))
+            entry = self._entries[database, key] = Entry(RowAddress(database, r.head_key(key)))
+        return entry
+
+    def set(self, entry: Entry, value: Value, expires_ms: int = 0) -> None:
+        """Give the key a value and a time of expiry; 0: none."""
+        if value is not entry.value and not (isinstance(value, Collection) and value.origin):
+            size = len(value) if isinstance(value, bytes) else value.size
+            if size > limits.PIECE_BYTES and isinstance(value, Collection):
+                size -= value.unloaded_bytes
+            self._count(size - entry.made_bytes)
+            entry.made_bytes = size
+        self._will_write(entry)
+        entry.value, entry.expires_ms = value, expires_ms
+        self.assigned.append(entry)
+        if expires_ms and expires_ms <= self.now_ms:
+            self.delete(entry)
+
+    def delete(self, entry: Entry) -> None:
+        """Delete the key."""
+        self._will_write(entry)
+        entry.value, entry.expires_ms = None, 0
+
+    def _will_write(self, entry: Entry) -> None:
+        """Raises RedisError, as `_count` does, when it is certain that the commit would be too large."""
+        self._written_keys += not entry.assignments
+        entry.assignments += 1
+        if self._written_keys > TRANSACTION_OPERATIONS_MAX:
+            what = f"the transaction changes too many keys; the maximum is {TRANSACTION_OPERATIONS_MAX}"
+            self._refusal = f"ERR zkv: {what}"
+            raise RedisError(self._refusal)
+
+    def flush(self, database: int) -> None:
+        """Delete all keys of a database."""
+        if database not in self.flushed:
+            self.flushed.append(database)
+        for (number, _), entry in self._entries.items():
+            if number == database:
+                entry.value, entry.expires_ms, entry.stored = None, 0, None
+
+    def names(self, database: int) -> dict[bytes, str]:
+        """All keys of a database with the names of their types. The commit does not require that they stay so."""
+        if database not in self._used.names and database not in self.flushed:
+            raise MissingNames(database)
+        names = {} if database in self.flushed else dict(self._used.names[database])
+        for key in [key for number, key in self._entries if number == database]:
+            value = self.entry(database, key).value
+            if value is None:
+                names.pop(key, None)
+            else:
+                names[key] = value.name if isinstance(value, Collection) else "string"
+        return names
+
+    def version(self, address: RowAddress) -> int:
+        """The version of a head row or a marker; 0: there is no row, or the key has expired."""
+        row = self._head(address)
+        if row is None or address in self.expired:
+            return 0
+        if r.field_times(row.value).is_due(self.fields_ms):
+            raise UnrecordedExpiry(())
+        return row.version
+
+    def writes(self) -> list[Placed]:
+        """The writes of the commit. Can raise Missing.
+
+        Raises RedisError if a client that has opened a changed database may not write it. The commands of different
+        clients are then executed apart.
+        """
+        if self._refusal:
+            raise RedisError(self._refusal)
+        for database in self.flushed:
+            self._require_write(database, b"")
+        if hashes := [one for one in self._entries.values() if type(one.value) is HashValue]:
+            together(self._expire_fields, each(hashes))
+        writes: list[Placed] = []
+        replaced: list[Collection] = []
+        copied, expired = 0, [*self.expired] if self.events is not None else ()
+        for (database, key), entry in each(self._entries.items()):
+            value, stored = entry.value, entry.stored
+            if not entry.assignments and not (isinstance(value, Collection) and value.is_changed):
+                continue
+            if self._users:
+                self._require_write(database, key)
+            if isinstance(value, Collection) and value.is_empty:  # no page can be read after `_write`
+                value = entry.value = None
+            if (
+                type(value) is bytes
+                and not _is_large(database, value)
+                and (copied := copied + len(value)) > _COPIED_BYTES_MAX
+            ):
+                raise above_limit("the change", TRANSACTION_BYTES_MAX)
+            self.expired.pop(entry.address, None)
+            writes += [(database, operation) for operation in self._write(entry)]
+            if stored is not None and value is not stored:
+                replaced.append(stored)
+        copies = [one.string for one in self.large_writes if one.string.own_row(one.address) is None]
+        copies += self.copied
+        if copies and sum(map(len, copies)) > limits.COPIED_STRINGS_BYTES_MAX:
+            raise above_limit("the change", limits.COPIED_STRINGS_BYTES_MAX)
+        if replaced:
+            room = max(min(BATCH_OPERATIONS_MAX - len(self.required) - len(writes), limits.DELETED_PAGES_MAX), 0)
+            writes += self._old_pages(replaced, room if self.events is None else room // 2)
+        if self.events is not None:
+            writes += self.events.writes([one for one in expired if one not in self.expired])
+        return writes
+
+    def _expire_fields(self, entry: Entry) -> None:
+        value = cast(HashValue, entry.value)
+        if len(value.lists) > 1 and (entry.assignments or value.is_changed) and not value.is_empty:
+            if self.events is not None and value.times.is_due(value.now_ms):
+                self.events.add(entry.address, "h", "hexpired")
+            value.expire(entry.expires_ms)
+
+    def _old_pages(self, replaced: Sequence[Collection], room: int) -> list[Placed]:
+        """Delete the pages of values that no key has any more. The sweeper deletes those for which there is no room."""
+        kept = {one.value.origin for one in self._entries.values() if isinstance(one.value, Collection)}
+        writes: list[Placed] = []
+        for value in each([one for one in replaced if one.origin not in kept]):
+            assert value.origin is not None
+            (database, head), generation = value.origin
+            prefix = r.pages_prefix(head, generation)
+            names = [(part, name) for part, one in enumerate(value.lists) for name in one.stored_pages()]
+            deleted = names[: max(room - len(writes), 0)]
+            writes += [(database, Delete(prefix))] if len(generation) > r.GENERATION_BYTES else []  # the owner row
+            writes += [(database, Delete(r.page_key(prefix, part, *name[:2]))) for part, name in deleted]
+            if names:  # there can also be pages below these, garbage rows and an owner row
+                self.left_pages[value.origin] = self.now_ms
+        return writes
+
+    def _require_write(self, database: int, key: bytes) -> None:
+        for rights in self._users.get(database, ()):
+            rights.require_write(database, key)
+
+    def is_known(self, address: RowAddress) -> bool:
+        """See PageRows.is_known."""
+        used = self._used
+        if address in used.loaded or address in used.assumed:
+            return True
+        if used.recent is None or address not in used.recent:
+            return False
+        used.assumed[address] = used.recent[address]
+        return True
+
+    def _row(self, address: RowAddress) -> StoredRow | None:
+        if not self.is_known(address):
+            self.guessed[address] = None
+            return None
+        used = self._used
+        return used.assumed[address] if address in used.assumed else used.loaded[address]
+
+    def _head(self, address: RowAddress) -> StoredRow | None:
+        row = self._row(address)
+        self.required[address] = version_of(row)
+        if row is not None and r.has_expired(row.value, self.now_ms) and not r.is_marker(row.value):
+            self.expired[address] = row.version
+        return row
+
+    def _load(self, entry: Entry) -> None:
+        row = self._head(entry.address)
+        if row is None or r.is_marker(row.value):
+            return
+        self._count(len(row.value))
+        head = r.decode_head(row.value, partial(StoredPages, self, entry.address))
+        if row.large is not None:
+            head = head._replace(value=stored_string(entry.address, row.large))
+        if isinstance(head.value, Collection):
+            entry.stored, head.value.origin = head.value, PagesOfKey(entry.address, head.generation)
+        if entry.address in self.expired:
+            return
+        entry.value, entry.expires_ms = head.value, head.expires_ms
+        if type(head.value) is HashValue and len(head.value.lists) > 1:
+            head.value.now_ms = self.fields_ms
+            if self._used.has_full_disk:
+                head.value.count_expired()
+
+    def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
+        """See PageRows.page."""
+        row = self._row(address)
+        if address in self._used.assumed:  # a loaded page belongs to the version of its head row
+            self.required[address] = version_of(row)
+        if row is None:
+            return None
+        items = decode(row.value) if row.large is None else self._large_page(address, row.large)
+        self._count(len(row.value) + _ITEM_BYTES * len(items))
+        return items
+
+    def _large_page(self, address: RowAddress, row: LargeValue) -> list[Any]:
+        whole = Span(address, row, 0, row.size)
+        if row.size > loaded_bytes_max():
+            self.has_large_elements = True
+            return cast(list[Any], LeafReader(whole, self.content).value())
+        try:
+            return r.decode_page(self.content(LargeString([whole])))
+        except MissingContent as missing:
+            missing.spans += self._used.pages_ahead(address)
+            raise
+
+    def _write(self, entry: Entry) -> list[AtomicOperation]:
+        value = entry.value
+        if value is None:
+            return [Delete(entry.address.key)]
+        if isinstance(value, bytes) and not _is_large(entry.address.database, value):
+            return [self._put(entry, r.encode_string(value, entry.expires_ms))]
+        if not isinstance(value, Collection):
+            string = LargeString([value]) if isinstance(value, bytes) else value
+            header = r.encode_string(b"", entry.expires_ms)
+            self.large_writes.append(LargeWrite(entry.address, header, string, r.ttl_ms(header, self.now_ms)))
+            return []
+        return self._write_collection(entry, value)
+
+    def _write_collection(self, entry: Entry, value: Collection) -> list[AtomicOperation]:
+        (database, head), origin = entry.address, value.origin
+        expires_ms, sweep_ms = entry.expires_ms, 0
+        if type(value) is HashValue and len(value.lists) > 1:
+            expires_ms, sweep_ms = value.header_ms, value.times.sweep_ms
+        for one in value.lists:
+            one.settle(may_be_tree=self.allows_trees)
+        leaves = [page for one in value.lists for _, page in one.changed_pages() if isinstance(page, Leaf)]
+        sizes = [leaf.size for leaf in leaves]
+        self._count(sum(sizes) - sum([leaf.unloaded_bytes for leaf in leaves]))  # they can repeat one large value
+        is_moved = origin is not None and origin.head != entry.address
+        is_usual = origin is not None and len(origin.generation) == r.GENERATION_BYTES and not is_moved
+        if origin is None or not ((is_usual and max(sizes, default=0) <= limits.PIECE_BYTES) or value.has_stored_pages):
+            generation, is_moved = blake2b(head, key=self._generation, digest_size=r.GENERATION_BYTES).digest(), False
+        else:
+            generation = r.generation_at(r.pages_prefix(origin.head.key, origin.generation), head)
+        prefix = r.pages_prefix(head, generation)
+        pages = PageWrites(value, prefix, self._generation)
+        self.large_writes += [LargeWrite(RowAddress(database, key), b"", content, 0) for key, content in pages.large]
+        if pages.has_garbage:
+            sweep_ms = self.now_ms
+        elif expires_ms and not all(one.is_inline for one in value.lists):
+            sweep_ms = earliest(sweep_ms, expires_ms)
+        if sweep_ms:
+            self.left_pages[PagesOfKey(entry.address, generation)] = sweep_ms
+        owner = [Put(prefix, head)] if is_moved else []
+        return [*pages.operations, *owner, self._put(entry, r.encode_collection(value, expires_ms, generation))]
+
+    def _put(self, entry: Entry, row: bytes) -> AtomicOperation:
+        if len(row) > limits.VALUE_BYTES_MAX + r.HEADER_BYTES and not _is_users_string(entry):
+            raise above_limit("the value", limits.VALUE_BYTES_MAX)
+        return r.put_head(entry.address.key, row, self.now_ms)
+
+
+def too_much_data() -> RedisError:
+    """The error for an execution above EXECUTION_BYTES_MAX."""
+    return above_limit("the data of the command or transaction", limits.EXECUTION_BYTES_MAX)
+
+
+def _is_users_string(entry: Entry) -> bool:
+    return isinstance(entry.value, bytes) and entry.address.database != SYSTEM_DATABASE
+
+
+def _is_large(database: int, string: bytes) -> bool:
+    """Whether a string is stored in pieces. Scripts and functions never are."""
+    return len(string) + r.HEADER_BYTES > limits.PIECE_BYTES and database != SYSTEM_DATABASE

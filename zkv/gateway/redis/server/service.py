@@ -1,0 +1,181 @@
+"""The Redis protocol of the gateway."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from zkv.client.aio import AsyncClient, cache_of, call_of
+from zkv.gateway.access.access import Access
+from zkv.gateway.background import keep_running
+from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
+from zkv.gateway.redis.cluster.events.channel_names import databases_of
+from zkv.gateway.redis.cluster.events.feeds import EventFeeds
+from zkv.gateway.redis.cluster.group_cuts import keep_cutting
+from zkv.gateway.redis.cluster.keyspace import Keyspace
+from zkv.gateway.redis.cluster.maxmemory import MaxMemory
+from zkv.gateway.redis.cluster.peers import Peers
+from zkv.gateway.redis.cluster.pubsub import Channels, LocalRelay, Relay
+from zkv.gateway.redis.cluster.sweeper import Sweeper
+from zkv.gateway.redis.cluster.table_drops import TableDrops
+from zkv.gateway.redis.commands.scripts.runner import Lua
+from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker, Worker, WorkerProcess
+from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.engine.plain_strings import PlainStrings
+from zkv.gateway.redis.engine.redelivery import Deliveries, Redelivery
+from zkv.gateway.redis.engine.rights import Rights
+from zkv.gateway.redis.engine.short_commands import ShortCommands
+from zkv.gateway.redis.engine.tracking.changes import changed_heads
+from zkv.gateway.redis.model.store import Rows
+from zkv.gateway.redis.server.connection import RedisConnection, Start
+from zkv.gateway.redis.server.server_info import ServerInfo
+from zkv.gateway.redis.server.sessions import descriptions
+from zkv.gateway.redis.server.sessions.session import Session, Sessions, Wire
+from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
+from zkv.gateway.redis.server.topology.modes import STANDALONE, Mode, SentinelMode
+from zkv.gateway.service import Listener
+
+COMMAND_MODULES = (descriptions,)  # it imports all commands
+
+
+class RedisServer:
+    """All connections of Redis clients.
+
+    `start`: see RedisConnection. `relay` None: there are no other gateways. `new_short` None: no command is short.
+    """
+
+    def __init__(
+        self,
+        rows: Rows,
+        start: Start,
+        port: int,
+        channels: Channels,
+        *,
+        relay: Relay | None = None,
+        access: Access | None = None,
+        new_worker: Callable[[], Worker] = LocalWorker,
+        new_short: Callable[[Executor], ShortCommands] | None = None,
+    ) -> None:
+        self._access = access or Access()
+        self._access.on_change.append(self._review_rights)
+        self._channels = channels
+        channels.disconnect_subscribers = self._disconnect_subscribers
+        channels.disconnect_from_events = self._disconnect_from_events
+        self._relay = relay or LocalRelay(channels)
+        self.lua = Lua(new_worker)
+        self._executor = Executor(rows, self._relay, self._channels.count, self.lua)
+        self.redelivery = Redelivery(self._executor)
+        self.tracked = self._executor.tracked
+        self._start = start
+        self._short = None if new_short is None else new_short(self._executor)
+        self.connections = self._access.connections.of("redis")
+        self._sessions = Sessions()
+        self.info = ServerInfo(
+            port, self.connections, self._executor.statistics, self._executor.blocked, MaxMemory(rows), Keyspace(rows)
+        )
+
+    def connection(self, mode: Mode = STANDALONE) -> asyncio.Protocol:
+        """Return the protocol object of a new connection."""
+        new_session = partial(self.new_session, mode=mode)
+        deliveries = Deliveries(self.redelivery) if self.redelivery.pops else None
+        return RedisConnection(self.connections, new_session, self._start, self._short, deliveries)
+
+    def close(self) -> None:
+        """Close all connections at once."""
+        self.connections.abort()
+
+    def _review_rights(self) -> None:
+        for session in [*self._sessions.by_number.values()]:
+            session.review_rights()
+
+    def _disconnect_subscribers(self) -> None:
+        for session in [*self._sessions.by_number.values()] if self._channels.has_subscribers else ():
+            if session.channels is self._channels and any(session.subscriptions.values()):
+                session.close()
+                session.wire.close()
+
+    def _disconnect_from_events(self, database: int) -> None:
+        for session in [*self._sessions.by_number.values()]:
+            names = [(kind, name) for kind, some in session.subscriptions.items() for name in some]
+            is_concerned = session.channels is self._channels and any(database in databases_of(*one) for one in names)
+            if is_concerned and session.rights.may_read(database):
+                session.close()
+                session.wire.close()
+
+    def new_session(self, wire: Wire, mode: Mode = STANDALONE) -> Session:
+        """Return the state of a new connection."""
+        rights = Rights(self._access, wire.address.rpartition(":")[0])
+        session = Session(self._executor, self._channels, self._relay, self.info, self._sessions, wire, rights)
+        session.mode = mode
+        if isinstance(mode, SentinelMode):
+            session.channels, session.relay = mode.channels, mode.relay
+        return session
+
+
+class RedisService:
+    """The Redis protocol as a service of the gateway. `new_worker` makes a worker for Lua scripts."""
+
+    def __init__(
+        self,
+        client: AsyncClient,
+        listeners: Sequence[Listener],
+        *,
+        access: Access | None = None,
+        new_worker: Callable[[], Worker] = WorkerProcess,
+        roles: Roles | None = None,
+        job_lists: Sequence[bytes] = (),
+    ) -> None:
+        self._listeners = Listeners(client, listeners, roles or Roles())
+        channels, rows = Channels(), ClusterRows(client)
+        self._peers = Peers(client, channels)
+        self._server = RedisServer(
+            rows,
+            PlainStrings(client, rows).start,
+            listeners[0].port if listeners else 0,
+            channels,
+            relay=self._peers,
+            access=access,
+            new_worker=new_worker,
+            new_short=partial(ShortCommands, call_of(client), cache_of(client)),
+        )
+        self._server.redelivery.use_for(job_lists)
+        self._events = self._server.info.events = EventFeeds(client, rows.events, channels)
+        self._server.info.client = client
+        self._server.tracked.changes = partial(changed_heads, client)
+        self._rows = rows
+        self._sweeper = Sweeper(client, rows)
+        self._drops = TableDrops(client)
+        self._cut = partial(keep_cutting, client)
+
+    async def start(self) -> None:
+        """Begin to delete abandoned rows and to finish flushes. Tables are created with the first write."""
+        self._tasks = [keep_running("redis", work) for work in (self._sweeper.run, self._drops.run, self._cut)]
+        self._tasks.append(asyncio.create_task(self._rows.await_gate()))
+        self._has_peers = False
+        await self._listeners.start()
+
+    def connection(self, listener: Listener) -> asyncio.Protocol:
+        """Return the protocol object of a new connection."""
+        self._join_peers()
+        return self._server.connection(self._listeners.mode_of(listener))
+
+    def session(self, wire: Wire) -> Session:
+        """Return the state of a client within this process. The caller ends it."""
+        self._join_peers()
+        return self._server.new_session(wire)
+
+    def _join_peers(self) -> None:
+        """The first client connects this gateway with the others."""
+        if not self._has_peers:
+            self._has_peers = True
+            self._tasks.append(asyncio.create_task(self._peers.run()))
+            self._tasks.append(keep_running("redis", self._events.run))
+
+    async def stop(self) -> None:
+        """Finish the commands in progress, and close all connections."""
+        await self._listeners.stop()
+        await self._server.connections.stop()
+        await asyncio.gather(self._peers.leave(), self._server.redelivery.stop())
+        for task in self._tasks:
+            task.cancel()
+        self._server.info.keyspace.close()
+        self._server.lua.pool.close()

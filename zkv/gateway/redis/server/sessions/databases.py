@@ -1,0 +1,84 @@
+"""The databases as one connection reaches them. Each way to the rows asks the rights, also after it has waited."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from zkv.core.shard.commands import Put
+from zkv.errors import ZkvError
+from zkv.gateway.redis.cluster.pubsub import Relay
+from zkv.gateway.redis.engine.execution import Executor, error_reply
+from zkv.gateway.redis.engine.rights import Rights
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.event_rows import EventLog
+from zkv.gateway.redis.model.store import RowAddress, StoredRow, version_of
+from zkv.gateway.redis.protocol import limits
+
+_MARKERS_MAX: Final = 64  # in one commit, which has at most so many shards
+
+
+class Databases:
+    """What commands do with rows outside a view. The methods raise RedisError."""
+
+    def __init__(self, executor: Executor, relay: Relay, rights: Rights) -> None:
+        self._executor = executor
+        self._relay = relay
+        self._rights = rights
+
+    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
+        """See Rows.names."""
+        self._rights.require_read(database)
+        found = await self._executor.names(database, start, limit)
+        self._rights.require_read(database)
+        return found
+
+    async def count(self, database: int) -> int:
+        """See Rows.count."""
+        self._rights.require_read(database)
+        try:
+            count = await self._executor.rows.count(database)
+        except ZkvError as error:
+            raise error_reply(error) from error
+        self._rights.require_read(database)
+        return count
+
+    async def flush(self, databases: Sequence[int]) -> None:
+        """Delete all keys of some databases."""
+        for database in databases:
+            self._rights.require_write(database)
+        await self._executor.flush(databases)
+
+    async def watch(self, database: int, addresses: Sequence[RowAddress]) -> dict[RowAddress, int]:
+        """Versions of head rows that each later write of their keys changes."""
+        versions: dict[RowAddress, int] = {}
+        self._rights.require_read(database)
+        try:
+            for start in range(0, len(addresses), _MARKERS_MAX):
+                versions |= await self._versions(database, addresses[start : start + _MARKERS_MAX])
+                self._rights.require_read(database)
+        except ZkvError as error:
+            raise error_reply(error.with_effect("none")) from error  # a marker changes no key
+        return versions
+
+    async def _versions(self, database: int, addresses: Sequence[RowAddress]) -> dict[RowAddress, int]:
+        """A key that does not exist gets a marker, if the client may write."""
+        executor, versions = self._executor, dict[RowAddress, int]()
+        while addresses:
+            rows, now_ms = (await executor.rows.load(addresses)).rows, r.now_ms()
+            executor.recent.loaded(rows)
+            absent = {address: version_of(row) for address, row in rows.items() if _needs_marker(row, now_ms)}
+            versions |= {address: 0 if address in absent else version_of(row) for address, row in rows.items()}
+            if not absent or not await self._relay.all_know_markers() or not self._rights.may_use(database):
+                break
+            marker = r.encode_marker(now_ms + int(limits.WATCH_S * 1_000))
+            markers = [(one.database, Put(one.key, marker)) for one in absent]
+            events = EventLog(executor.rows.events.for_writes()).writes([one for one in absent if absent[one]])
+            written = await executor.rows.commit(absent, [*markers, *events], in_parts=True)
+            marked = {one: version for one, version in zip(absent, written or (), strict=False) if version}
+            executor.recent.written({one: StoredRow(marker, version) for one, version in marked.items()})
+            versions |= marked
+            addresses = [one for one in absent if one not in marked]
+        return versions
+
+
+def _needs_marker(row: StoredRow | None, now_ms: int) -> bool:
+    return row is None or (r.has_expired(row.value, now_ms) and not r.is_marker(row.value))

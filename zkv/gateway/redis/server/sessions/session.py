@@ -1,0 +1,500 @@
+"""The state of one connection. It finds and executes the commands."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from itertools import islice, takewhile
+from typing import Final, NamedTuple
+
+from zkv.budget import Charge
+from zkv.errors import ZkvError
+from zkv.gateway.large_replies import LARGE_BYTES
+from zkv.gateway.redis.cluster.pubsub import KINDS, Channels, Relay
+from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
+from zkv.gateway.redis.commands.held_elements import Held
+from zkv.gateway.redis.commands.keys import database_number
+from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, reachable, wrong_arity
+from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
+from zkv.gateway.redis.engine.execution import Executor, error_reply
+from zkv.gateway.redis.engine.redelivery import Deliveries
+from zkv.gateway.redis.engine.rights import Rights
+from zkv.gateway.redis.engine.tracking.invalidations import Tracking
+from zkv.gateway.redis.model.large_strings import Received
+from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.store import RowAddress, Versions
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import (
+    EventPush,
+    Push,
+    RedisError,
+    Reply,
+    above_limit,
+    encode,
+    large_strings_of,
+    limited,
+)
+from zkv.gateway.redis.protocol.turns import computed, in_slices
+from zkv.gateway.redis.server.server_info import ServerInfo
+from zkv.gateway.redis.server.sessions import deferred, transfers
+from zkv.gateway.redis.server.sessions.databases import Databases
+from zkv.gateway.redis.server.sessions.registry import NO_REPLY, Words
+from zkv.gateway.redis.server.topology.modes import STANDALONE
+from zkv.net import machine
+
+_WAIT_S: Final = 20.0  # of one request that waits for a key
+_NO_VERSION: Final = -1  # of a watched key: EXEC fails, because no row has it
+ITEM_BYTES: Final = 256  # the memory of a queued command, a watched key or a subscription, besides its text
+_WORD_BYTES: Final = 48  # the same for an argument
+_ESCAPES: Final = [chr(byte) if 32 <= byte < 127 and byte not in b'"\\' else f"\\x{byte:02x}" for byte in range(256)]
+
+
+class Wire(NamedTuple):
+    """What a session can do with its connection. `address`: of the client.
+
+    `write` closes a connection that exceeds its budget. `hold` adds bytes to the budget, or releases them if they are
+    negative. It returns False, and adds nothing, if they do not fit. The end of the connection releases all.
+    """
+
+    write: Callable[[bytes], None]
+    is_open: Callable[[], bool]
+    close: Callable[[], None]
+    address: str
+    hold: Callable[[int], bool] = lambda size: True
+    set_blocked: Callable[[bool], None] = lambda is_blocked: None
+    writable: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
+
+
+class Sessions:
+    """All sessions of a server by number, and those that see every command (MONITOR)."""
+
+    def __init__(self) -> None:
+        self.by_number: dict[int, Session] = {}
+        self.monitors: dict[int, Session] = {}
+        self._last = 0
+
+    def add(self, session: "Session") -> int:
+        """Return the number of a new session."""
+        self._last += 1
+        self.by_number[self._last] = session
+        return self._last
+
+    def remove(self, number: int) -> None:
+        """The connection is closed."""
+        self.by_number.pop(number, None)
+        self.monitors.pop(number, None)
+
+    def show(self, session: "Session", command: Command, words: Words) -> None:
+        """Send a command to the sessions that monitor."""
+        if command.flags & SECRET:
+            named = 1 + command.name.count("|")
+            words = [*words[:named], *[b"(redacted)"] * (len(words) - named)]
+        shown = " ".join([f'"{escape(word)}"' for word in words])
+        line = f"{machine.wall_s():.6f} [{session.database} {session.wire.address}] {shown}"
+        data = encode(line, 2)
+        for monitor in [*self.monitors.values()]:
+            monitor.wire.write(data)
+
+
+class Session:
+    """One connection."""
+
+    def __init__(
+        self,
+        executor: Executor,
+        channels: Channels,
+        relay: Relay,
+        info: ServerInfo,
+        sessions: Sessions,
+        wire: Wire,
+        rights: Rights,
+    ) -> None:
+        self.executor = executor
+        self._overdue = executor.running_scripts.overdue
+        self._later: list[bytes] | None = None  # messages that follow the reply of the present command
+        self._replies = Charge()  # while they are encoded
+        self.channels = channels
+        self.relay = relay
+        self.mode = STANDALONE
+        self.deliveries: Deliveries | None = None  # only a connection can acknowledge elements
+        self.tracking: Tracking | None = None
+        self.info = info
+        self.sessions = sessions
+        self.wire = wire
+        self.rights = rights
+        self.databases = Databases(executor, relay, rights)
+        self._held: dict[str, int] = {}  # the bytes of each kind of state, in the budget of the connection
+        self._began_limited = rights.is_limited
+        self.number = sessions.add(self)
+        self.opened_s = machine.wall_s()
+        self.version = 2
+        self.database = 0
+        self.name = b""
+        self.command = "NULL"  # the last one that was executed, as CLIENT LIST shows it
+        self.library: dict[str, bytes] = {}
+        self.is_closing = False
+        self.silenced = 0.0  # the number of commands that get no reply, with the present one (CLIENT REPLY)
+        self.blocked_s = 0.0  # how long the last command has waited for a key
+        self.has_uploaded = False  # since then, executed commands are searched for a `Received`
+        self.has_refused_value = False  # since then, commands are searched for a `Received` without a string
+        self._is_streamed = False  # the replies of the last execution have a LargeString
+        self.input_ended = asyncio.Event()  # the client has closed its side of the connection
+        self.queue: list[Call] | None = None  # the commands of a transaction
+        self.has_queue_error = False
+        self._queued_keys = 0
+        self._queued_database: int | None = None  # of the last SELECT in the transaction
+        self.watched: dict[RowAddress, int] = {}
+        self.subscriptions: dict[str, dict[bytes, None]] = {kind: {} for kind in KINDS}
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether commands are executed at once: there is no transaction, no subscription and no tracking."""
+        is_free = self.queue is None and not self.sessions.monitors and not any(self.subscriptions.values())
+        is_free = is_free and not self.silenced and not self._overdue and self.tracking is None
+        return is_free and (not self.rights.is_limited or self.rights.may_use(self.database))
+
+    @property
+    def next_database(self) -> int:
+        """The database of the next command."""
+        return self.database if self._queued_database is None else self._queued_database
+
+    def selectable(self, word: bytes) -> int:
+        """The database that SELECT names. Raises RedisError."""
+        return reachable("SELECT", database_number(word), is_cluster=self.mode.name == "cluster")
+
+    def close(self) -> None:
+        """End all subscriptions."""
+        for kind, names in self.subscriptions.items():
+            for name in names:
+                self.channels.unsubscribe(kind, name, self.receive)
+            names.clear()
+        self.release("subscriptions")
+
+    def hold(self, kind: str, size: int) -> None:
+        """Count state of this kind in the budget of the connection; negative: no more. Raises RedisError."""
+        if not self.wire.hold(size):
+            raise RedisError(f"ERR zkv: the connection or the gateway has no memory left for its {kind}")
+        self._held[kind] = self._held.get(kind, 0) + size
+
+    def release(self, kind: str) -> None:
+        """All state of this kind is gone."""
+        if kind in self._held:
+            self.wire.hold(-self._held.pop(kind))
+
+    def unwatch(self) -> None:
+        """Forget the watched keys."""
+        self.watched = {}
+        self.release("watch")
+
+    def _drop_queued(self) -> None:
+        """Free the commands that will not run. The traceback of an error can keep their list until a collection."""
+        if self.queue is not None:
+            self.queue.clear()
+            self.release("queue")
+
+    def end_transaction(self) -> None:
+        """Forget the queued commands and the watched keys."""
+        self.queue, self.has_queue_error, self._queued_keys = None, False, 0
+        self._queued_database = None
+        self.release("queue")
+        self.unwatch()
+
+    def reset(self) -> None:
+        """Return to the state of a new connection."""
+        self._stop_listening()
+        self.stop_tracking()
+        self.end_transaction()
+        self.database, self.version, self.name = 0, 2, b""
+        self.rights.login, self.silenced = None, 0
+
+    def stop_tracking(self) -> None:
+        """Send no further invalidations."""
+        tracking, self.tracking = self.tracking, None
+        if tracking is not None:
+            tracking.end()
+
+    def user_changed(self) -> None:
+        """The client has logged in as another user. A transaction or WATCH of the earlier one lets EXEC fail.
+
+        If the new user may not have the subscriptions or MONITOR, the connection is closed after the reply.
+        """
+        self.has_queue_error = self.queue is not None
+        self._drop_queued()
+        self.watched = dict.fromkeys(self.watched, _NO_VERSION)
+        if self._listens_without_right():
+            self._stop_listening()
+            self.is_closing = True
+
+    def _stop_listening(self) -> None:
+        self.close()
+        self.sessions.monitors.pop(self.number, None)
+
+    def _listens_without_right(self) -> bool:
+        is_listening = any(self.subscriptions.values()) and not self.rights.may_listen()
+        return is_listening or (self.number in self.sessions.monitors and not self.rights.may_monitor())
+
+    def end(self) -> None:
+        """The connection is closed."""
+        self.close()
+        self.stop_tracking()
+        self._replies.set(0)
+        self.sessions.remove(self.number)
+        self._drop_queued()
+        self.unwatch()
+
+    def review_rights(self) -> None:
+        """The users or their roles have changed. Close the connection if its client may not have it any more.
+
+        A client that has not logged in since there are users must connect again, as it does after an error.
+        """
+        rights = self.rights
+        if not rights.is_limited:
+            return
+        is_ended = not rights.is_admitted and (rights.login is not None or not self._began_limited)
+        if is_ended or self._listens_without_right():
+            self.wire.close()
+
+    def receive(self, message: Push) -> None:
+        """Send a message of a subscription."""
+        if type(message) is EventPush and not (self.rights.may_read(message.database) and self.mode.owns(message.key)):
+            return
+        data = message.encoded(self.version)
+        if self._later is not None and self.wire.hold(len(data)):
+            self._later.append(data)
+        elif self.wire.is_open():
+            self.wire.write(self._take_later() + data if self._later else data)
+
+    def _take_later(self) -> bytes:
+        data, self._later = b"".join(self._later or ()), None
+        self.wire.hold(-len(data))
+        return data
+
+    async def handle(self, words: Words) -> bytes:
+        """Execute a command and return the bytes of its reply. The messages that it has published follow them."""
+        try:
+            reply = await self._dispatch(words)
+        except RedisError as error:
+            reply = error
+        except BaseException:
+            self.wire.write(self._take_later())
+            raise
+        if self.silenced:
+            self.silenced, reply = self.silenced - 1, NO_REPLY
+        if self._is_streamed:
+            return (await self._streamed([reply]))[0]
+        if isinstance(reply, (list, dict)):
+            (data,) = await (in_slices if self._replies.size else computed)(self._encoded, [reply])
+        else:
+            data = b"" if reply is NO_REPLY else encode(reply, self.version)
+        if self._replies.size:
+            self._replies.set(0)
+        return data if self._later is None else data + self._take_later()
+
+    def calls_together(self, pipeline: Iterable[Words | RedisError]) -> list[Call]:
+        """The commands at the front of a pipeline that can be executed together: none waits, and none is a script."""
+        calls: list[Call] = []
+        if (
+            self.queue is not None
+            or self.sessions.monitors
+            or self.silenced
+            or (self.tracking and self.tracking.caching)
+        ):
+            return calls
+        left = limits.PIPELINE_BYTES_MAX
+        for words in islice(pipeline, limits.PIPELINE_COMMANDS_MAX):
+            left -= 0 if isinstance(words, RedisError) else sum(map(len, words))
+            if isinstance(words, RedisError) or left < 0:
+                break
+            try:
+                command, arguments = self._admit(words)
+                if command.run_in_session is not None or command.flags & (ALONE | BLOCKS | RUNS_SCRIPT):
+                    break
+                if calls and calls[-1].command.flags & PUBLISHES and not command.flags & PUBLISHES:
+                    break  # messages are sent after the commit
+                for key in command.keys(arguments):
+                    head_key(key)  # refuses one that is too long
+                calls.append(Call(command, arguments, self.database))
+            except RedisError:  # its reply follows when the command is executed by itself
+                break
+        return calls
+
+    async def handle_together(self, calls: Sequence[Call]) -> list[bytes]:
+        """Execute commands with one commit and return the bytes of their replies. After large ones, it stops early."""
+        self.command = calls[-1].command.name
+        replies = await self.execute(CommandBatch(calls, version=self.version, rights=self.rights))
+        return await (self._streamed(replies) if self._is_streamed else computed(self._encoded, replies))
+
+    async def execute(self, batch: CommandBatch) -> list[Reply]:
+        """See Executor.execute. Large replies count for the process until they are encoded."""
+        is_listening = any(self.subscriptions.values()) or self.number in self.sessions.monitors
+        batch.may_stream = not (is_listening or self.silenced)  # no message may come amid a string
+        batch.is_cluster = self.mode.name == "cluster"
+        if batch.flags & PUBLISHES:
+            try:
+                await self.relay.catch_up()  # so that the reply counts all subscribers
+            except ZkvError as error:  # sending would wait as long again, and clients give up before
+                return batch.refuse(error_reply(error.with_effect("none")))
+        if is_listening and (batch.flags & RUNS_SCRIPT or (batch.is_transaction and batch.flags & PUBLISHES)):
+            self._later = []
+        if self.tracking is not None:
+            await self.tracking.before(batch)
+        replies = await self.executor.execute(batch)
+        self._is_streamed = batch.is_streamed
+        if self.deliveries is not None and not self.silenced and isinstance(held := batch.memory.get(Held), Held):
+            self.deliveries.taken.append(held)
+        if self.has_uploaded and batch.outage is None:
+            await transfers.end_uploads(self, batch.calls)
+        if batch.reply_bytes > LARGE_BYTES:
+            self._replies.set(2 * batch.reply_bytes)  # it has taken effect, so it cannot be refused
+            await self.executor.large_replies.turn(batch.reply_bytes)
+        return replies
+
+    async def _streamed(self, replies: Sequence[Reply]) -> list[bytes]:
+        """Write the replies. Returns what is left to write of each."""
+        self._is_streamed = False
+        try:
+            await transfers.send(self, replies)
+        except RedisError as error:
+            if self.deliveries is not None:
+                self.deliveries.taken.clear()
+            return [encode(error if any(large_strings_of(reply)) else reply, self.version) for reply in replies]
+        finally:
+            self._replies.set(0)
+            await transfers.end_copies(self, replies)
+        return [b""] * len(replies)
+
+    def _encoded(self, replies: Sequence[Reply]) -> list[bytes]:
+        encoded = [encode(reply, self.version) for reply in replies]
+        if self._replies.size:
+            self._replies.set(0)
+        return encoded
+
+    async def _dispatch(self, words: Words) -> Reply:
+        try:
+            command, arguments = self._admit(words)
+            self.command = command.name
+            if self.sessions.monitors:
+                self.sessions.show(self, command, words)
+            if self.queue is not None and not command.flags & NOT_QUEUED:
+                return self._enqueue(self.queue, Call(command, arguments, self.next_database))
+        except RedisError:
+            self.has_queue_error = self.queue is not None
+            self._drop_queued()
+            raise
+        if command.run_in_session is not None:
+            return limited(await command.run_in_session(self, arguments))
+        if self.deliveries is not None:
+            command = self.deliveries.pops.get(command.name, command)
+        return await self._execute_until_ready(Call(command, arguments, self.database))
+
+    async def run(self, command: Command, arguments: Words) -> Reply:
+        """Execute one command on a view. An error is its reply."""
+        return await self._execute_until_ready(Call(command, arguments, self.database))
+
+    def _admit(self, words: Words) -> tuple[Command, Words]:
+        """(command, arguments), if the client may send this command now. Raises RedisError."""
+        command, arguments = find_command(words)
+        if command is None:
+            raise RedisError(_unknown(words))
+        command.check_arity(arguments)
+        self.rights.require(command, self.next_database)
+        if self._overdue:
+            self._require_no_busy_script(command)
+        if self.mode.redirects:
+            self.mode.admit(command, arguments)
+        if self.has_refused_value and (refusal := _refusal_of(arguments)):
+            raise RedisError(refusal)
+        if len(arguments) > limits.KEYS_MAX and len(command.keys(arguments)) > limits.KEYS_MAX:
+            raise above_limit("the command", limits.KEYS_MAX, "keys")
+        if self.version == 2 and any(self.subscriptions.values()) and not command.flags & WHILE_SUBSCRIBED:
+            raise RedisError(
+                f"ERR Can't execute '{command.name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
+                "are allowed in this context"
+            )
+        return command, arguments
+
+    def _require_no_busy_script(self, command: Command) -> None:
+        try:
+            if self.mode.name != "sentinel":
+                self.executor.running_scripts.admit(command.name, self.rights.owner)
+        except RedisError as error:
+            if command.name != "exec" or self.queue is None:
+                raise
+            self.end_transaction()
+            raise RedisError(f"EXECABORT Transaction discarded because of: {error}") from None
+
+    def _enqueue(self, queue: list[Call], call: Call) -> Reply:
+        if call.command.needs_session and not deferred.is_deferred(call.command):
+            raise RedisError("ERR Command not allowed inside a transaction")
+        if len(queue) >= limits.TRANSACTION_COMMANDS_MAX:
+            raise RedisError(f"ERR a transaction has at most {limits.TRANSACTION_COMMANDS_MAX} commands")
+        self._queued_keys += len(call.command.keys(call.arguments))
+        if self._queued_keys > limits.KEYS_MAX:
+            raise above_limit("the transaction", limits.KEYS_MAX, "keys")
+        if not self.has_queue_error:
+            self.hold("queue", ITEM_BYTES + sum(map(len, call.arguments)) + _WORD_BYTES * len(call.arguments))
+            queue.append(call)
+        if call.command.name == "select":
+            with suppress(RedisError):  # it is in the reply of EXEC
+                self._queued_database = self.selectable(call.arguments[0])
+        return "QUEUED"
+
+    async def _execute_until_ready(self, call: Call) -> Reply:
+        """Execute one command. A blocking one is repeated when one of its keys has changed."""
+        batch = CommandBatch([call], version=self.version, rights=self.rights)
+        (reply,) = await self.execute(batch)
+        if not isinstance(reply, Blocked):
+            return reply
+        loop, blocked, began_s = asyncio.get_running_loop(), self.executor.blocked, machine.monotonic_s()
+        with blocked.waiting(self.number, batch, reply.timeout_s) as command:
+            while isinstance(reply, Blocked):
+                await self._wait(batch.awaited, command.deadline - loop.time(), command.woken)
+                self.blocked_s = machine.monotonic_s() - began_s
+                if self.input_ended.is_set():  # as in Redis: the client may be gone, and would lose the element
+                    self.is_closing = True
+                    return NO_REPLY
+                if command.interruption is not None:
+                    command.is_interrupted = True
+                    return command.interruption
+                self.rights.require(call.command, call.database)  # it can have waited long
+                batch.is_last_attempt = loop.time() >= command.deadline
+                command.woken.clear()
+                (reply,) = await self.execute(batch)
+                blocked.attempted(command)
+        return reply
+
+    async def _wait(self, versions: Versions, left_s: float, woken: asyncio.Event) -> None:
+        """Wait until one of the rows has another version, or for the event."""
+        limit_s = max(min(left_s, _WAIT_S), 0.001)
+        waits = [self.executor.rows.wait(address, version, limit_s) for address, version in versions.items()]
+        tasks = [asyncio.ensure_future(one) for one in (*waits, self.input_ended.wait(), woken.wait())]
+        if self.tracking is not None and (invalidations := self.tracking.take()):
+            self.wire.write(invalidations)
+        self.wire.set_blocked(True)
+        try:
+            done, _ = await asyncio.wait(tasks, timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
+            if [task for task in done if task.exception() is not None]:
+                await asyncio.sleep(min(left_s, 0.05))  # a shard without a leader: do not ask at full speed
+        finally:
+            self.wire.set_blocked(False)
+            for task in tasks:
+                task.cancel()
+
+
+def escape(word: bytes) -> str:
+    """The text of a word, with escapes for bytes that cannot be printed."""
+    return word.decode("latin-1").translate(_ESCAPES)
+
+
+def _refusal_of(arguments: Words) -> str:
+    return next((one.refusal for one in arguments if isinstance(one, Received) and one.refusal), "")
+
+
+def _unknown(words: Words) -> str:
+    name = words[0][:128].decode("latin-1")
+    if name.lower() in SUBCOMMANDS and len(words) > 1:
+        return f"ERR unknown subcommand '{words[1][:128].decode('latin-1')}'. Try {name.upper()} HELP."
+    if name.lower() in SUBCOMMANDS:
+        return wrong_arity(name.lower())
+    harmless = takewhile(lambda word: not word.upper().startswith(b"AUTH"), [word[:128] for word in words[:20]])
+    shown = "".join([f"'{word.decode('latin-1')}' " for word in islice(harmless, 1, None)])  # no password
+    return f"ERR unknown command '{name}', with args beginning with: {shown}"

@@ -1,0 +1,114 @@
+"""Passes large strings through one connection in pieces: arguments to the cluster, and replies to the client."""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Final
+
+from zkv.core.shard.large_values.messages import LargeValue
+from zkv.errors import ZkvError
+from zkv.gateway.connections.incoming import Incoming, transfer_charge
+from zkv.gateway.redis.commands.registry import find_command
+from zkv.gateway.redis.engine.command_batch import Call
+from zkv.gateway.redis.engine.execution import error_reply
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.large_elements import loaded_bytes_max
+from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Received, Span, String, stored_string
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.protocol.replies import RedisError, Reply, encode_parts, large_strings_of
+
+if TYPE_CHECKING:
+    from zkv.gateway.redis.server.sessions.session import Session
+
+_SENT_BYTES: Final = 64 * 1024  # of the small parts of a reply at once
+
+
+def takes_value(words: Sequence[bytes], length: int) -> bool:
+    """Whether the next word of an unfinished command is a value that is uploaded. It is larger than a piece."""
+    command = find_command(words[:1])[0] if words else None
+    if command is None:
+        return False
+    return len(words) - 1 in command.values or (len(words) - 1 in command.elements and length > loaded_bytes_max())
+
+
+async def receive(session: "Session", words: Sequence[bytes], length: int, incoming: Incoming) -> Received:
+    """Upload the value that follows these words, if the client may write it. Raises InvalidRequest if it breaks off."""
+    word = Received(b"(%d bytes)" % length)
+    try:
+        word.string = await _upload(session, words, incoming)
+    except RedisError as error:
+        word.refusal = str(error)
+    except ZkvError as error:
+        word.refusal = str(error_reply(error))
+    session.has_uploaded = True
+    session.has_refused_value |= bool(word.refusal)
+    async for _ in incoming.parts():  # what a refused command still sends
+        pass
+    return word
+
+
+async def _upload(session: "Session", words: Sequence[bytes], incoming: Incoming) -> String:
+    command, arguments = find_command(words)
+    assert command is not None
+    session.rights.require(command, session.database)
+    key = arguments[len(arguments) - command.values.start if command.values else 0]
+    address = RowAddress(session.database, r.head_key(key))
+    row = await session.executor.rows.large.upload(address, r.encode_string(b""), incoming.parts())
+    return stored_string(address, row) if isinstance(row, LargeValue) else row[r.HEADER_BYTES :]
+
+
+async def end_uploads(session: "Session", calls: Sequence[Call]) -> None:
+    """These commands have ended. An upload that no key has kept would count for a quota for ten more minutes."""
+    for word in [word for call in calls for word in call.arguments if type(word) is Received]:
+        if isinstance(word.string, LargeString):
+            await session.executor.rows.large.discard_parts(word.string.parts)
+
+
+async def end_copies(session: "Session", replies: Sequence[Reply]) -> None:
+    """These replies are sent. See ReplyCopies."""
+    for string in large_strings_of(replies):
+        if isinstance(string, CopiedString):
+            await session.executor.rows.large.discard_parts(string.parts)
+
+
+async def send(session: "Session", replies: Sequence[Reply]) -> None:
+    """Write replies with large strings, no faster than the client reads them. Raises RedisError before the first byte.
+
+    A bulk string cannot end early. So after a later error, the connection is closed. Replies with copies are those of
+    writes that have taken effect, so they cannot be refused.
+    """
+    try:
+        charge = transfer_charge(is_forced=CopiedString in map(type, large_strings_of(replies)))
+    except ZkvError as error:
+        raise error_reply(error) from error
+    wire, small = session.wire, bytearray()
+    try:
+        for piece in _pieces(replies, session.version):
+            small += await _read(session, piece) if isinstance(piece, Span) else piece
+            if len(small) >= _SENT_BYTES and not await _write(session, small):
+                return
+        wire.write(bytes(small))
+    except (RedisError, ZkvError):
+        wire.close()
+    finally:
+        charge.set(0)
+
+
+def _pieces(replies: Sequence[Reply], version: int) -> Iterator[bytes | Span]:
+    for reply in replies:
+        for part in encode_parts(reply, version):
+            yield from part.pieces() if isinstance(part, LargeString) else (part,)
+
+
+async def _read(session: "Session", span: Span) -> bytes:
+    content = await session.executor.rows.large.read(span)
+    session.rights.require_read(span.address.database)
+    return content
+
+
+async def _write(session: "Session", data: bytearray) -> bool:
+    """Send the bytes and empty them. Returns whether the client can get further ones."""
+    session.wire.write(bytes(data))
+    data.clear()
+    await asyncio.sleep(0)
+    await session.wire.writable()
+    return session.wire.is_open()

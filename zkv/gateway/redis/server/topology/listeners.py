@@ -1,0 +1,80 @@
+"""The mode of each Redis address of a gateway, and its membership among the other gateways."""
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from types import MappingProxyType
+from typing import Final, NamedTuple
+
+from zkv.client.aio import AsyncClient
+from zkv.errors import StartError
+from zkv.gateway.listeners import ANY_ADDRESS
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.server.topology.members import Members
+from zkv.gateway.redis.server.topology.modes import STANDALONE, Address, ClusterMode, Mode, SentinelMode, View
+from zkv.gateway.service import Listener
+from zkv.net import machine
+
+MASTER_NAME: Final = "mymaster"
+
+
+class Roles(NamedTuple):
+    """The listeners that answer as nodes of a Redis Cluster, and as Sentinels. The others are single servers.
+
+    `announced`: by port, the address at which clients reach a listener, if it differs.
+    """
+
+    cluster: Sequence[Listener] = ()
+    sentinels: Sequence[Listener] = ()
+    master_names: Sequence[str] = (MASTER_NAME,)
+    announced: Mapping[int, Listener] = MappingProxyType({})
+
+
+class Listeners:
+    """Raises StartError if clients could not use the addresses."""
+
+    def __init__(self, client: AsyncClient, listeners: Sequence[Listener], roles: Roles) -> None:
+        self._client = client
+        self._roles = roles
+        self._modes: dict[Listener, Mode] = {}
+        self._members: list[Members] = []
+        plain = [one for one in listeners if one not in roles.cluster and one not in roles.sentinels]
+        if roles.sentinels and not plain:
+            raise StartError("a Sentinel has no address to name as the master", advice="give --redis, too")
+        for listener in roles.cluster:
+            self._add_cluster_node(listener)
+        for listener in roles.sentinels:
+            self._add_sentinel(listener, self._address(plain[0]))
+
+    def mode_of(self, listener: Listener) -> Mode:
+        """The mode of the connections to this address."""
+        return self._modes.get(listener, STANDALONE)
+
+    async def start(self) -> None:
+        """Join the other gateways."""
+        for members in self._members:
+            await members.start()
+
+    async def stop(self) -> None:
+        """Leave them, so that clients go elsewhere."""
+        await asyncio.gather(*[members.stop() for members in self._members])
+
+    def _address(self, listener: Listener) -> Address:
+        host, port = self._roles.announced.get(listener.port, listener)
+        if host in ANY_ADDRESS:
+            advice = f"give --announce {listener.port}=HOST:PORT, as clients reach this gateway"
+            raise StartError("clients cannot connect to an address that means all interfaces", advice=advice)
+        return Address(host.strip("[]"), port)
+
+    def _add_cluster_node(self, listener: Listener) -> None:
+        address = self._address(listener)
+        mode = self._modes[listener] = ClusterMode(address, lambda: members.is_current(), lambda: machine.monotonic_s())
+        members = self._join(mode, {address: address}, limits.CLUSTER_NODE_TTL_S, mode.set_view)
+
+    def _add_sentinel(self, listener: Listener, master: Address) -> None:
+        address, names = self._address(listener), self._roles.master_names
+        mode = self._modes[listener] = SentinelMode(address, master, names, lambda: members.is_current())
+        members = self._join(mode, {address: master}, limits.SENTINEL_TTL_S, mode.set_view)
+
+    def _join(self, mode: Mode, own: View, ttl_s: float, on_view: Callable[[View], None]) -> Members:
+        self._members.append(Members(self._client, mode.name, own, ttl_s, on_view))
+        return self._members[-1]

@@ -1,0 +1,154 @@
+"""What a connection may do in each mode. Each gateway can serve each key, so modes only direct the clients."""
+
+from collections.abc import Callable, Mapping, Sequence
+from hashlib import sha1
+from typing import Final, NamedTuple
+
+from zkv.gateway.redis.cluster.pubsub import Channels, LocalRelay
+from zkv.gateway.redis.commands.registry import Command, Message
+from zkv.gateway.redis.model.rows import SLOTS, slot_of
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.replies import RedisError
+
+_OF_SENTINELS: Final = frozenset(
+    ("acl", "auth", "client", "command", "hello", "info", "ping", "quit", "reset", "role", "sentinel")
+) | {"subscribe", "unsubscribe", "psubscribe", "punsubscribe"}
+
+
+class Address(NamedTuple):
+    """Where clients reach a gateway."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"{self.host}:{self.port}"
+
+    @classmethod
+    def parse(cls, text: str) -> "Address":
+        """The reverse of `str`."""
+        host, _, port = text.rpartition(":")
+        return cls(host, int(port))
+
+    @property
+    def node_id(self) -> str:
+        """The name of a node in Redis's form."""
+        return sha1(str(self).encode(), usedforsecurity=False).hexdigest()
+
+
+View = Mapping[Address, Address]  # the members in one order for all, each with the address at which it serves data
+
+
+class Mode:
+    """A single server."""
+
+    name = "standalone"
+    redirects = False
+
+    def admit(self, command: Command, arguments: Sequence[bytes]) -> None:
+        """Raise RedisError if the client must send the command to another address."""
+
+    def serves(self, key: bytes) -> bool:
+        """Whether a command on this key is executed here."""
+        return True
+
+    def owns(self, key: bytes) -> bool:
+        """Whether lists of keys include this key. Clients of a cluster join the lists of all nodes."""
+        return True
+
+    def share(self, count: int) -> int:
+        """The part of a number of keys that is reported here. Clients of a cluster add up the parts."""
+        return count
+
+
+STANDALONE: Final = Mode()
+
+
+class ClusterMode(Mode):
+    """A node of a Redis Cluster, in which all members have equal ranges of slots.
+
+    It redirects clients so that they learn of a new member. Two views could send a client in a circle, so it does not
+    redirect soon after a change, or while its view may be old (`is_current`).
+    """
+
+    name = "cluster"
+    redirects = True
+
+    def __init__(self, address: Address, is_current: Callable[[], bool], now_s: Callable[[], float]) -> None:
+        self.address = address
+        self.members = [address]
+        self.epoch = 1
+        self._is_current = is_current
+        self._now_s = now_s
+        self._changed_s = now_s()
+        self._own = range(SLOTS)
+
+    def set_view(self, view: View) -> None:
+        """Share the slots among these members."""
+        if [*view] != self.members:
+            self.members, self._changed_s = [*view], self._now_s()
+            self.epoch += 1
+            self._own = self.slots_of(self.address)
+
+    def slots_of(self, member: Address) -> range:
+        """The slots of a member."""
+        place, count = self.members.index(member), len(self.members)
+        return range(-(-place * SLOTS // count), -(-(place + 1) * SLOTS // count))
+
+    def admit(self, command: Command, arguments: Sequence[bytes]) -> None:
+        """The first key decides. The others can have any slot."""
+        keys = command.keys(arguments)
+        if keys and not self.serves(keys[0]):
+            slot = slot_of(keys[0])
+            raise RedisError(f"MOVED {slot} {self.members[slot * len(self.members) // SLOTS]}")
+
+    def serves(self, key: bytes) -> bool:
+        """See Mode.serves."""
+        return self.owns(key) or self._now_s() - self._changed_s < limits.SLOTS_SETTLE_S or not self._is_current()
+
+    def owns(self, key: bytes) -> bool:
+        """See Mode.owns."""
+        return slot_of(key) in self._own
+
+    def share(self, count: int) -> int:
+        """Equal parts: the keys of a slot are not counted."""
+        part, rest = divmod(count, len(self.members))
+        return part + (self.members.index(self.address) < rest)
+
+
+class SentinelMode(Mode):
+    """A Sentinel that names its own gateway as the master, and the others as replicas. It needs no election.
+
+    Its channels are its own, so that no client can publish a false master. `names`: of the master.
+    """
+
+    name = "sentinel"
+    redirects = True
+
+    def __init__(self, address: Address, master: Address, names: Sequence[str], is_current: Callable[[], bool]) -> None:
+        self.address = address
+        self.master = master
+        self.names = names
+        self.is_current = is_current
+        self.others: View = {}
+        self.channels = Channels()
+        self.relay = LocalRelay(self.channels)
+
+    def set_view(self, view: View) -> None:
+        """Tell the subscribers of each master that has gone: some clients change their master only then."""
+        others = {sentinel: master for sentinel, master in view.items() if master != self.master}
+        gone = [master for master in dict.fromkeys(self.others.values()) if master not in others.values()]
+        self.others = others
+        for old in gone:
+            for name in self.names:
+                text = f"{name} {old.host} {old.port} {self.master.host} {self.master.port}"
+                self.channels.publish(Message(b"+switch-master", text.encode()))
+
+    def admit(self, command: Command, arguments: Sequence[bytes]) -> None:
+        """See Mode.admit."""
+        if (name := command.name.partition("|")[0]) not in _OF_SENTINELS:
+            raise RedisError(f"ERR unknown command '{name}': this is a Sentinel; its master is at {self.master}")
+
+    def serves(self, key: bytes) -> bool:
+        """See Mode.serves."""
+        return False

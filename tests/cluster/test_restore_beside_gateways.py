@@ -27,7 +27,7 @@ from zkv.documents.store.collection import Namespace
 from zkv.documents.store.housekeeping import collect_garbage
 from zkv.documents.store.keys import CATALOGUE_LEASES
 from zkv.documents.store.spreading.cuts import cut_collection
-from zkv.gateway.redis.cluster.sweeper import Sweeper
+from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -73,7 +73,7 @@ def _sweeps(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
             writer.finish()
             asyncio.run(sweep())
 
-    monkeypatch.setattr("zkv.gateway.redis.cluster.sweeper._RESTORE_S", 0)
+    monkeypatch.setattr("zkv.gateway.redis.engine.sweeper._RESTORE_S", 0)
     monkeypatch.setattr(RowWriter, "write", write_and_sweep)
 
 

@@ -11,8 +11,8 @@ from tests.gateway.redis.dumps import file_bytes
 from tests.gateway.redis.keyspace_events import taken_events
 from zkv.core.shard.atomic_batch import PutLarge
 from zkv.errors import Overloaded
-from zkv.gateway.redis.cluster.sweeper import Sweeper
 from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.event_setting import parse_flags

@@ -11,10 +11,10 @@ from tests.gateway.redis.transport import Transport
 from zkv.errors import NoSuchTable, Timeout, Unavailable
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.engine.plain_strings import PlainBatch
+from zkv.gateway.redis.engine.statistics import Statistics
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import WRONG_TYPE, RedisError, encode
 from zkv.gateway.redis.server.service import RedisServer
-from zkv.gateway.redis.server.statistics import Statistics
 
 VALUE, NULL, OK, WRONG = b"$1\r\n1\r\n", b"$-1\r\n", b"+OK\r\n", encode(RedisError(WRONG_TYPE), 2)
 

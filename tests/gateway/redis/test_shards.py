@@ -11,8 +11,8 @@ from tests.gateway.redis.direct_client import Connection
 from zkv.core.client import admin
 from zkv.errors import Unavailable
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
-from zkv.gateway.redis.cluster.sweeper import Sweeper
 from zkv.gateway.redis.cluster.table_drops import TableDrops
+from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.engine.write_groups import WriteGroups
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol import limits
@@ -183,7 +183,7 @@ def test_watch_sees_a_plain_set_and_a_del_but_no_flush_of_an_absent_key(on_shard
 
 def test_one_pass_of_the_sweeper_leaves_only_the_rows_of_keys(on_shards, loop, monkeypatch):
     one, _, client, table = on_shards
-    monkeypatch.setattr("zkv.gateway.redis.cluster.sweeper._RESTORE_S", 0)
+    monkeypatch.setattr("zkv.gateway.redis.engine.sweeper._RESTORE_S", 0)
     for name, value in {"SWEEP_KEYS_MAX": 0, "WATCH_S": 0, "SCAN_ROWS_MAX": 3, "DELETED_PAGES_MAX": 1}.items():
         monkeypatch.setattr(limits, name, value)
 
@@ -269,7 +269,7 @@ def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
         "DELETED_PAGES_MAX": 1,
     }.items():
         monkeypatch.setattr(limits, name, value)
-    monkeypatch.setattr("zkv.gateway.redis.cluster.sweeper._RESTORE_S", 0)
+    monkeypatch.setattr("zkv.gateway.redis.engine.sweeper._RESTORE_S", 0)
 
     async def check(key):
         async with repeated(lambda number: one("LMOVE", key, key, "LEFT", "RIGHT")):

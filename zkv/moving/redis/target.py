@@ -16,9 +16,9 @@ from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import NotPossible, Overloaded, Timeout, Unavailable
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.cluster.pubsub import Channels
-from zkv.gateway.redis.cluster.sweeper import Sweeper
 from zkv.gateway.redis.commands.scripts.worker_handles import WorkerProcess
 from zkv.gateway.redis.engine.attempts import Attempts
+from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import HashValue, ListValue, StreamValue, Value
 from zkv.gateway.redis.model.dump import load_functions

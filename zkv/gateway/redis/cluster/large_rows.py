@@ -19,25 +19,25 @@ from zkv.gateway.redis.protocol import limits
 
 
 class LargeRows:
-    """The rows of large strings. The methods raise ZkvError, which has no effect."""
+    """Implements `LargeContent` with the uploads and range reads of a client."""
 
     def __init__(self, client: AsyncClient, first_changes: FirstChanges) -> None:
         self._first_changes = first_changes
         self._client = client
 
     async def read(self, span: Span) -> bytes:
-        """The bytes of a span. Raises ValueReplaced."""
+        """See LargeContent.read."""
         database, key = span.address
         steps = read_range(key, span.row, span.start, span.end, table=table_name(database))
         return await run_async(self._client.ask, steps, limits.REQUEST_S)
 
     async def content(self, string: LargeString) -> AsyncIterator[bytes]:
-        """Iterate over the bytes of a string. Raises ValueReplaced."""
+        """See LargeContent.content."""
         for piece in string.pieces():
             yield await self.read(piece) if isinstance(piece, Span) else piece
 
     async def upload(self, address: RowAddress, header: bytes, parts: AsyncIterator[bytes]) -> StoredValue:
-        """Upload the row of a string, which no key has before a commit names it."""
+        """See LargeContent.upload."""
         table = table_name(address.database)
         await self._first_changes.keep([address.database])
         if not await has_table(self._client, table):
@@ -46,24 +46,24 @@ class LargeRows:
         return await upload_parts(self._client.ask, upload, _after(header, parts), limits.REQUEST_S)
 
     async def discard(self, address: RowAddress, row: LargeValue) -> None:
-        """Let the cluster delete an upload that no commit has named."""
+        """See LargeContent.discard."""
         steps = end_upload(address.key, row.upload, table_name(address.database))
         await run_async(self._client.ask, steps, limits.REQUEST_S)
 
     async def discard_parts(self, parts: Iterable[Part]) -> None:
-        """The same for the uploads of a string."""
+        """See LargeContent.discard_parts."""
         for span in [one for one in parts if isinstance(one, Span)]:
             await self.discard(span.address, span.row)
 
     async def digest(self, string: LargeString) -> bytes:
-        """See View.digest. Raises ValueReplaced."""
+        """See LargeContent.digest."""
         digest = blake2b()
         async for piece in self.content(string):
             digest.update(piece)
         return digest.digest()
 
     async def row(self, address: RowAddress, header: bytes, string: LargeString) -> StoredValue:
-        """The row of a key with this string. The content is copied, unless the key has its pieces already."""
+        """See LargeContent.row."""
         own = string.own_row(address)
         if own is None:
             return await self.upload(address, header, self.content(string))

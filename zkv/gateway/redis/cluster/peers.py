@@ -23,7 +23,6 @@ from zkv.gateway.redis.cluster.other_subscribers import Report
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.cluster.subscriber_reports import SubscriberReports
 from zkv.gateway.redis.commands.registry import Message
-from zkv.gateway.redis.engine.key_queues import QUEUED_S
 from zkv.gateway.redis.model.tables import CHANNELS_TABLE, create_table, scan_pages
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.turns import in_turns
@@ -132,7 +131,7 @@ class Peers:
             version = await self._send([message for one in batch for message in one.messages])
         except ZkvError as error:
             _fail(batch, error)
-            while self._unsent and machine.monotonic_s() - self._unsent[0].since_s > QUEUED_S:
+            while self._unsent and machine.monotonic_s() - self._unsent[0].since_s > limits.QUEUED_S:
                 _fail([self._unsent.popleft()], Unavailable(error.what))
             return
         except Exception as error:  # a bug: each connection answers it

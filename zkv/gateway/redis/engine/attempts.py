@@ -41,7 +41,7 @@ from zkv.gateway.redis.model.store import Placed, RowAddress, Rows, StoredRow, v
 from zkv.gateway.redis.model.used_rows import UsedRows
 from zkv.gateway.redis.model.view import LargeWrite, View
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.gateway.redis.protocol.replies import Abandoned, RedisError
 from zkv.gateway.redis.protocol.turns import briefly, in_slices, on_rows, slices_of
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
@@ -50,10 +50,6 @@ T = TypeVar("T")
 _PAUSE_S: Final = 0.002  # after a conflict
 _SMALL_CONFLICT: Final = 0.25  # a read that has loaded its rows again at one moment still gets a level further
 _HASHES_MAX: Final = 16  # whose expired fields one execution records at the same time
-
-
-class Abandoned(Exception):
-    """A command cannot go on, so the execution writes nothing. The text is the error reply."""
 
 
 class Attempts(Generic[T]):

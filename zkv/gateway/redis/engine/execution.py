@@ -26,19 +26,20 @@ from zkv.gateway.redis.engine.blocked_clients import BlockedClients
 from zkv.gateway.redis.engine.busy_keys import BusyKeys
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
 from zkv.gateway.redis.engine.key_queues import KeyQueues, ScriptLocks
+from zkv.gateway.redis.engine.statistics import Statistics
 from zkv.gateway.redis.engine.tracking.tracked_keys import TrackedKeys
 from zkv.gateway.redis.model.known_scripts import KnownScripts, Scripts
 from zkv.gateway.redis.model.missing import together
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.model.rows import head_key
 from zkv.gateway.redis.model.store import RowAddress, Rows, Versions
+from zkv.gateway.redis.model.streamed_replies import large_strings_of
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.model.used_rows import UsedRows
 from zkv.gateway.redis.model.view import View
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.replies import NULL_ARRAY, RedisError, Reply, large_strings_of, reply_bytes
+from zkv.gateway.redis.protocol.replies import NULL_ARRAY, RedisError, Reply, reply_bytes
 from zkv.gateway.redis.protocol.turns import Turn, in_slices, on_rows
-from zkv.gateway.redis.server.statistics import Statistics
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 

@@ -9,15 +9,13 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from zkv.errors import Unavailable, ZkvError
 from zkv.gateway.redis.engine.command_batch import CommandBatch
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import Reply
 from zkv.net import machine
-
-QUEUED_S: Final = 0.5  # a command that has waited longer for one that got no reply of the cluster fails too
 
 
 class _Waiter(NamedTuple):
@@ -64,7 +62,7 @@ class KeyQueues:
     def release(self, key: Hashable, outage: ZkvError | None) -> None:
         """The key is free: let the next ones have it. `outage`: the last commands got no reply of the cluster."""
         waiting = self.waiting[key]
-        while outage is not None and waiting and machine.monotonic_s() - waiting[0].since_s > QUEUED_S:
+        while outage is not None and waiting and machine.monotonic_s() - waiting[0].since_s > limits.QUEUED_S:
             result = waiting.popleft().result
             if not result.cancelled():
                 result.set_exception(Unavailable(outage.what))

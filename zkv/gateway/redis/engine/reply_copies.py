@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from zkv.core.shard.large_values.messages import LargeValue
-from zkv.gateway.redis.cluster.large_rows import LargeRows
 from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.large_content import LargeContent
 from zkv.gateway.redis.model.large_strings import CopiedString, Part, Span, stored_string
 
 
@@ -14,7 +14,7 @@ class ReplyCopies:
     The sender of a reply discards its copies. So each string has its own, also if two clients get the same element.
     """
 
-    def __init__(self, large: LargeRows) -> None:
+    def __init__(self, large: LargeContent) -> None:
         self._large = large
         self._copies: dict[tuple[int, tuple[Part, ...]], list[Part]] = {}  # by the place and parts of the string
 

@@ -7,7 +7,7 @@ A write runs the handler of its command on the row that the gateway has used las
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Final, cast
+from typing import Final, Protocol, cast
 
 from zkv.client.async_io import Call
 from zkv.client.cache import ClientCache
@@ -22,6 +22,7 @@ from zkv.gateway.redis.commands.flags import ONE_STRING
 from zkv.gateway.redis.commands.registry import Command, Context
 from zkv.gateway.redis.engine.execution import Executor, error_reply, is_outage
 from zkv.gateway.redis.engine.plain_strings import GET, NULLS, get_replies, get_request, may_execute_after
+from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Value
 from zkv.gateway.redis.model.large_strings import Received, String
@@ -30,7 +31,6 @@ from zkv.gateway.redis.model.tables import TABLES
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.parser import Words
 from zkv.gateway.redis.protocol.replies import OK, RedisError, encode
-from zkv.gateway.redis.server.sessions.session import Session
 
 Done = Callable[[bytes | None], None]  # gets the reply; None: nothing was done, and the command needs an execution
 
@@ -41,6 +41,21 @@ _WRITES: Final = {
     for spelling in (name, name.upper())
 }
 _OK: Final = encode(OK, 2)
+
+
+class Caller(Protocol):
+    """What a short command needs from the session of its connection."""
+
+    database: int
+    version: int
+    command: str
+    rights: Rights
+    has_uploaded: bool
+    has_refused_value: bool
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the commands of the session may skip an execution."""
 
 
 class _NeedsExecution(Exception):
@@ -103,7 +118,7 @@ class ShortCommands:
         self._executor = executor
         self._timeout_ms = int(limits.REQUEST_S * 1_000)
 
-    def hit(self, session: Session, words: Words) -> bytes | None:
+    def hit(self, session: Caller, words: Words) -> bytes | None:
         """The reply, if the command is a GET that the read cache answers."""
         if words[0] not in GET or len(words) != 2 or not session.is_plain:
             return None
@@ -113,7 +128,7 @@ class ShortCommands:
         session.command = "get"
         return replies[0]
 
-    def start(self, session: Session, words: Words, done: Done) -> bool:
+    def start(self, session: Caller, words: Words, done: Done) -> bool:
         """Start the command, and set `session.command`. False: it is no short one. `done` is called later."""
         try:
             if words[0] in GET and len(words) == 2:
@@ -124,7 +139,7 @@ class ShortCommands:
         except (RedisError, _NeedsExecution):  # an error counts only after its row was checked
             return False
 
-    def _read(self, session: Session, key: bytes, done: Done) -> None:
+    def _read(self, session: Caller, key: bytes, done: Done) -> None:
         read = get_request(session.database, key, session.version)
         if (found := self._cache.answer(read)) is MISS:
             self._call(read, self._timeout_ms, partial(_was_read, session, done))
@@ -132,7 +147,7 @@ class ShortCommands:
             asyncio.get_running_loop().call_soon(_was_read, session, done, found)
         session.command = "get"
 
-    def _write(self, session: Session, command: Command, arguments: Words, done: Done) -> bool:
+    def _write(self, session: Caller, command: Command, arguments: Words, done: Done) -> bool:
         if (session.has_uploaded or session.has_refused_value) and Received in map(type, arguments):
             return False
         if not self._executor.rows.events.allows_plain_writes():
@@ -171,7 +186,7 @@ class ShortCommands:
         done(reply)
 
 
-def _was_read(session: Session, done: Done, outcome: object) -> None:
+def _was_read(session: Caller, done: Done, outcome: object) -> None:
     if session.rights.is_limited and not session.rights.may_read(session.database):  # rule 46
         done(None)
     elif isinstance(outcome, ZkvError):

@@ -10,7 +10,7 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.gateway.redis.model.event_setting import EventSetting
 
 if TYPE_CHECKING:
-    from zkv.gateway.redis.cluster.large_rows import LargeRows
+    from zkv.gateway.redis.model.large_content import LargeContent
 
 Placed = tuple[int, AtomicOperation]  # number of the database, operation
 
@@ -64,7 +64,7 @@ class Rows(Protocol):
         """Whether collections may get forms that gateways of release 0.2.0 do not know."""
 
     @property
-    def large(self) -> "LargeRows":
+    def large(self) -> "LargeContent":
         """The content of large strings."""
 
     async def read_gate(self) -> None:

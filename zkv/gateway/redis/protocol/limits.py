@@ -29,6 +29,7 @@ CACHE_BYTES = 32 * 1024 * 1024  # of the rows that a gateway keeps
 CACHED_ROW_BYTES_MAX = 64 * 1024  # a larger row is not cached
 
 REQUEST_S = 4.0  # for a reply of the cluster; clients give up after 5 s and send the command again
+QUEUED_S = 0.5  # a command that has waited longer for one that got no reply of the cluster fails too
 LOAD_ROWS_MAX = 1_000  # in one request
 CHECKED_ROWS_MAX = 1_000  # absent rows of different commands in one transaction
 SCAN_ROWS_MAX = 1_000  # in one request

@@ -4,12 +4,11 @@ A command returns plain Python values. int, bytes, None, list, dict and float ha
 simple string such as OK. The classes below are the other types.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final
 
 from zkv.documents.meter import each, tick
-from zkv.gateway.redis.model.large_strings import LargeString
 from zkv.gateway.redis.protocol import limits
 
 Reply = object
@@ -17,6 +16,10 @@ Reply = object
 
 class RedisError(Exception):
     """An error reply. Its text begins with a code, such as ERR, that clients match on."""
+
+
+class Abandoned(Exception):
+    """A command cannot go on, so the execution writes nothing. The text is the error reply."""
 
 
 class Members(list[Reply]):
@@ -106,28 +109,6 @@ def encode(reply: Reply, version: int) -> bytes:
     parts: list[bytes] = []
     _add(reply, version, parts)
     return b"".join(parts)
-
-
-def encode_parts(reply: Reply, version: int) -> Iterator[bytes | LargeString]:
-    """As `encode`, for a reply with large strings. Each stands for its content."""
-    if isinstance(reply, LargeString):
-        yield from (b"$%d\r\n" % len(reply), reply, b"\r\n")
-    elif isinstance(reply, list | tuple | dict) and any(large_strings_of(reply)):  # no set or pairs have them
-        elements = _flat(reply.items()) if isinstance(reply, dict) else reply
-        yield b"%%%d\r\n" % len(reply) if isinstance(reply, dict) and version == 3 else b"*%d\r\n" % len(elements)
-        for one in elements:
-            yield from encode_parts(one, version)
-    else:
-        yield encode(reply, version)
-
-
-def large_strings_of(reply: Reply) -> Iterator[LargeString]:
-    """The large strings of a reply. None is empty."""
-    if isinstance(reply, LargeString):
-        yield reply
-    elif isinstance(reply, list | tuple | dict):
-        for one in reply.values() if isinstance(reply, dict) else reply:
-            yield from large_strings_of(one) if type(one) is not bytes else ()
 
 
 def bulk(value: bytes) -> bytes:

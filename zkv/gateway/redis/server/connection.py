@@ -18,12 +18,12 @@ from zkv.gateway.redis.engine.execution import error_reply
 from zkv.gateway.redis.engine.plain_strings import PlainBatch, is_get
 from zkv.gateway.redis.engine.redelivery import Deliveries
 from zkv.gateway.redis.engine.short_commands import ShortCommands
+from zkv.gateway.redis.engine.statistics import Statistics
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.parser import CommandParser, LongWord, SpeaksHttp, Words
 from zkv.gateway.redis.protocol.replies import RedisError, encode
 from zkv.gateway.redis.server.sessions import transfers
 from zkv.gateway.redis.server.sessions.session import Session, Wire
-from zkv.gateway.redis.server.statistics import Statistics
 from zkv.net import machine
 from zkv.server.slow_log import SLOW_LOG
 

@@ -13,8 +13,8 @@ from zkv.gateway.redis.cluster.keyspace import Keyspace
 from zkv.gateway.redis.cluster.maxmemory import MaxMemory, Memory
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.engine.blocked_clients import BlockedClients
+from zkv.gateway.redis.engine.statistics import CommandCounts, Statistics
 from zkv.gateway.redis.protocol.replies import Verbatim
-from zkv.gateway.redis.server.statistics import CommandCounts, Statistics
 from zkv.net import machine
 
 VERSION: Final = "7.4.0"  # of Redis, whose commands the gateway has

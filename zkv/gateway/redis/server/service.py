@@ -15,7 +15,6 @@ from zkv.gateway.redis.cluster.keyspace import Keyspace
 from zkv.gateway.redis.cluster.maxmemory import MaxMemory
 from zkv.gateway.redis.cluster.peers import Peers
 from zkv.gateway.redis.cluster.pubsub import Channels, LocalRelay, Relay
-from zkv.gateway.redis.cluster.sweeper import Sweeper
 from zkv.gateway.redis.cluster.table_drops import TableDrops
 from zkv.gateway.redis.commands.scripts.runner import Lua
 from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker, Worker, WorkerProcess
@@ -24,6 +23,7 @@ from zkv.gateway.redis.engine.plain_strings import PlainStrings
 from zkv.gateway.redis.engine.redelivery import Deliveries, Redelivery
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.engine.short_commands import ShortCommands
+from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.engine.tracking.changes import changed_heads
 from zkv.gateway.redis.model.store import Rows
 from zkv.gateway.redis.server.connection import RedisConnection, Start

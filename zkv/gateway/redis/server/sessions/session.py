@@ -18,25 +18,17 @@ from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
 from zkv.gateway.redis.engine.execution import Executor, error_reply
 from zkv.gateway.redis.engine.redelivery import Deliveries
 from zkv.gateway.redis.engine.rights import Rights
-from zkv.gateway.redis.engine.tracking.invalidations import Tracking
 from zkv.gateway.redis.model.large_strings import Received
 from zkv.gateway.redis.model.rows import head_key
 from zkv.gateway.redis.model.store import RowAddress, Versions
+from zkv.gateway.redis.model.streamed_replies import large_strings_of
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.replies import (
-    EventPush,
-    Push,
-    RedisError,
-    Reply,
-    above_limit,
-    encode,
-    large_strings_of,
-    limited,
-)
+from zkv.gateway.redis.protocol.replies import EventPush, Push, RedisError, Reply, above_limit, encode, limited
 from zkv.gateway.redis.protocol.turns import computed, in_slices
 from zkv.gateway.redis.server.server_info import ServerInfo
 from zkv.gateway.redis.server.sessions import deferred, transfers
 from zkv.gateway.redis.server.sessions.databases import Databases
+from zkv.gateway.redis.server.sessions.invalidations import Tracking
 from zkv.gateway.redis.server.sessions.registry import NO_REPLY, Words
 from zkv.gateway.redis.server.topology.modes import STANDALONE
 from zkv.net import machine

@@ -2,9 +2,9 @@
 
 from zkv.gateway.redis.commands.needs import ANY_USER
 from zkv.gateway.redis.commands.options import Options
-from zkv.gateway.redis.engine.tracking.invalidations import Tracking
 from zkv.gateway.redis.protocol.numbers import integer
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, Members, RedisError, Reply
+from zkv.gateway.redis.server.sessions.invalidations import Tracking
 from zkv.gateway.redis.server.sessions.registry import Words, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 

@@ -14,7 +14,8 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Received, Span, String, stored_string
 from zkv.gateway.redis.model.store import RowAddress
-from zkv.gateway.redis.protocol.replies import RedisError, Reply, encode_parts, large_strings_of
+from zkv.gateway.redis.model.streamed_replies import encode_parts, large_strings_of
+from zkv.gateway.redis.protocol.replies import RedisError, Reply
 
 if TYPE_CHECKING:
     from zkv.gateway.redis.server.sessions.session import Session

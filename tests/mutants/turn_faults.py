@@ -1,55 +1,52 @@
-"""Faults in the short turns of a node."""
+"""Faults in the turns of a node that have no timers."""
 
 from tests.mutants.mutant import Edit, Mutant
 
-_NODE = "zkv/core/node/node.py"
-_TESTS = ("tests/core/node/test_short_turns.py",)
+_MULTIRAFT = "zkv/core/multiraft/multiraft.py"
+_STEADY = "zkv/core/node/steady.py"
+_TESTS = ("tests/core/node/test_steady_turns.py",)
 
 FAULTS = (
     Mutant(
-        "short turn keeps the time of the turn before",
+        "turn without timers keeps the time of the turn before",
         "8",
         "a leader that was paused checks its lease against an old time",
-        (Edit(_NODE, "        self.host.set_time(now_ms)\n", ""),),
+        (
+            Edit(
+                _MULTIRAFT,
+                "        self.now_ms = self._turn.now_ms = now_ms\n        return True\n",
+                "        return True\n",
+            ),
+        ),
         tests=_TESTS,
     ),
     Mutant(
-        "short turn acknowledges before its flush",
+        "steady turn acknowledges before its flush",
         "7",
         "an acknowledged write is lost in a power failure",
         (
             Edit(
-                "zkv/core/multiraft/multiraft.py",
-                "applies=not hosted.replica.may_apply_later)\n",
-                "applies=not hosted.replica.may_apply_later)\n"
-                "            while self.pipeline._next.messages:\n"
-                "                self.send(*self.pipeline._next.messages.popleft())\n",
+                _STEADY,
+                "replica.log.last), reply)\n        return False\n",
+                "replica.log.last), None)\n        return True\n",
             ),
         ),
         tests=_TESTS,
     ),
     Mutant(
-        "short turn leaves its changes to the next full turn",
+        "steady turn does not store its changes",
         "60",
         "a read misses a write that was acknowledged before it",
-        (
-            Edit(
-                "zkv/core/node/turn.py",
-                "    io.store.apply(effects)\n",
-                "    if node.is_short:\n"
-                "        node.host.effects.changes, effects.changes = effects.changes, {}\n"
-                "    io.store.apply(effects)\n",
-            ),
-        ),
+        (Edit(_STEADY, "        io.store.apply(effects)\n", ""),),
         tests=_TESTS,
     ),
     Mutant(
-        "no full turn while messages arrive",
+        "no timers while messages arrive",
         "60",
         "a busy node sends no heartbeats, and its followers apply nothing",
-        (Edit(_NODE, "if self.host.now_ms >= self._short_until_ms:", "if not self._short_until_ms:"),),
+        (Edit(_MULTIRAFT, "if not last_ms <= now_ms < until_ms or", "if not until_ms or now_ms < last_ms or"),),
         seeds=0,
         tests=_TESTS,
-        why="a simulated node soon has a turn without messages, which is a full one",
+        why="a simulated node soon has a turn without messages, which runs the timers",
     ),
 )

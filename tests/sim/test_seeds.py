@@ -62,7 +62,7 @@ def test_selected_seeds_pass_with_every_fault_kind() -> None:
     for seed in SLICE:
         report = simulate(seed)
         assert report.passed, f"seed {seed}: {report.failures}"
-        assert report.turns / 100 < report.short_turns < report.turns
+        assert report.turns / 1_000 < report.steady_turns < report.turns
         assert report.healed_ms <= 2 * SETTLE_US // MS
         assert report.operations > 30
         kinds |= set(report.kinds)

@@ -19,9 +19,11 @@ from zkv.core.multiraft.multiraft import LostStateError, PeerAddress
 from zkv.core.multiraft.readiness import Readiness
 from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.node import ClientMessage, CoordinatorMessage, Node
+from zkv.core.node.node_io import Received
 from zkv.core.node.readiness import node_problems
 from zkv.core.node.registration import NodeIdentity
-from zkv.core.node.turn import Received, run_turn
+from zkv.core.node.steady import SteadyTurns
+from zkv.core.node.turn import run_turn
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplyFrame, RequestFrame
 from zkv.core.raft.ready import Timing
@@ -111,6 +113,7 @@ class NodeProcess:
         if self._access is not None:
             self.node.access.clients.host_of = self._access.host_of
             self._access.has_users = lambda: self.node.access.clients.rules.has_users
+        self._steady = SteadyTurns(self.node, self)
         self.peers = PeerLinks(self.context, identity.node, self.node.links)
         self._latencies = NodeLatencies(
             self.node.pending.latencies, self.store.flusher.latencies, self.peers.round_trips, self.node.follower
@@ -165,8 +168,8 @@ class NodeProcess:
 
     def turn(self) -> None:
         """Run one turn, then background work."""
-        self._transferred = run_turn(self.node, self, stopping=self._stopping_since is not None)
-        if self.node.is_short and not self._needs_turn:
+        self._transferred = run_turn(self.node, self, self._steady, stopping=self._stopping_since is not None)
+        if not (self.node.has_timers or self._needs_turn):
             wait_ms = self.node.next_ms() - self._now_ms
             self._poll_ms = self._latencies.wait_ms(wait_ms) if wait_ms > 0 else 0
             return
@@ -223,7 +226,7 @@ class NodeProcess:
         if ready == self._only_router:
             self._has_input = True
             return Received(self._receive_requests(), (), ())
-        self._has_input = bool(ready) or self.node.is_short  # the full turn after a short one is not idle
+        self._has_input = bool(ready) or not self.node.has_timers  # the timers between two requests are not idle
         self._is_loaded = False
         has_others = not ready <= self._frequent_sources
         if has_others:
@@ -241,7 +244,17 @@ class NodeProcess:
         check = self._access.check if self._access is not None else None
         most = 1 if self._expects_one and self._poller.was_empty else sockets.DRAIN_MAX
         frames = socket_io.receive_all_from_router(self.router, check, self._poller, most)
-        return self._decode_requests(frames)
+        return (len(frames) == 1 and self._decode_one(*frames[0])) or self._decode_requests(frames)
+
+    def _decode_one(self, peer: bytes, body: bytes) -> list[tuple[bytes, ClientMessage | PeerFrame]]:
+        """Decode the only frame of a turn into a list, which allows a steady turn. It is empty for a bad frame."""
+        try:
+            message = codec.decode_to_node(body)
+        except BadFrame:
+            return []
+        self._note_message(peer, message)
+        self._note_frames(1, len(body))
+        return [(peer, message)]
 
     def has_more(self) -> bool:
         """Whether more messages wait and this turn has room. Looked at only after large frames: they show load."""
@@ -257,7 +270,7 @@ class NodeProcess:
         return self._now_ms
 
     def conditions(self) -> NodeConditions:
-        """The state of the process, at the start of a full turn."""
+        """The state of the process, at the start of a turn with timers."""
         return self._conditions._replace(snapshots_paused=True) if self._throttle.begin() else self._conditions
 
     def _decode_requests(self, frames: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, ClientMessage | PeerFrame]]:
@@ -275,14 +288,20 @@ class NodeProcess:
                     self.gauges.bad_frames += 1
                 continue
             yield peer, message
-            if isinstance(message, RequestFrame):
-                self._frames_by_client[peer] = self._frames_by_client.get(peer, 0) + 1
-            elif isinstance(message, PeerFrame):
-                self.peers.round_trips.received(message.sender, message.echoed_ms[RAFT_LANE], self._turn_started_s)
-        self.gauges.received += len(frames)
+            self._note_message(peer, message)
+        self._note_frames(len(frames), size)
+
+    def _note_message(self, peer: bytes, message: ClientMessage | PeerFrame) -> None:
+        if type(message) is RequestFrame:
+            self._frames_by_client[peer] = self._frames_by_client.get(peer, 0) + 1
+        elif type(message) is PeerFrame:
+            self.peers.round_trips.received(message.sender, message.echoed_ms[RAFT_LANE], self._turn_started_s)
+
+    def _note_frames(self, count: int, size: int) -> None:
+        self.gauges.received += count
         self.gauges.received_bytes += size
         self._is_loaded = _LOADED_BYTES <= size <= limits.DRAIN_BYTES_MAX
-        self._expects_one = len(frames) <= 1 and size < _LOADED_BYTES and not self.store.flusher.has_other_clients
+        self._expects_one = count <= 1 and size < _LOADED_BYTES and not self.store.flusher.has_other_clients
 
     def _decode_replies(self, frames: list[tuple[str, bytes]]) -> Iterator[CoordinatorMessage]:
         for address, body in frames:
@@ -369,7 +388,8 @@ class NodeProcess:
 
     def _statistics(self) -> dict[str, object]:
         lost = self._audit.lost if self._audit is not None else 0
-        return {**self.gauges.figures(), **self._latencies.statistics(), "lost_audit_events": lost}
+        counts = {"lost_audit_events": lost, "steady_turns": self._steady.count}
+        return {**self.gauges.figures(), **self._latencies.statistics(), **counts}
 
     # Stopping --------------------------------------------------------------------------------------------------------
 

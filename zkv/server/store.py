@@ -110,12 +110,22 @@ class Store:
         """Whether the engine's backlog is so large that client writes must slow down."""
         return self.engine.write_stalled
 
+    def writes_at_once(self, now_ms: int) -> bool:
+        """Whether a batch can be flushed now. It waits for a due checkpoint, which needs that none is in flight."""
+        if self._checkpointing:
+            return True
+        if self._engine_flush is not None:
+            return not self.engine.is_flushed(self._engine_flush[1])
+        return not self._is_log_long(now_ms)
+
     def write(self, effects: Effects, now_ms: int) -> None:
         """Start to flush the turn's log batch, if it has one."""
-        if effects.log is not None and self._is_checkpoint_due(now_ms):
-            self._held_back = self.log.encode(effects.log)
-        elif effects.log is not None:
+        if effects.log is None:
+            return
+        if self.writes_at_once(now_ms):
             self._submit(self.log.encode(effects.log), now_ms)
+        else:
+            self._held_back = self.log.encode(effects.log)
 
     def apply(self, effects: Effects) -> None:
         """Apply the turn's changes to the engine. A requested engine flush starts in `run_background_work`."""
@@ -177,14 +187,6 @@ class Store:
             host.engine_flush_begins()
             self._host_flush = self.engine.request_flush(hurry=True)
         return is_done
-
-    def _is_checkpoint_due(self, now_ms: int) -> bool:
-        """Whether a checkpoint is due. It needs that no batch is in flight, so the next batch waits for it."""
-        if self._checkpointing:
-            return False
-        if self._engine_flush is not None:
-            return self.engine.is_flushed(self._engine_flush[1])
-        return self._is_log_long(now_ms)
 
     def _is_log_long(self, now_ms: int) -> bool:
         return self.log.bytes_since_checkpoint >= self.checkpoint_bytes and now_ms >= self._checkpoint_at_ms

@@ -24,7 +24,8 @@ class Report:
     events: int = 0
     frames: int = 0
     turns: int = 0  # of the nodes
-    short_turns: int = 0
+    steady_turns: int = 0
+    short_turns: int = 0  # the same, under its name in 0.3.0
     leaders: int = 0
     operations: int = 0
     cache_hits: int = 0
@@ -54,7 +55,7 @@ class Report:
             f"seed {self.seed}: {self.result}, trace {self.trace}",
             f"  {self.simulated_ms / 1000:.1f} s simulated, {self.events} events, {self.frames} frames, "
             f"{self.leaders} elections, recovered {self.healed_ms} ms after the last fault",
-            f"  {self.turns} turns of nodes, {self.short_turns} of them short",
+            f"  {self.turns} turns of nodes, {self.steady_turns} of them steady",
             f"  faults: {faults}",
             f"  {self.weather}",
             f"  {self.operations} operations: {outcomes}; {self.cache_hits} cache hits",

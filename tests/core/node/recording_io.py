@@ -6,7 +6,7 @@ from zkv.core.message import Message
 from zkv.core.multiraft.link_monitor import BULK_LANE
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
 from zkv.core.node.conditions import NodeConditions
-from zkv.core.node.turn import Received
+from zkv.core.node.node_io import Received
 from zkv.core.protocol.frames import PeerMessage
 from zkv.core.protocol.messages import StatsRequest
 
@@ -43,6 +43,9 @@ class RecordingIo:
 
     def flushed(self) -> bool:
         return bool(self._flushes) and self._flushes.pop(0)
+
+    def writes_at_once(self, now_ms: int) -> bool:
+        return not self.holds_back
 
     def write(self, effects: Effects, now_ms: int) -> None:
         self.steps.append("write")

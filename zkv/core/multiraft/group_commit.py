@@ -48,6 +48,18 @@ class GroupCommit:
         """Whether `take` returns a batch."""
         return self._running is None and bool(self._next.items)
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether all items are on disk."""
+        return self._running is None and not self._next.items
+
+    def started_steadily(self, item: LogItem, mark: tuple[int, EntryId], message: Message | None) -> None:
+        """The pipeline was idle, and the flush of this one item is now in flight. `message` follows its end."""
+        self.add(item, mark)
+        if message is not None:
+            self.send_after_flush(message)
+        self.take()
+
     def add(self, item: LogItem, mark: tuple[int, EntryId] | None = None) -> None:
         """Add `item` to the next flush. `mark`: term and last entry that its replica will have on disk after it."""
         self._next.items.append(item)

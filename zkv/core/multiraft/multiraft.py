@@ -2,8 +2,8 @@
 
 A turn begins with `tick`, after the last message was received (rule 8). Then come `step` for each message, and the
 proposals through the replicas. `turn` ends it and returns what to send, write and flush. The process does that in the
-order of the fields of `Effects`, and reports each flush with `persisted`. A short turn begins with `set_time`, and
-calls `advance` before `turn`. This module does no I/O.
+order of the fields of `Effects`, and reports each flush with `persisted`. A turn without timers begins with
+`set_time_before`. This module does no I/O.
 """
 
 from collections.abc import Callable, Mapping
@@ -20,6 +20,7 @@ from zkv.core.multiraft.turn_state import Effects, LocalReplica, M, PeerAddress,
 from zkv.core.protocol.frames import PeerMessage, ReplicaRolledBack
 from zkv.core.raft.election import FOREVER_MS, ReplicaOrigin, Role
 from zkv.core.raft.messages import (
+    AppendReply,
     AppendRequest,
     Entry,
     EntryKind,
@@ -90,7 +91,7 @@ class MultiRaft(Generic[M]):
         self._flush_points: dict[ReplicaId, EntryId] = {}  # the applied indexes of the checkpoint in progress
         self._needed_snapshots: list[tuple[LocalReplica[M], Member]] = []
         self._senders: dict[ReplicaId, NodeId] = {}
-        self.split_shards: list[tuple[ShardId, ShardDescriptor]] = []  # in the last turn: old shard and new shard
+        self.split_shards: list[tuple[ShardId, ShardDescriptor]] = []  # old and new shard; the owner clears it
         self._split_at: dict[ReplicaId, tuple[int, int]] = {}  # index of the last split entry, and how long it is kept
         self._apply = apply
 
@@ -116,7 +117,16 @@ class MultiRaft(Generic[M]):
         """The effects of this turn so far; `turn` returns them."""
         return self._turn.effects
 
-    def set_time(self, reading_ms: int) -> None:
+    def set_time_before(self, reading_ms: int, until_ms: int) -> bool:
+        """Begin a turn without timers, if the time is before `until_ms`. False: the turn must begin with `tick`."""
+        now_ms, last_ms = reading_ms + self.clock.shift_ms, self.now_ms
+        if not last_ms <= now_ms < until_ms or now_ms - last_ms > self._pause_ms or self._turn.touched:
+            return False
+        self.clock.last_ms = reading_ms
+        self.now_ms = self._turn.now_ms = now_ms
+        return True
+
+    def _set_time(self, reading_ms: int) -> None:
         """Set `self.now_ms`, from a clock that was read after the last message was received."""
         if reading_ms == self.clock.last_ms:
             return
@@ -132,8 +142,8 @@ class MultiRaft(Generic[M]):
                 self.activate(hosted).clock_went_back()
 
     def tick(self, reading_ms: int) -> None:
-        """Begin a full turn: `set_time`, and activate the replicas with a timer that is due."""
-        self.set_time(reading_ms)
+        """Begin a turn: set the time, and activate the replicas with a timer that is due."""
+        self._set_time(reading_ms)
         now_ms = self.now_ms
         if now_ms >= self._deferred_until_ms:
             self._activate_deferred()
@@ -201,21 +211,18 @@ class MultiRaft(Generic[M]):
         turn = self._turn
         return bool(turn.touched or turn.effects.messages) or self.pipeline.can_flush
 
-    def advance(self) -> None:
-        """In a short turn: add what the replicas have ready to `effects`.
+    def turn(self, *, has_timers: bool = True) -> tuple[Effects, list[tuple[LocalReplica[M], Member]]]:
+        """End the turn. Returns its effects, and each member that needs a snapshot, with the replica that sends it.
 
-        The next full turn sets their timers, notices new leaders, and applies the committed entries of followers.
+        Only a turn with timers schedules the replicas' timers, notices new leaders, and applies entries of followers.
         """
         turn = self._turn
-        for hosted in self._take_touched():
-            turn.postponed[hosted.shard] = hosted
-            self._collect(hosted, applies=not hosted.replica.may_apply_later)
-
-    def turn(self, *, is_short: bool = False) -> tuple[Effects, list[tuple[LocalReplica[M], Member]]]:
-        """End the turn. Returns its effects, and each member that needs a snapshot, with the replica that sends it."""
-        turn = self._turn
-        if not is_short:
+        if has_timers:
             self._advance_fully()
+        else:
+            for hosted in self._take_touched():
+                turn.postponed[hosted.shard] = hosted
+                self._collect(hosted, applies=not hosted.replica.may_apply_later)
         if turn.unfinished:
             for machine in turn.unfinished.values():
                 machine.finish(turn.effects.changes)
@@ -246,7 +253,6 @@ class MultiRaft(Generic[M]):
         turn = self._turn
         touched, turn.touched = turn.touched, []
         turn.number += 1
-        self.split_shards.clear()
         return touched
 
     def _collect(self, hosted: LocalReplica[M], *, applies: bool) -> None:
@@ -301,7 +307,7 @@ class MultiRaft(Generic[M]):
         """Process the output of a replica. Returns True if its membership has changed: then more may be ready."""
         replica = hosted.replica
         if ready.entries or ready.hard_state:
-            item = LogItem(replica.id, None, ready.hard_state, tuple(ready.entries), replica.committed)
+            item = replica.log_item(tuple(ready.entries), ready.hard_state)
             self.pipeline.add(item, (replica.term, replica.log.last))
             self._log_cache_grew = True
         for member, message in ready.messages:
@@ -404,6 +410,56 @@ class MultiRaft(Generic[M]):
             self._split_at.pop(replica.id, None)
             return index
         return min(index, split - 1)
+
+    # Steady turns: each method does the usual case, or returns None and changes nothing -----------------------------
+
+    def send_steadily(self) -> tuple[Replica, Member, AppendRequest] | None:
+        """The usual case of `turn` after a proposal: one append, with the entries that the caller must write."""
+        turn = self._turn
+        if len(turn.touched) != 1 or self.has_changes or not self.pipeline.is_idle:
+            return None
+        hosted = turn.touched[0]
+        replica = hosted.replica
+        sent = replica.send_steadily()
+        if sent is None:
+            return None
+        peer, request, deferred_until_ms = sent
+        turn.touched.clear()
+        turn.end_steadily(hosted)
+        if deferred_until_ms:
+            self._defer(hosted, deferred_until_ms)
+        self._log_cache_grew = True
+        return replica, peer, request
+
+    def append_steadily(self, request: AppendRequest, sender: NodeId) -> tuple[Replica, Member, AppendReply] | None:
+        """The usual case of `step` and `turn` at a follower. The caller writes the entries, then sends the reply."""
+        hosted = self.lifecycle.by_replica.get(request.target)
+        if hosted is None or hosted.installing or not self.pipeline.is_idle:
+            return None
+        appended = hosted.replica.append_steadily(request, self.now_ms)
+        if appended is None:
+            return None
+        self._senders[request.sender] = sender
+        self._turn.end_steadily(hosted)
+        self._log_cache_grew = True
+        return hosted.replica, appended[0], appended[1]
+
+    def commit_steadily(self, reply: AppendReply) -> WriteBatch | None:
+        """The usual case of `step` and `turn` for a reply that commits all entries: apply them, return the changes."""
+        hosted = self.lifecycle.by_replica.get(reply.target)
+        machine = None if hosted is None else hosted.machine
+        if hosted is None or machine is None:
+            return None
+        entries = hosted.replica.commit_steadily(reply, self.now_ms)
+        if not entries:
+            return None
+        changes: WriteBatch = {}
+        for entry in entries:
+            self._apply(hosted, entry, changes)
+        hosted.replica.log.applied_steadily()
+        machine.finish(changes)
+        self._turn.end_steadily(hosted)
+        return changes
 
     # Flushes and checkpoints ----------------------------------------------------------------------------------------
 

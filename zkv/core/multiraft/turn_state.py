@@ -68,7 +68,7 @@ class TurnState(Generic[M]):
         self.now_ms = 0
         self.effects = Effects()
         self.touched: list[LocalReplica[M]] = []
-        self.postponed: dict[ShardId, LocalReplica[M]] = {}  # used by short turns; the next full turn activates them
+        self.postponed: dict[ShardId, LocalReplica[M]] = {}  # active since the timers, which activate them again
         self.unfinished: dict[ReplicaId, M] = {}  # machines with applied entries that are not in `effects` yet
 
     def activate(self, hosted: LocalReplica[M]) -> Replica:
@@ -78,3 +78,9 @@ class TurnState(Generic[M]):
             hosted.replica.tick(self.now_ms)
             self.touched.append(hosted)
         return hosted.replica
+
+    def end_steadily(self, hosted: LocalReplica[M]) -> None:
+        """End a turn without timers that has used only this replica."""
+        hosted.turn = self.number
+        self.number += 1
+        self.postponed[hosted.shard] = hosted

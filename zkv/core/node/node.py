@@ -1,8 +1,8 @@
 """A data node. It handles messages of clients, peers and the coordinator, and returns what the process must do.
 
 The process receives all messages, reads the clock, calls `tick`, passes in each message, calls `turn`, and does what
-the `Turn` says. `RequestService` handles client requests, `MultiRaft` has the replicas, `CoordinatorOrders` executes
-commands.
+the `Turn` says; see `turn.py`. `RequestService` handles client requests, `MultiRaft` has the replicas,
+`CoordinatorOrders` executes commands.
 """
 
 from collections.abc import Callable, Container, Mapping
@@ -52,6 +52,7 @@ from zkv.core.protocol.frames import (
     PeerFrame,
     ReplicaRemoved,
     ReplicaRolledBack,
+    ReplyFrame,
     RequestFrame,
 )
 from zkv.core.protocol.quotas import UseReply
@@ -61,7 +62,8 @@ from zkv.core.raft.messages import AppendReply, AppendRequest, TimeoutNow, VoteR
 from zkv.core.raft.ready import Rng, Timing
 from zkv.core.raft.replica import Role
 from zkv.core.shard import records
-from zkv.core.shard.key_layout import KvReader
+from zkv.core.shard.commands import ReadGroup
+from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.merge.messages import (
     FetchMergeChunk,
     MergeChunkReply,
@@ -82,7 +84,8 @@ _NORMAL = NodeConditions()
 _RAFT = (AppendRequest, AppendReply, VoteRequest, VoteReply, TimeoutNow)
 _MERGES = (FetchMergeChunk, MergeChunkReply, MergeRejected, MergeOutcomeRequest, MergeOutcome)
 _SNAPSHOT_TURN_MS = 20  # between two turns while a snapshot is sent or received
-_SHORT_TURNS_MS = 20  # for this long after the start of a full turn, turns may be short
+_TIMERS_MS = 20  # between two turns with timers, while messages arrive
+_NOTHING = Turn(Effects())
 _encode = msgspec.msgpack.Encoder().encode
 ClientMessage = RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | Login | UserRequest
 _RareMessage = ReplicaRolledBack | ReplicaRemoved | TransactionStatus | MergeMessage | SnapshotMessage
@@ -107,8 +110,7 @@ class Node:
         gauges: Callable[[], Mapping[str, object]] = dict,
         backlogged_clients: Container[bytes] = (),
     ) -> None:
-        self.identity = identity
-        self.cluster = cluster
+        self.identity, self.cluster = identity, cluster
         self.follower = MapFollower()
         self.row_counter = RowCounter(rows)
         self.pending = PendingWrites()
@@ -139,11 +141,12 @@ class Node:
         self.counts: dict[str, int] = {}
         self._gauges = gauges
         self.access = UserAccess(rng, rows, self.host, self.follower)
-        self._frames = ClientFrames(self.service, self.follower, self.access, backlogged_clients)
+        self.frames = ClientFrames(self.service, self.follower, self.access, backlogged_clients)
         self._out = Turn(self.host.effects)
         self._stored_map = StoredMap(rows)
-        self.is_short = self._continues_turn = False  # the present or last turn
-        self._short_until_ms = 0
+        self.has_timers = True  # the present or last turn
+        self.is_steady = False  # the last turn has left nothing for the next one, and nothing has happened since
+        self._continues_turn, self._timers_at_ms = False, 0
         self._coordinator_spoke = True  # since the last turn, so its map or policy may be new
         self._hibernation_monitor = HibernationMonitor(self.links, timing)
         self._leader_drain, self._full_followers = LeaderDrain(self.host), FullFollowers(self.host, self.row_counter)
@@ -181,27 +184,25 @@ class Node:
 
     # A turn ---------------------------------------------------------------------------------------------------------
 
-    def begin_short_turn(self, now_ms: int) -> bool:
-        """Begin a short turn in place of `tick`. False: a full turn is due."""
-        self.host.set_time(now_ms)
-        if self.host.now_ms >= self._short_until_ms:
+    def begin_without_timers(self, now_ms: int) -> bool:
+        """Begin a turn in place of `tick`. False: the timers are due."""
+        if not self.host.set_time_before(now_ms, self._timers_at_ms):
             return False
-        self.is_short = True
-        self.service.reads.begin()
+        self.has_timers = False
         return True
 
     def continue_turn(self) -> None:
-        """The next `tick` continues this turn, as a full one."""
-        self.is_short, self._continues_turn, self._short_until_ms = False, True, 0
+        """The next `tick` continues this turn, which then ends with the timers."""
+        self.has_timers, self._continues_turn, self._timers_at_ms = True, True, 0
 
     def tick(self, now_ms: int, conditions: NodeConditions = _NORMAL) -> None:
-        """Begin or continue a full turn; `now_ms` was read after the last message was received (rule 8)."""
+        """Begin or continue a turn with timers; `now_ms` was read after the last message was received (rule 8)."""
         self.host.tick(now_ms)
-        now_ms, self.is_short = self.host.now_ms, False
+        now_ms, self.has_timers, self.is_steady = self.host.now_ms, True, False
         if self._continues_turn:
             self.service.reads.begin()
             return
-        self._short_until_ms = now_ms + _SHORT_TURNS_MS
+        self._timers_at_ms = now_ms + _TIMERS_MS
         is_due = self.periodic_work.is_due(now_ms)
         if is_due or self.snapshot_streams.busy or self.merge_driver.is_busy:  # both share one rate limit
             self.snapshot_streams.begin(
@@ -225,13 +226,13 @@ class Node:
     def from_client(self, origin: bytes, message: ClientMessage) -> None:
         """Handle one frame of a client of this node."""
         if isinstance(message, RequestFrame):
-            self._frames.submit(message, origin, self.cluster)
+            self.frames.submit(message, origin, self.cluster)
             self.counts["RequestFrame"] = self.counts.get("RequestFrame", 0) + 1
             return
         self._count(message)
         match message:
             case Login() | UserRequest():
-                replies, request = self._frames.submit_for_user(message, origin, self.cluster)
+                replies, request = self.frames.submit_for_user(message, origin, self.cluster)
                 self._out.answers += [(origin, reply) for reply in replies]
                 if isinstance(request, m.StatsRequest) and isinstance(message, UserRequest):
                     self._count(request)
@@ -252,25 +253,40 @@ class Node:
         status = self.figures() | {"requested_keys": keys}
         self._out.answers.append((origin, m.StatusAnswer(request.id, _encode(status))))
 
-    def from_peer(self, frame: PeerFrame) -> None:
-        """Handle a frame of another node, if cluster, incarnation (rule 1) and protocol version match."""
+    def read_steadily(self, origin: bytes, frame: RequestFrame) -> ReplyFrame | None:
+        """The usual case of `from_client`: the reply to a frame with one plain read. None: it is another case."""
+        groups = frame.groups
+        if len(groups) != 1 or type(group := groups[0]) is not ReadGroup:
+            return None
+        values = self.frames.read_steadily(frame, group, origin, self.cluster)
+        if values is None:
+            return None
+        self.counts["RequestFrame"] = self.counts.get("RequestFrame", 0) + 1
+        return ReplyFrame(self._map_version, self.identity.node, (values,))
+
+    def accepts(self, frame: PeerFrame) -> bool:
+        """Whether cluster, incarnation (rule 1) and protocol version match. Notes that the link works."""
         if frame.cluster != self.cluster or frame.incarnation != self.identity.incarnation:
             self.counts["peer frames for another"] = self.counts.get("peer frames for another", 0) + 1
-            return
-        if not self.links.received(frame, self.host.now_ms) or self.host.lifecycle.pending_split_children:
+            return False
+        return self.links.received(frame, self.host.now_ms) and not self.host.lifecycle.pending_split_children
+
+    def from_peer(self, frame: PeerFrame) -> None:
+        """Handle a frame of another node."""
+        if not self.accepts(frame):
             return
         for message in frame.messages:
             if isinstance(message, _RAFT):
                 self.host.step(message, frame.sender)
             elif isinstance(message, Forward):
-                self._frames.forwarded(message, frame.sender)
+                self.frames.forwarded(message, frame.sender)
                 if not message.groups:  # the sender asks for the protocol version, which each frame states
                     self.host.effects.messages.setdefault(peer_address(self.follower.map, frame.sender), [])
             elif isinstance(message, ForwardReply):
                 self._leader_cache.update(message.replies)
                 self.pending.answers.setdefault(ReplyRoute(_THIS_NODE, message.origin), []).extend(message.replies)
             else:
-                self.is_short = False
+                self.has_timers = True
                 self._on_peer_message(message, frame.sender)
 
     def _on_peer_message(self, message: _RareMessage, sender: NodeId) -> None:
@@ -324,35 +340,39 @@ class Node:
         """The replies to clients that are ready before the turn ends. Sent early, they reduce latency."""
         return to_clients(self.pending.answers, self._map_version, self.identity.node)
 
-    def must_end_turn(self) -> bool:
-        """Whether a short turn has led to anything besides the replies that are sent. It may become a full turn."""
+    @property
+    def has_work(self) -> bool:
+        """Whether the messages of the turn have led to anything besides the replies that are sent."""
         service = self.service
-        if service.needs_full_turns or service.reads.locked.waiting:
-            self.is_short = False
+        if service.has_writes_or_forwards or self.host.has_work or self.has_timers:
             return True
-        return self.host.has_work or service.has_writes_or_forwards or bool(self.pending.answers or self._out.answers)
-
-    def advance(self) -> None:
-        """In a short turn: propose the writes, and make the messages and replies that need no flush."""
-        self.service.propose()
-        self.host.advance()
+        return bool(self.pending.answers or self._out.answers) or service.needs_timers
 
     def turn(self) -> Turn:
-        """End the turn. In a short one, `advance` comes first."""
-        host, service = self.host, self.service
-        if not self.is_short:
+        """End the turn: `propose` and `end_turn`."""
+        self.propose()
+        return self.end_turn()
+
+    def propose(self) -> None:
+        """Propose the writes of the turn, and what the timers have led to."""
+        if self.has_timers or self.service.needs_timers:
+            self.has_timers = True
             self._propose_all()
-        effects, needed_snapshots = host.turn(is_short=self.is_short)
-        if self.quotas.is_active:
-            self.quotas.meter.add(effects.changes)
-            self.quotas.save(effects.changes)
-        if service.reads.key_counter.counts:
-            service.reads.key_counter.add(effects.changes)
-        if service.reads.waiters:
-            service.reads.rows_changed(effects.changes)
+        else:
+            self.service.propose()
+
+    def has_only_entries(self) -> bool:
+        """After `propose`: whether `end_turn` would find nothing outside of the replicas."""
+        return not (self.has_timers or self.pending.answers) and self.service.is_settled and self._out == _NOTHING
+
+    def end_turn(self) -> Turn:
+        """After `propose`: return what the process must do."""
+        host = self.host
+        effects, needed_snapshots = host.turn(has_timers=self.has_timers)
+        self.note_changes(effects.changes)
         for hosted, member in needed_snapshots:
             self.snapshot_streams.request(hosted, member)
-            self._short_until_ms = 0
+            self._timers_at_ms = 0
         if host.has_changes or host.lifecycle.destroyed:
             host.has_changes = False
             self._replicas_changed(effects)
@@ -361,17 +381,37 @@ class Node:
             self._coordinator_spoke, out.is_map_new = False, True
             self._stored_map.save(self.follower.map, effects.changes, host.now_ms)
             self.access.save(effects.changes)
-        if self.pending.answers:
-            out.answers = self.take_ready_replies() + out.answers
-        users = self._frames.take_users()
-        if self.pending.answers or service.forwards:
-            add_to_peers(effects, self.pending.answers, service.forwards, self.follower.map, users)
-        if self._needs_full_turn(effects):
-            self._short_until_ms = 0
+        out.answers = self.take_replies(effects) + out.answers
+        if self.has_timers and self._is_moving_or_waiting():
+            self._timers_at_ms = 0
+        self.is_steady = not self.service.has_writes_or_forwards
         return out
 
+    def note_changes(self, changes: WriteBatch) -> None:
+        """The turn has applied these changes. Full and steady turns call this, so work that follows rows goes here."""
+        reads = self.service.reads
+        if self.quotas.is_active:
+            self.quotas.meter.add(changes)
+            self.quotas.save(changes)
+        if reads.key_counter.counts:
+            reads.key_counter.add(changes)
+        if reads.waiters:
+            reads.rows_changed(changes)
+
+    def take_replies(self, effects: Effects) -> list[tuple[bytes, Message]]:
+        """Return the replies to clients, and add those to other nodes to `effects`. The last step of a turn."""
+        service, answers = self.service, self.pending.answers
+        replies = to_clients(answers, self._map_version, self.identity.node) if answers else []
+        if answers or service.forwards:
+            add_to_peers(effects, answers, service.forwards, self.follower.map, self.frames.users)
+        self.frames.users.clear()
+        feeds = service.reads.changefeeds
+        if service.needs_timers or (effects.changes and feeds.waiting and feeds.has_news()):
+            self._timers_at_ms = 0
+        return replies
+
     def _propose_all(self) -> None:
-        """End a full turn, up to its proposals and messages."""
+        """End a turn with timers, up to its proposals and messages."""
         host, self._continues_turn = self.host, False
         self.transactions.run()
         if self.quotas.is_active:
@@ -384,13 +424,8 @@ class Node:
             for address in self._hibernation_monitor.run(host, self.addresses):
                 host.effects.messages.setdefault(address, [])  # an empty frame, if there is no other message
 
-    def _needs_full_turn(self, effects: Effects) -> bool:
-        """Whether the turn leaves work that others wait for, and that a short turn does not do."""
-        feeds = self.service.reads.changefeeds
-        if self.service.needs_full_turns or (effects.changes and feeds.waiting and feeds.has_news()):
-            return True
-        if self.is_short:
-            return False
+    def _is_moving_or_waiting(self) -> bool:
+        """Whether rows move or transactions wait. Only the timers continue those."""
         is_moving = self.snapshot_streams.busy or self.merge_driver.is_busy or bool(self._split_proposer.waiting)
         return is_moving or self.transactions.is_waiting
 
@@ -398,12 +433,13 @@ class Node:
         """The turn has created, deleted or changed replicas, or has found one that lacks entries."""
         notify_rolled_back(self.host, effects, self.links.protocol_of)
         self.row_counter.follow(self.host)
+        self.host.split_shards.clear()
         self.registration.replicas_changed(self.host.lifecycle.take_destroyed())
 
     def next_ms(self) -> int:
         """When the next turn is needed, by the clock of the process, if no message arrives and no flush ends before."""
-        if self.is_short:  # 1 ms early, so that the full turn rarely delays a request
-            return min(self._short_until_ms - 1, self.host.deferred_due_ms()) - self.host.clock.shift_ms
+        if not self.has_timers:  # 1 ms early, so that the timers rarely delay a request
+            return min(self._timers_at_ms - 1, self.host.deferred_due_ms()) - self.host.clock.shift_ms
         due_ms = min(
             self.host.next_deadline_ms(),
             self.service.next_ms(),

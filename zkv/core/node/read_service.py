@@ -102,6 +102,19 @@ class ReadService:
         queue.reads.append(PendingRead(route, group, self._host.now_ms + group.budget_ms, ticket, received_s))
         self._pending.has_waiting = True
 
+    def read_steadily(
+        self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: ReadGroup
+    ) -> Values | None:
+        """The usual case of `accept`, as the only read of its turn: one small, plain row, under the lease."""
+        leader, keys = hosted.replica.leader_state, group.keys
+        if leader is None or len(keys) != 1 or machine.is_guarded or machine.expirations.has_ttls or self._large.sizes:
+            return None
+        rows = machine.read(keys) if leader.takes_lease_read(self._host.now_ms) else None
+        if rows is None or ((row := rows[0]) is not None and (row[FLAGS_AT] or len(row) > limits.SMALL_REPLY_BYTES)):
+            return None
+        self.served += 1
+        return Values(group.id, (row,), -1)
+
     def read_stale(
         self, hosted: LocalReplica[ShardStateMachine], group: ReadGroup | ScanGroup, route: ReplyRoute
     ) -> bool:

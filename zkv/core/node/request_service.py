@@ -48,6 +48,7 @@ from zkv.core.shard.commands import (
     Reason,
     Rejected,
     ScanGroup,
+    Values,
     WriteGroup,
     Written,
     is_below_majority,
@@ -147,6 +148,17 @@ class RequestService:
                 return
         leader = self._leaders.find_leader(info) if forward else self._leaders.shown_leader(info)
         self._forward_or_redirect(group, route, leader, info, forward=forward)
+
+    def read_steadily(self, group: ReadGroup) -> Values | None:
+        """The usual case of `submit`: the reply to a plain read at the leader. None: it is another case."""
+        hosted = self._host.hosted.get(group.shard)
+        machine = None if hosted is None else hosted.machine
+        if hosted is None or machine is None or refusals.reject_reason(group, hosted, machine) is not None:
+            return None
+        values = self.reads.read_steadily(hosted, machine, group)
+        if values is not None:
+            self._request_sampler.take(group, machine)
+        return values
 
     def refuse(self, group: Group, route: ReplyRoute, reason: Reason, detail: str, *, retry_ms: int = 0) -> None:
         """Reject a group that has had no effect."""
@@ -339,11 +351,16 @@ class RequestService:
                 self._pending.has_waiting = True
 
     @property
-    def needs_full_turns(self) -> bool:
-        """Whether requests wait that only `begin` continues, or that began a transaction."""
-        return bool(
-            self._pending.has_waiting or self.clocks.delayed or self.transaction_shards or self.read_views.is_busy
-        )
+    def needs_timers(self) -> bool:
+        """Whether requests wait that only a turn with timers continues, or that began a transaction."""
+        if self._pending.has_waiting or self.clocks.delayed or self.transaction_shards or self.reads.locked.waiting:
+            return True
+        return self.read_views.is_busy
+
+    @property
+    def is_settled(self) -> bool:
+        """After `propose` in a turn without timers: whether all writes are proposed, and wait only for their commit."""
+        return not (self._shards_with_writes or self.forwards or self._pending.has_waiting)
 
     def next_ms(self) -> int:
         """When `begin` must run next, if no message arrives before."""

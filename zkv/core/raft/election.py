@@ -65,6 +65,10 @@ class TermState:
         """The latest term that is on disk."""
         return self._durable_term
 
+    def is_steady(self, term: int) -> bool:
+        """Whether `term` is the current one, and term and vote need no write."""
+        return term == self.term == self._durable_term and not self.is_new
+
     def advance(self, term: int) -> None:
         """Enter a later term, without a vote."""
         assert term > self.term, f"the term would fall from {self.term} to {term}"
@@ -171,6 +175,10 @@ class ElectionTimer:
             wait_ms = max(wait_ms, self.last_contact_ms + self._timing.election_ms_min - now_ms)
         self.deadline_ms = max(self.deadline_ms, self.now_ms + wait_ms)
         return True
+
+    def is_steady(self, now_ms: int) -> bool:
+        """Whether `advance` would only set the clock, because the process was not paused."""
+        return 0 <= now_ms - self.now_ms <= self._timing.election_ms_min // 2
 
     def heartbeat_received(self) -> None:
         """A leader sent a message."""

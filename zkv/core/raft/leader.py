@@ -8,7 +8,7 @@ from zkv.core.raft.election import FOREVER_MS, ElectionTimer, LeaderTransfer
 from zkv.core.raft.hibernation import Hibernation
 from zkv.core.raft.leader_lease import HeartbeatRounds, LeaseGuard
 from zkv.core.raft.log import Log
-from zkv.core.raft.messages import AppendReply, Entry, EntryKind, Member, Membership, TimeoutNow
+from zkv.core.raft.messages import AppendReply, AppendRequest, Entry, EntryKind, Member, Membership, TimeoutNow
 from zkv.core.raft.progress import Phase, Progress, limit_removed_peers
 from zkv.core.raft.quorum import majority, quorum_value
 from zkv.core.raft.read_index import ReadState, ReadTicket
@@ -416,6 +416,48 @@ class LeaderState:
         self.transfer.sent = self.transfer.ordered = True
         shard, own, term = self._sender
         out.messages.append((peer.member, TimeoutNow(shard, own, target, term, last)))
+
+    # Steady turns: each method does the usual case, or returns nothing and changes nothing
+
+    def _steady_peer(self, now_ms: int) -> Progress | None:
+        """The peer that commits the new entries, if it has all earlier ones and nothing else is due or in progress."""
+        log = self._log
+        if len(self.peers) != 2 or self._any_disk_full or self.rolled_back or self.rounds.wanted:
+            return None
+        if self.transfer.target is not None or self.transfer.ordered or self.hibernation.offered:
+            return None
+        peer = self.thrifty.steady_peer(now_ms) if self.heartbeat_timer.is_steady(now_ms) else None
+        return peer if peer is not None and self.term_start <= log.applied == log.committed == peer.match else None
+
+    def send_steadily(self, now_ms: int) -> tuple[Member, AppendRequest] | None:
+        """The usual case of `send`: one append to one peer. Its entries count as handed out for the disk."""
+        peer, log = self._steady_peer(now_ms), self._log
+        after = log.applied
+        entries = log.hand_out_steadily() if peer is not None and peer.next == after + 1 else ()
+        if peer is None or not entries:
+            return None
+        echo_ms = peer.stamp_ms if self.has_quorum_contact(now_ms) else -1
+        peer.next, peer.sent_commit = log.last_index + 1, after
+        (shard, own, term), member, round_ = self._sender, peer.member, self.rounds.start(now_ms)
+        request = AppendRequest(shard, own, member.replica, term, after, term, after, round_, echo_ms, entries, False)
+        return member, request
+
+    def commit_steadily(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
+        """The usual case of `tick`, `on_reply` and `committed`: the reply commits all entries, which it returns."""
+        peer, log, rounds = self._steady_peer(now_ms), self._log, self.rounds
+        if peer is None or reply.sender != peer.member.replica or not reply.accepted or reply.disk_full:
+            return ()
+        if not (reply.match == log.last_index == log.persisted == peer.next - 1):
+            return ()
+        entries = log.new_plain_entries() if peer.round < reply.round <= rounds.current else ()
+        if not entries:
+            return ()
+        peer.last_reply_ms, peer.round, peer.stamp_ms = now_ms, reply.round, reply.stamp_ms
+        peer.accepted(reply.match, rounds.current)
+        rounds.answer(reply.round)
+        log.committed = reply.match
+        self.committed(now_ms)
+        return entries
 
     def _active_since_ms(self, now_ms: int) -> int:
         """A peer that answered after this time is up."""

@@ -19,6 +19,8 @@ ENTRY_OVERHEAD_BYTES = 64  # approximate size of an entry beside its payload, in
 _BATCH = int(EntryKind.BATCH)
 _MEMBERSHIP = int(EntryKind.MEMBERSHIP)
 _RANGE_CHANGES = frozenset({int(EntryKind.SPLIT), int(EntryKind.FREEZE), int(EntryKind.MERGE)})
+# Entries that change only the rows and the clock of their shard, and so may be in a steady turn.
+_PLAIN = frozenset({_BATCH, int(EntryKind.EXPIRE), int(EntryKind.ADVANCE_CLOCK)})
 _term_of = attrgetter("term")
 
 
@@ -130,6 +132,11 @@ class Log:
     def bytes_between(self, after: int, until: int) -> int:
         """Size of the entries in memory with after < index <= until."""
         return self._bytes_up_to(until) - self._bytes_up_to(after)
+
+    def bytes_after(self, index: int) -> int:
+        """Size of the entries in memory after `index`, which is at most the last one."""
+        ends, place = self._end_bytes, index - self.start_index
+        return ends[-1] - (ends[place - 1] if place > 0 else self._start_bytes) if ends else 0
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Append entries that follow `last`."""
@@ -255,6 +262,51 @@ class Log:
         self.append(rest)
         self.persisted = persisted
         self._next_unstable = max(written, start.index + 1)
+
+    # Steady turns: each method does the usual case, or returns nothing and changes nothing
+
+    def new_plain_entries(self) -> tuple[Entry, ...]:
+        """The entries after `applied`, if all of them are plain. Unlike `take`, this has no limit."""
+        entries = tuple(self._entries[self.applied - self.start_index :])
+        for entry in entries:
+            if entry.kind not in _PLAIN:
+                return ()
+        return entries
+
+    def hand_out_steadily(self) -> tuple[Entry, ...]:
+        """The usual case of `take_unstable` at a leader: all earlier entries are applied."""
+        if self._next_unstable != self.applied + 1:
+            return ()
+        entries = self.new_plain_entries()
+        self._next_unstable += len(entries)
+        return entries
+
+    def append_steadily(self, request: AppendRequest) -> bool:
+        """The usual case of `maybe_append`, `commit_to` and `take_unstable`: plain entries follow a flushed log."""
+        index, term, entries = self.last_index, request.term, request.entries
+        if not (request.commit <= index == request.previous_index == self.persisted and entries):
+            return False
+        if not request.previous_term == self.last_term == term:
+            return False
+        if self.pending_memberships or self.pending_range_changes:
+            return False
+        for entry in entries:
+            index += 1
+            if entry.index != index or entry.term != term or entry.kind not in _PLAIN:
+                return False
+        self.append(entries)
+        self._next_unstable = index + 1
+        if request.commit > self.committed:
+            self.committed = request.commit
+        return True
+
+    def flushed_steadily(self) -> None:
+        """The usual case of `stable_to`: the flush has ended in the turn that handed out all entries."""
+        self.persisted = self.last_index
+
+    def applied_steadily(self) -> None:
+        """The usual case of `take_committed` and `applied_to`: all entries are plain, committed and now applied."""
+        self.applied = self._delivered = self.last_index
 
     def _note_pending(self, entry: Entry) -> None:
         """Record the entry if it takes effect when it is applied."""

@@ -29,6 +29,7 @@ from zkv.core.raft.messages import (
     Entry,
     EntryKind,
     HardState,
+    LogItem,
     Member,
     Membership,
     RaftMessage,
@@ -324,6 +325,47 @@ class Replica:
         if self.leader == NO_REPLICA or self.log.committed > self.log.persisted:
             return False
         return self.leader_state is None or self.leader_state.no_peer_has_uncommitted()
+
+    def log_item(self, entries: tuple[Entry, ...], hard_state: HardState | None = None) -> LogItem:
+        """What the owner writes for these entries, and for a new term or vote."""
+        return LogItem(self.id, None, hard_state, entries, self.log.committed)
+
+    # Steady turns: each method does the usual case, or returns nothing and changes nothing
+
+    def send_steadily(self) -> tuple[Member, AppendRequest, int] | None:
+        """The usual case of `ready` after a proposal: one append, and `deferred_until_ms`."""
+        leader, out = self.leader_state, self._ready
+        if leader is None or out.messages or out.messages_after_flush:
+            return None
+        sent = leader.send_steadily(self._election_timer.now_ms)
+        return None if sent is None else (sent[0], sent[1], leader.thrifty.commit_overdue_ms)
+
+    def append_steadily(self, request: AppendRequest, now_ms: int) -> tuple[Member, AppendReply] | None:
+        """The usual case of `tick`, `step` and `ready` at a follower: the reply that follows the flush."""
+        timer, log, term, sender = self._election_timer, self.log, request.term, request.sender
+        if sender != self.leader or self.role is not Role.FOLLOWER or request.shard != self.shard:
+            return None
+        if self._is_hibernating or request.hibernate or now_ms >= timer.deadline_ms or not timer.is_steady(now_ms):
+            return None
+        leader = find(self.membership, sender)
+        if leader is None or not self._term_state.is_steady(term) or not log.append_steadily(request):
+            return None
+        timer.now_ms = self.leader_seen_ms = now_ms
+        timer.heartbeat_received()
+        self._staleness.timestamp_echoed(request.commit, request.echo_ms, log.applied)
+        stamp_ms, match, full = self._staleness.stamp(now_ms), log.last_index, self.disk_full
+        reply = AppendReply(self.shard, self.id, sender, term, True, match, 0, 0, request.round, stamp_ms, full, False)
+        return leader, reply
+
+    def commit_steadily(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
+        """The usual case of `tick`, `step` and `ready` for the reply to the last append: the committed entries."""
+        leader, timer = self.leader_state, self._election_timer
+        if leader is None or reply.term != self.term or reply.shard != self.shard or not timer.is_steady(now_ms):
+            return ()
+        entries = leader.commit_steadily(reply, now_ms)
+        if entries:
+            timer.now_ms = now_ms
+        return entries
 
     # Proposals
 

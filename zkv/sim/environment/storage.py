@@ -220,6 +220,10 @@ class SimulatedStore:
         """Whether the current batch has been in flight for longer than any flush should take."""
         return self._in_flight and now_ms - self._flushed_ms >= limits.DISK_STALL_MS
 
+    def writes_at_once(self, now_ms: int) -> bool:
+        """Whether a batch can be flushed now, because no checkpoint is due."""
+        return not self._is_log_due()
+
     def write(self, effects: Effects, now_ms: int) -> None:
         """Start to flush the turn's log batch, if it has one."""
         if effects.log is not None:

@@ -6,9 +6,11 @@ from zkv.core.message import Message
 from zkv.core.multiraft.multiraft import LostStateError, MultiRaft, PeerAddress
 from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.node import CoordinatorMessage, Node
+from zkv.core.node.node_io import Received
 from zkv.core.node.registration import NodeIdentity
 from zkv.core.node.stats.cpu_reporter import CpuTimes
-from zkv.core.node.turn import Received, run_turn
+from zkv.core.node.steady import SteadyTurns
+from zkv.core.node.turn import run_turn
 from zkv.core.protocol import versions
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.coordinator_selector import CoordinatorSelector
@@ -47,6 +49,7 @@ class SimNode(StatefulProcess):
     """A simulated node. `join` returns the coordinators that it gets at its start."""
 
     node: Node
+    steady: SteadyTurns
     choice: CoordinatorSelector
 
     def __init__(
@@ -67,10 +70,11 @@ class SimNode(StatefulProcess):
         self.address = f"{name}:1"
         self._coordinators: tuple[str, ...] = ()  # from the last shard map
         self.may_be_refused = False  # the node was or will be removed from the cluster
-        self.short_turns = 0
+        self.steady_turns = 0
         self._continues_turns = world.rng("continued turns").random() < _CONTINUING  # in this run
         self._more_rng = world.rng(f"continued turns {name}")
         self._continuations = 0  # of the present turn
+        self._has_more = False
 
     def start(self) -> None:
         """Start with the data directory, unless it was permanently refused: then an operator must replace it."""
@@ -94,6 +98,7 @@ class SimNode(StatefulProcess):
             return
         self.node.request_sampler.every, self.node.sizes.rates.known_ms = SAMPLED_EVERY, RATES_KNOWN_MS
         self.node.registration.cpu.read_times = self.cpu_times
+        self.steady = SteadyTurns(self.node, self)
         self._stopping_ms = None
         self.choice, self._coordinators = CoordinatorSelector(self._join()), ()
         self.began()
@@ -125,8 +130,9 @@ class SimNode(StatefulProcess):
 
     def turn(self) -> None:
         """Run the same turn as `server/node.py`. End the process after a clean stop."""
-        transferred = run_turn(self.node, self, stopping=self._stopping_ms is not None)
-        self.short_turns += self.node.is_short
+        transferred = run_turn(self.node, self, self.steady, stopping=self._stopping_ms is not None)
+        self.steady_turns += self.steady.count
+        self.steady.count = 0
         if self._stopping_ms is not None and (
             transferred or self.clock.now_ms() - self._stopping_ms > _TRANSFER_TIMEOUT_MS
         ):
@@ -142,6 +148,7 @@ class SimNode(StatefulProcess):
         if len(messages) < len(arrivals):
             return False
         self.node.host.tick(now_ms)
+        self.node.is_steady = False
         for arrival, message in zip(arrivals, messages, strict=True):
             if isinstance(message, PeerFrame):
                 self.node.from_peer(message)
@@ -159,15 +166,18 @@ class SimNode(StatefulProcess):
     # For `run_turn` --------------------------------------------------------------------------------------------------
 
     def receive(self) -> Received:
-        """Receive all frames, by socket."""
+        """Receive all frames, by socket. Whether more will follow is drawn here: a simulated turn takes no time."""
+        may_continue = self._continues_turns and self._continuations < _CONTINUATIONS_MAX
+        self._has_more = may_continue and self._more_rng.random() < _CONTINUED
         requests: list[ReceivedFrame] = []
         replies: list[ReceivedFrame] = []
         broadcasts: list[ReceivedFrame] = []
         lanes = {REPLIES: replies, BROADCAST: broadcasts}
         for arrival in self.drain():
             lanes.get(arrival.lane, requests).append(arrival)
+        decoded = [(arrival.sender, codec.decode_to_node(arrival.body)) for arrival in requests]
         return Received(
-            ((arrival.sender, codec.decode_to_node(arrival.body)) for arrival in requests) if requests else (),
+            tuple(decoded) if self._has_more else decoded,  # a tuple gets no steady turn, which would not continue
             self._decode_replies(replies) if replies else (),
             (codec.decode_broadcast(arrival.body) for arrival in broadcasts) if broadcasts else (),
         )
@@ -182,9 +192,8 @@ class SimNode(StatefulProcess):
                 yield message
 
     def has_more(self) -> bool:
-        """Whether the turn continues with what arrives next. Drawn at random: a simulated turn takes no time."""
-        may_continue = self._continues_turns and self._continuations < _CONTINUATIONS_MAX
-        if not may_continue or self._more_rng.random() >= _CONTINUED:
+        """Whether the turn continues with what arrives next."""
+        if not self._has_more:
             self._continuations = 0
             return False
         self._continuations += 1

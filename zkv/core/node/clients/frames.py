@@ -9,6 +9,7 @@ from zkv.core.node.refusals import Refusal, frame_refusal
 from zkv.core.node.request_service import RequestService
 from zkv.core.protocol.access_messages import ClientRequest, Login, UserRequest
 from zkv.core.protocol.frames import Forward, RequestFrame, UserForward
+from zkv.core.shard.commands import ReadGroup, Values
 from zkv.core.shard.groups import Group
 from zkv.core.shardmap.follower import MapFollower
 from zkv.ids import NodeId
@@ -22,7 +23,7 @@ class ClientFrames:
     def __init__(
         self, service: RequestService, follower: MapFollower, access: UserAccess, backlogged: Container[bytes]
     ) -> None:
-        self._users: dict[bytes, str] = {}  # of each connection that has sent requests in this turn
+        self.users: dict[bytes, str] = {}  # of each connection with requests in this turn; the node clears it
         self._service = service
         self._follower = follower
         self._access = access
@@ -37,6 +38,12 @@ class ClientFrames:
             return
         for group in frame.groups:
             self._submit(group, route, forward=frame.forwarding)
+
+    def read_steadily(self, frame: RequestFrame, group: ReadGroup, origin: bytes, cluster: int) -> Values | None:
+        """The usual case of `submit`, for the only group of the frame. None: it is another case."""
+        if frame_refusal(frame, cluster, backlogged=origin in self._backlogged) is not None:
+            return None
+        return self._service.read_steadily(group)
 
     def submit_for_user(
         self, message: Login | UserRequest, origin: bytes, cluster: int
@@ -55,14 +62,9 @@ class ClientFrames:
         elif not user:
             self._refuse(frame.groups, route, LOGGED_OUT if message.token else NOT_LOGGED_IN)
         else:
-            self._users[origin] = user
+            self.users[origin] = user
             self._submit_permitted(frame.groups, route, user, forward=frame.forwarding)
         return replies, None
-
-    def take_users(self) -> dict[bytes, str]:
-        """Return the user of each connection that has sent requests in this turn."""
-        users, self._users = self._users, {}
-        return users
 
     def forwarded(self, message: Forward, sender: NodeId) -> None:
         """Handle requests that another node has forwarded. Those of a user are checked again."""

@@ -1,4 +1,4 @@
-"""Short turns: they give a sender all that it waits for, and a full turn follows within 20 ms."""
+"""Steady turns, and full turns without timers: a sender gets all that it waits for, and the timers follow in 20 ms."""
 
 from collections.abc import Mapping, Sequence
 
@@ -10,7 +10,9 @@ from tests.core.node.three_nodes import CLIENT, CLUSTER, RIGHT, SHARD, Trio
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
-from zkv.core.node.turn import Received, run_turn
+from zkv.core.node.node_io import Received
+from zkv.core.node.steady import SteadyTurns
+from zkv.core.node.turn import run_turn
 from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplyFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import AppendReply
@@ -38,16 +40,18 @@ class TrioIo(RecordingIo):
         self.trio, self.machine = trio, trio.machines[name]
         self.node = self.machine.node
         self.replica = self.node.host.hosted[SHARD].replica
+        self.steady = SteadyTurns(self.node, self)
         self.replies: list[GroupReply] = []
         self.sent: list[PeerMessage] = []
 
     def turn(self, *groups: Group) -> str:
-        """Run one turn, and return its kind."""
+        """Run one turn, and return its kind: "steady", "full", or "timers" for a full one with timers."""
         if groups:
             self.trio.queue(self.machine.name, *groups)
         self.steps, self.replies, self.sent = [], [], []
-        run_turn(self.node, self)
-        return "short" if self.node.is_short else "full"
+        self.steady.count = 0
+        run_turn(self.node, self, self.steady)
+        return "steady" if self.steady.count else "timers" if self.node.has_timers else "full"
 
     def receive(self) -> Received:
         requests = [(CLIENT, codec.decode_to_node(body)) for body in self.machine.inbox]
@@ -83,7 +87,7 @@ class TrioIo(RecordingIo):
 
 
 def settled(*, lease_reads: bool = True) -> tuple[Trio, TrioIo, TrioIo, TrioIo]:
-    """The leader, the follower that gets appends first, and the other one. Each has just run a full turn."""
+    """The leader, the follower that gets appends first, and the other one. Each has just run its timers."""
     return at_rest(Trio(gather_ms=10, lease_reads=lease_reads))
 
 
@@ -94,16 +98,18 @@ def at_rest(trio: Trio) -> tuple[Trio, TrioIo, TrioIo, TrioIo]:
     trio.run(lambda: trio.now_ms % limits.HEARTBEAT_MS == 50, step_ms=1)
     names = [leader, *sorted(trio.others(leader), key=lambda name: (name < leader, name))]
     first, second, third = (TrioIo(trio, name) for name in names)
-    assert [io.turn() for io in (first, second, third)] == ["full"] * 3
+    assert [io.turn() for io in (first, second, third)] == ["timers"] * 3
+    for io in (first, second, third):
+        io.node.is_steady = True  # this store has no background work
     return trio, first, second, third
 
 
-def test_put_takes_three_short_turns_and_the_next_read_sees_it() -> None:
+def test_put_takes_three_steady_turns_and_the_next_read_sees_it() -> None:
     _, leader, follower, _ = settled()
     for number, value in enumerate((b"1", b"2"), 1):
-        assert [leader.turn(put(number, value)), follower.turn(), leader.turn()] == ["short"] * 3
+        assert [leader.turn(put(number, value)), follower.turn(), leader.turn()] == ["steady"] * 3
         assert [type(reply) for reply in leader.replies] == [Written]
-        assert leader.turn(READ) == "short"
+        assert leader.turn(READ) == "steady"
         (reply,) = leader.replies
         assert isinstance(reply, Values)
         assert [row and unpack_row(row).value for row in reply.rows] == [value]
@@ -111,16 +117,16 @@ def test_put_takes_three_short_turns_and_the_next_read_sees_it() -> None:
     assert leader.node.request_sampler.counts[SHARD] == 4
 
 
-def test_grants_and_invalidations_take_short_turns() -> None:
+def test_grants_and_invalidations_need_no_timers() -> None:
     _, leader, follower, _ = settled()
     holder = b"h" * 16
     read = CachedRead(8, SHARD, 1, 1_000, False, (b"a",), holder, 1)
-    assert leader.turn(RenewLease(7, SHARD, 1, 1_000, holder), read) == "short"
+    assert leader.turn(RenewLease(7, SHARD, 1, 1_000, holder), read) == "full"
     assert [reply.granted for reply in leader.replies if isinstance(reply, Granted)] == [(True,)]
-    assert leader.turn(put(1, b"1")) == "short"
+    assert leader.turn(put(1, b"1")) == "full"
     assert ([type(reply) for reply in leader.replies], leader.sent) == ([Invalidate], [])
     release = ReleaseGrants(0, SHARD, 0, 0, holder, 1, (b"a",))
-    assert [leader.turn(release), follower.turn(), leader.turn()] == ["short"] * 3
+    assert [leader.turn(release), follower.turn(), leader.turn()] == ["steady"] * 3
     assert [type(reply) for reply in leader.replies] == [Written]
 
 
@@ -128,42 +134,42 @@ def test_follower_acknowledges_after_its_flush() -> None:
     _, leader, follower, _ = settled()
     follower.machine.slow_disk = True
     leader.turn(put(1, b"1"))
-    assert (follower.turn(), follower.sent) == ("short", [])
+    assert (follower.turn(), follower.sent) == ("steady", [])
     follower.machine.slow_disk = False
-    assert (follower.turn(), [type(message) for message in follower.sent]) == ("short", [AppendReply])
+    assert (follower.turn(), [type(message) for message in follower.sent]) == ("full", [AppendReply])
 
 
-def test_follower_applies_in_the_next_full_turn() -> None:
+def test_follower_applies_in_the_next_turn_with_timers() -> None:
     _, leader, follower, _ = settled()
     for number in (1, 2):
-        assert [leader.turn(put(number, b"1")), follower.turn(), leader.turn()] == ["short"] * 3
+        assert [leader.turn(put(number, b"1")), follower.turn(), leader.turn()] == ["steady"] * 3
     assert follower.replica.applied == follower.replica.committed - 1
-    assert follower.turn() == "full"
+    assert follower.turn() == "timers"
     assert follower.replica.applied == follower.replica.committed
 
 
-def test_full_turn_runs_every_20_ms_under_constant_reads() -> None:
+def test_timers_run_every_20_ms_under_constant_reads() -> None:
     trio, leader, _, _ = settled()
     kinds = []
     for _ in range(40):
         trio.now_ms += 1
         kinds.append(leader.turn(READ))
-    assert kinds == (["short"] * 19 + ["full"]) * 2
+    assert kinds == [*["steady"] * 19, "timers", "full", *["steady"] * 18, "timers"]
 
 
-def test_short_turn_asks_for_a_full_one_that_sends_deferred_appends() -> None:
+def test_steady_turn_asks_for_timers_that_send_deferred_appends() -> None:
     trio, leader, _, other = settled()
     began_ms = trio.now_ms
-    assert leader.turn(put(1, b"1")) == "short"
+    assert leader.turn(put(1, b"1")) == "steady"
     assert leader.node.next_ms() == began_ms + 10
     while not other.machine.inbox:  # the first follower does not answer
         trio.now_ms = leader.node.next_ms()
-        assert leader.turn() == "full"
+        assert leader.turn() == "timers"
     assert trio.now_ms == began_ms + 10
 
 
 @pytest.mark.parametrize(("step_ms", "is_served"), [(1, True), (2, False), (-1, False)])
-def test_lease_is_checked_by_the_clock_of_the_short_turn(step_ms: int, is_served: bool) -> None:
+def test_lease_is_checked_by_the_clock_of_the_steady_turn(step_ms: int, is_served: bool) -> None:
     trio, leader, _, _ = settled()
     while leader.replica.holds_lease_at(trio.now_ms + 2):  # the followers do not answer
         trio.now_ms += 1
@@ -181,11 +187,11 @@ def test_read_without_a_lease_is_served_in_the_turn_that_ends_its_round() -> Non
     assert [type(reply) for reply in leader.replies] == [Values]
 
 
-def test_write_that_waits_for_all_copies_gets_full_turns() -> None:
+def test_write_that_waits_for_all_copies_gets_timers() -> None:
     _, leader, follower, other = settled()
     for io in (leader, follower, leader, other, leader):
         io.turn(*([put(1, b"1", ALL)] if not leader.node.pending.queues else []))
-    assert leader.turn(READ) == "full"
+    assert leader.turn(READ) == "timers"
     assert [type(reply) for reply in leader.replies] == [Written, Values]
 
 
@@ -205,20 +211,20 @@ def written_while_watching(shard: ShardId) -> TrioIo:
     return leader
 
 
-def test_write_to_a_watched_shard_is_reported_by_a_full_turn_at_once() -> None:
+def test_write_to_a_watched_shard_is_reported_by_the_timers_at_once() -> None:
     leader = written_while_watching(SHARD)
     assert leader.node.next_ms() <= leader.trio.now_ms
-    assert leader.turn(structs.replace(READ, range_version=2)) == "full"
+    assert leader.turn(structs.replace(READ, range_version=2)) == "timers"
     assert [reply.changes for reply in leader.replies if isinstance(reply, Changes)] == [((b"a", 1, b"1"),)]
 
 
-def test_write_to_another_shard_than_the_watched_one_needs_no_full_turn() -> None:
+def test_write_to_another_shard_than_the_watched_one_needs_no_timers() -> None:
     leader = written_while_watching(RIGHT)
     assert leader.node.next_ms() > leader.trio.now_ms
-    assert leader.turn(structs.replace(READ, range_version=2)) == "short"
+    assert leader.turn(structs.replace(READ, range_version=2)) == "steady"
 
 
-def test_batch_that_waits_for_a_checkpoint_is_started_in_its_short_turn() -> None:
+def test_batch_that_waits_for_a_checkpoint_is_started_in_its_turn() -> None:
     _, leader, _, _ = settled()
     leader.holds_back = True
-    assert (leader.turn(put(1, b"1")), leader.steps) == ("short", ["background work"])
+    assert (leader.turn(put(1, b"1")), leader.steps) == ("full", ["background work"])

@@ -1,0 +1,94 @@
+"""What a turn needs from its process: network, disk and clock. The server and the simulator each provide them."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from zkv.core.message import Message
+from zkv.core.multiraft.turn_state import EffectsStore, PeerAddress
+from zkv.core.node.conditions import NodeConditions
+from zkv.core.node.node import ClientMessage, CoordinatorMessage
+from zkv.core.protocol.frames import PeerFrame, PeerMessage
+from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
+
+
+class Received(NamedTuple):
+    """All messages that a turn handles. They may be decoded while the turn iterates over them. None: `()`.
+
+    Only a list of one request can have a steady turn of its own.
+    """
+
+    requests: Iterable[tuple[bytes, ClientMessage | PeerFrame]]  # with the routing id of the sender
+    coordinator: Iterable[CoordinatorMessage]
+    broadcasts: Iterable[MapDelta | MapVersion | CoordinatorAddresses]
+
+
+class NodeStore(EffectsStore, Protocol):
+    """The disk of a node."""
+
+    @property
+    def holds_back(self) -> bool:
+        """Whether the last batch waits for a checkpoint. The background work of this turn must start both."""
+        ...
+
+    def writes_at_once(self, now_ms: int) -> bool:
+        """Whether `write` would start the flush of a batch now, and not hold it back."""
+        ...
+
+
+class NodeIo(Protocol):
+    """The network, disk and clock of a node's process. No method waits for a peer, a client or a flush."""
+
+    @property
+    def store(self) -> NodeStore: ...
+
+    def receive(self) -> Received:
+        """Everything that has arrived by now."""
+        ...
+
+    def has_more(self) -> bool:
+        """Whether more messages wait that this turn must handle too. Not for ever: clients wait for its end."""
+        ...
+
+    def now_ms(self) -> int:
+        """Read the clock."""
+        ...
+
+    def conditions(self) -> NodeConditions:
+        """The state of the process, for a turn with timers."""
+        ...
+
+    def reply(self, client: bytes, message: Message) -> None:
+        """Send a message to a client of this node."""
+        ...
+
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+        """Send one frame to each of these nodes."""
+        ...
+
+    def send_to_coordinator(self, messages: Sequence[Message]) -> None:
+        """Send messages to the coordinator that leads."""
+        ...
+
+    def log(self, events: Sequence[str]) -> None:
+        """Write log lines."""
+        ...
+
+    def refused(self, reason: str) -> None:
+        """The coordinator refuses this node for good: the process must end."""
+        ...
+
+    def follow_map(self) -> None:
+        """Connect to the nodes and coordinators of the shard map that the node has now. Called after a change."""
+        ...
+
+    def replies_sent(self) -> None:
+        """All replies of the turn are sent."""
+        ...
+
+    def run_background_work(self, now_ms: int) -> None:
+        """Let the store flush its engine, shorten the log and check the free space."""
+        ...
+
+    def disk_state(self, now_ms: int) -> tuple[bool, bool]:
+        """Whether the disk is full, and whether a flush takes too long."""
+        ...

@@ -1,0 +1,102 @@
+"""Steady turns: the four messages of a shard in which nothing else happens, each by a straight path (rule 60).
+
+They are a read, a write at the leader, its append at a follower, and the reply to that append. Each class on the way
+has a method for the usual case, named `..._steadily`, beside its general one. The method first checks that the case
+applies, and otherwise changes nothing. The turn then continues as a full one.
+
+The checks list what is allowed, so a new kind of request, entry or effect gets a full turn. Writes are admitted,
+proposed and applied by the general code, so no rule about them is stated twice. The simulator compares each steady turn
+with the full turn of a twin.
+"""
+
+from zkv.core.multiraft.link_monitor import RAFT_LANE
+from zkv.core.multiraft.turn_state import Effects
+from zkv.core.node.node import ClientMessage, Node
+from zkv.core.node.node_io import NodeIo
+from zkv.core.protocol.frames import PeerFrame, RequestFrame
+from zkv.core.raft.messages import AppendReply, AppendRequest, LogBatch, Member
+from zkv.core.raft.replica import Replica
+
+
+class SteadyTurns:
+    """The steady turns of one node. `run_turn` calls it while `Node.is_steady` holds, in turns without timers."""
+
+    def __init__(self, node: Node, io: NodeIo) -> None:
+        self.count = 0
+        self._node = node
+        self._host = node.host
+        self._io = io
+        self._written = Effects()  # has only a log batch
+        self._applied = Effects()  # has only changes
+
+    def handle(self, request: tuple[bytes, ClientMessage | PeerFrame], now_ms: int) -> bool:
+        """Run the whole turn of a read, an append or its reply. False: the message needs a full turn."""
+        sender, frame = request
+        if type(frame) is RequestFrame:
+            reply = self._node.read_steadily(sender, frame)
+            if reply is None:
+                return False
+            self._io.reply(sender, reply)
+            self.count += 1
+            return True
+        if type(frame) is not PeerFrame or len(frame.messages) != 1:
+            return False
+        if not self._node.accepts(frame):
+            return True  # the frame is dropped
+        message = frame.messages[0]
+        if type(message) is AppendReply:
+            return self._commit(message)
+        return type(message) is AppendRequest and self._append(frame, message, now_ms)
+
+    def replicate(self, now_ms: int) -> bool:
+        """End a turn that has led only to new entries of one shard: send and write them. False: it has more to do."""
+        io = self._io
+        sent = self._host.send_steadily() if self._node.has_only_entries() and io.store.writes_at_once(now_ms) else None
+        if sent is None:
+            return False
+        replica, peer, request = sent
+        self._node.frames.users.clear()
+        io.send_to_peers({(peer.node, peer.incarnation): [request]}, RAFT_LANE)
+        self._write(replica, request, None, now_ms)
+        return True
+
+    def _append(self, frame: PeerFrame, request: AppendRequest, now_ms: int) -> bool:
+        io = self._io
+        appended = self._host.append_steadily(request, frame.sender) if io.store.writes_at_once(now_ms) else None
+        if appended is None:
+            return False
+        replica, leader, reply = appended
+        if self._write(replica, request, (leader, reply), now_ms):
+            io.send_to_peers({(leader.node, leader.incarnation): [reply]}, RAFT_LANE)
+        return True
+
+    def _write(
+        self, replica: Replica, request: AppendRequest, reply: tuple[Member, AppendReply] | None, now_ms: int
+    ) -> bool:
+        """Write the entries, and return whether their flush has ended. If not, the reply follows its end (rule 7)."""
+        store, item = self._io.store, replica.log_item(request.entries)
+        self.count += 1
+        self._written.log = LogBatch((item,))
+        store.write(self._written, now_ms)
+        if store.flushed():
+            replica.log.flushed_steadily()
+            return True
+        self._host.pipeline.started_steadily(item, (replica.term, replica.log.last), reply)
+        return False
+
+    def _commit(self, reply: AppendReply) -> bool:
+        node, io, effects = self._node, self._io, self._applied
+        changes = self._host.commit_steadily(reply)
+        if changes is None:
+            return False
+        self.count += 1
+        effects.changes = changes
+        node.note_changes(changes)
+        answers = node.take_replies(effects)
+        if effects.messages:  # replies to forwarded writes
+            io.send_to_peers(effects.messages, RAFT_LANE)
+            effects.messages = {}
+        for client, answer in answers:
+            io.reply(client, answer)
+        io.store.apply(effects)
+        return True

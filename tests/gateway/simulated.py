@@ -38,6 +38,9 @@ class Redis:
     def __call__(self, command: str) -> object:
         return self.pipeline(command)[0]
 
+    def close(self) -> None:
+        self._run(self._connection.close())
+
 
 @contextmanager
 def two_gateways() -> Iterator[Simulation]:

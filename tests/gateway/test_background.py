@@ -7,6 +7,13 @@ import pytest
 from zkv.gateway import background
 from zkv.gateway.redis.engine.command_batch import CommandBatch
 from zkv.gateway.redis.engine.key_queues import KeyQueues
+from zkv.net import machine
+
+
+@pytest.mark.parametrize(("now_s", "due_s"), [(10.0, 10.5), (10.2, 10.5), (10.499, 11.0), (10.501, 11.0)])
+def test_periodic_work_is_due_once_at_each_multiple_of_its_period(monkeypatch, now_s, due_s):
+    monkeypatch.setattr(machine, "monotonic_s", lambda: now_s)
+    assert now_s + background.until_multiple_s(0.5) == pytest.approx(due_s)
 
 
 def test_work_begins_again_after_an_unexpected_error(monkeypatch, caplog):

@@ -5,8 +5,20 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from zkv.gateway import client_log
+from zkv.net import machine
 
 _PAUSE_S: Final = 1.0
+_EARLY_S: Final = 0.005  # a timer can end that much before its time
+
+
+def until_multiple_s(period_s: float) -> float:
+    """The time until the clock shows the next multiple of the period.
+
+    Periodic work that waits for this shares one wake-up, also with the heartbeats of the nodes on the same machine.
+    """
+    if period_s <= _EARLY_S:
+        return period_s
+    return period_s - (machine.monotonic_s() + _EARLY_S) % period_s + _EARLY_S
 
 
 def keep_running(protocol: str, work: Callable[[], Awaitable[None]]) -> "asyncio.Task[None]":

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from zkv.client.aio import AsyncClient
 from zkv.errors import NoSuchTable, ZkvError
+from zkv.gateway.background import until_multiple_s
 from zkv.gateway.service import SETTINGS_TABLE
 from zkv.net import machine
 
@@ -65,7 +66,7 @@ class Presence:
     async def keep(self, name: str, then: Callable[[], Awaitable[None]] | None = None) -> None:
         """Renew the rows until the task is cancelled, and call `then` after each renewal. `name` is for the log."""
         while True:
-            await asyncio.sleep(self._renewal.every_s)
+            await asyncio.sleep(until_multiple_s(self._renewal.every_s))
             try:
                 if self.failure is not None or self._rows() != self._written or not await self._extend():
                     await self.announce()

@@ -15,12 +15,13 @@ from zkv.gateway import client_log
 from zkv.gateway.access.certificate import Certificate
 from zkv.gateway.access.logins import Login, Logins
 from zkv.gateway.access.tls_connections import Accept, TlsConnections, accept_plain
+from zkv.gateway.background import until_multiple_s
 from zkv.gateway.connections.registry import Connections
 from zkv.server.audit import AuditLog
 
 log = logging.getLogger("zkv")
 
-READ_S: Final = 0.4  # between two looks at the rules, so that a change has an effect within a second
+READ_S: Final = 0.5  # between two looks at the rules, so that a change has an effect within a second
 _RESTART: Final = "if that is intended, restart the gateway"
 _NO_SECRETS: Final = "the gateway may read the users, but not check their passwords"
 
@@ -146,7 +147,7 @@ class Access:
     async def _follow(self, read: Callable[[], Awaitable[AccessRules]]) -> None:
         """An outage changes nothing, and is logged once. Each other error means that the cluster refuses or is gone."""
         while True:
-            await asyncio.sleep(READ_S)
+            await asyncio.sleep(until_multiple_s(READ_S))
             try:
                 self.use(await read())
                 self.is_cut_off = False

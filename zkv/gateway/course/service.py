@@ -15,7 +15,7 @@ from zkv.core.access.rules import Right
 from zkv.core.protocol.addresses import PORT_MAX
 from zkv.errors import AccessDeniedError, InvalidRequest, NotPossible, StartError, ZkvError
 from zkv.gateway.access.access import Access
-from zkv.gateway.background import keep_running
+from zkv.gateway.background import keep_running, until_multiple_s
 from zkv.gateway.course.members import Members
 from zkv.gateway.course.nodes import CourseNode
 from zkv.gateway.course.replica_reads import Connect, connect_to_node
@@ -128,7 +128,7 @@ class CourseService:
                 log.warning("course: %s", error)
             else:
                 await self._adopt(ring)
-            await asyncio.sleep(_MAP_S)
+            await asyncio.sleep(until_multiple_s(_MAP_S))
 
     async def _adopt(self, ring: Ring) -> None:
         """Listen for the nodes that are up, and for no other that the cluster has or had."""

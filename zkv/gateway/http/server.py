@@ -7,6 +7,7 @@ from typing import Final
 
 from zkv.errors import ZkvError
 from zkv.gateway.access.access import Access
+from zkv.gateway.background import until_multiple_s
 from zkv.gateway.http.connection import Handler, HttpConnection
 from zkv.gateway.http.messages import Response
 from zkv.gateway.http.reader import Refused
@@ -35,7 +36,7 @@ class HttpServer:
     def start(self) -> None:
         """Begin, before the first connection."""
         self.date = f"Date: {formatdate(usegmt=True)}\r\n"
-        self._timer = asyncio.get_running_loop().call_later(_TICK_S, self.start)
+        self._timer = asyncio.get_running_loop().call_later(until_multiple_s(_TICK_S), self.start)
 
     async def stop(self) -> None:
         """Wait for the responses in progress, but not long."""

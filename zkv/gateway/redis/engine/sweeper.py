@@ -15,6 +15,7 @@ from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.errors import ZkvError
+from zkv.gateway.background import until_multiple_s
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.engine.attempts import expire_fields, is_full_disk
 from zkv.gateway.redis.model import rows as r
@@ -50,7 +51,7 @@ class Sweeper:
         """Sweep until the task is cancelled."""
         pass_s = machine.monotonic_s()
         while True:
-            await asyncio.sleep(min(limits.SWEEP_KEYS_S, limits.SWEEP_INTERVAL_S))
+            await asyncio.sleep(until_multiple_s(min(limits.SWEEP_KEYS_S, limits.SWEEP_INTERVAL_S)))
             await self.sweep_keys()
             if machine.monotonic_s() - pass_s >= self._interval_s():
                 await self.sweep()

@@ -79,6 +79,10 @@ class RedisServer:
         deliveries = Deliveries(self.redelivery) if self.redelivery.pops else None
         return RedisConnection(self.connections, new_session, self._start, self._short, deliveries)
 
+    def has_clients(self) -> bool:
+        """Whether any client has a session."""
+        return bool(self._sessions.by_number)
+
     def close(self) -> None:
         """Close all connections at once."""
         self.connections.abort()
@@ -168,7 +172,8 @@ class RedisService:
         if not self._has_peers:
             self._has_peers = True
             self._tasks.append(asyncio.create_task(self._peers.run()))
-            self._tasks.append(keep_running("redis", self._events.run))
+            self._tasks.append(keep_running("redis", partial(self._events.run, self._server.has_clients)))
+        self._events.client_connected()
 
     async def stop(self) -> None:
         """Finish the commands in progress, and close all connections."""

@@ -1,7 +1,7 @@
 """Follows the changefeed of each database whose events have subscribers at this gateway (rule 67)."""
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -88,13 +88,17 @@ class EventFeeds:
         self._on_until_s = -inf  # the changefeeds go on after the setting is cleared: they can have earlier events
         channels.on_event_databases = self._review
 
-    async def run(self) -> None:
-        """Follow the setting until the task is cancelled."""
+    async def run(self, has_clients: Callable[[], bool]) -> None:
+        """Follow the setting, while it is needed, until the task is cancelled."""
         try:
-            await self._setting.run()
+            await self._setting.run(has_clients)
         finally:
             self._on_until_s = -inf
             self._review()
+
+    def client_connected(self) -> None:
+        """Read the setting before the client's first write needs it."""
+        self._setting.resume()
 
     async def are_possible(self) -> bool:
         """See Events.are_possible."""

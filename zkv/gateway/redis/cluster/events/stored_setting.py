@@ -11,7 +11,9 @@ from math import inf
 from typing import Final
 
 from zkv.client.aio import AsyncClient
+from zkv.core.client import operations
 from zkv.errors import ConditionFailed, NoSuchTable, ZkvError
+from zkv.gateway.background import until_multiple_s
 from zkv.gateway.redis.model.event_setting import EventSetting, sent_flags
 from zkv.gateway.redis.model.tables import create_table
 from zkv.gateway.redis.protocol import limits
@@ -21,6 +23,7 @@ from zkv.net import machine
 _ROW: Final = b"settings/notify-keyspace-events"
 _PENDING: Final = "?"
 _READS: Final = 3  # within EVENT_SETTING_S
+_WITHOUT_CLIENTS_S: Final = 30.0  # the reads go on for so long, for clients that connect for each command
 _PATIENCE_S: Final = 0.5  # of writes, once in an outage. Then they store all events.
 
 
@@ -33,21 +36,35 @@ class StoredSetting:
         self._on_read = on_read
         self._patient_until_s: float | None = None
         self._is_read = asyncio.Event()
+        self._is_needed = asyncio.Event()
         known.learn("", -inf)
         known.renewal = self._await_read
 
-    async def run(self) -> None:
-        """Read the row until the task is cancelled."""
+    async def run(self, has_clients: Callable[[], bool]) -> None:
+        """Read the row until the task is cancelled. After a time without clients, the reads wait for `resume`."""
+        needed_s = machine.monotonic_s()
         while True:
             with suppress(ZkvError):
                 await self.read()
-            await asyncio.sleep(limits.EVENT_SETTING_S / _READS if self.known.is_known else _PATIENCE_S / 5)
+            period_s = limits.EVENT_SETTING_S / _READS
+            await asyncio.sleep(until_multiple_s(period_s) if self.known.is_known else _PATIENCE_S / 5)
+            is_unused = not has_clients() and machine.monotonic_s() - needed_s >= _WITHOUT_CLIENTS_S
+            if is_unused:
+                await self._is_needed.wait()
+            if self._is_needed.is_set() or has_clients():
+                self._is_needed.clear()
+                needed_s = machine.monotonic_s()
+
+    def resume(self) -> None:
+        """A client has connected, or a write waits for the setting."""
+        self._is_needed.set()
 
     async def read(self) -> str:
         """Return the row."""
         until_s, row = machine.monotonic_s() + limits.EVENT_SETTING_S, None
         try:
-            row = await self._client.get(_ROW, table=SETTINGS_TABLE, timeout_s=limits.REQUEST_S)
+            # Not from the read cache: the renewals of its lease would be more frequent than these reads.
+            row = await self._client.ask(operations.get(_ROW, table=SETTINGS_TABLE), timeout_s=limits.REQUEST_S)
         except NoSuchTable:  # each read of a missing table would ask the coordinator
             with suppress(ZkvError):
                 await create_table(self._client, SETTINGS_TABLE)
@@ -61,6 +78,7 @@ class StoredSetting:
         return text
 
     async def _await_read(self) -> None:
+        self.resume()
         now_s = machine.monotonic_s()
         if self._patient_until_s is None:
             self._patient_until_s = now_s + _PATIENCE_S

@@ -1,18 +1,18 @@
 """The coordinator's process: sockets, disk and clock for `core.coordinator.turn`."""
 
 import logging
-import signal
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from random import SystemRandom
-from types import FrameType
 
+from zkv import limits
 from zkv.core.coordinator.coordinator import Coordinator
 from zkv.core.coordinator.incoming import IncomingMessage
 from zkv.core.coordinator.readiness import coordinator_problems
 from zkv.core.coordinator.turn import run_turn
 from zkv.core.message import Message
+from zkv.core.multiraft.link_monitor import RAFT_LANE
 from zkv.core.multiraft.multiraft import LostStateError, PeerAddress
 from zkv.core.multiraft.readiness import Readiness
 from zkv.core.protocol.coordinator_group import GroupMessage
@@ -29,6 +29,7 @@ from zkv.net.connections import Connections
 from zkv.net.poller import Poller
 from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.audit import AuditLog
+from zkv.server.interruptions import Interruptions
 from zkv.server.key_migration import KeyMigration
 from zkv.server.logs import log_lines
 from zkv.server.metrics import process_gauges
@@ -42,6 +43,7 @@ from zkv.wire import codec
 
 _ACTIVE_POLL_MS = 20  # the longest wait while messages arrive or the disk is busy
 _IDLE_POLL_MS = 100
+_RESTING_POLL_MS = limits.REGISTER_MS + 50  # usually, the heartbeats of the nodes end the wait before
 _TRANSFER_TIMEOUT_MS = 1_000
 
 log = logging.getLogger("zkv.coordinator")
@@ -97,19 +99,18 @@ class CoordinatorProcess:
         self.bad_frames = 0
         self._began_s = time.monotonic()
         self._restarts = 0
-        self._stopping_since: int | None = None
+        self._interruptions = Interruptions()
         self._transferred = False
         self._readiness = Readiness(partial(coordinator_problems, self.core))
         self._needs_turn = self._has_input = False
         self._now_ms = 0
         self._poll_ms = 0
-        for source in (self.router, self.publisher, self.store.flusher):
+        for source in (self.router, self.publisher, self.store.flusher, self._interruptions):
             self._poller.add(source)
 
     def run(self, probes: Probes) -> None:
         """Serve until SIGTERM or SIGINT. Then transfer leadership, if there is another coordinator, and stop."""
-        for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, self._stop)
+        self._interruptions.handle_signals()
         try:
             self.core.load(self.store.recovered.replicas, now_ms())
         except LostStateError as lost:
@@ -118,7 +119,7 @@ class CoordinatorProcess:
         self._migration.serving()
         self._restarts = self.store.data_dir.count_start()
         tune_gc()
-        probes.begin()
+        probes.begin(self._interruptions.wake)
         log.info("coordinator %s listens on %s and publishes on %s", *self._addresses())
         while not self._stopped():
             self._turn()
@@ -127,7 +128,8 @@ class CoordinatorProcess:
         self._close()
 
     def _turn(self) -> None:
-        self._transferred = run_turn(self.core, self, stopping=self._stopping_since is not None)
+        stopping = self._interruptions.stopping_since_ms is not None
+        self._transferred = run_turn(self.core, self, stopping=stopping)
         if self._audit is not None:
             self._audit.write_events(self.core.driver.access.clients)
         self.receivers.maintain(self._now_ms)
@@ -137,9 +139,10 @@ class CoordinatorProcess:
         """Return the longest wait for the next message."""
         if self._needs_turn:
             return 0
-        if not idle or self.store.busy or self._stopping_since is not None:
+        is_resting = self.core.is_resting and not self.store.log.has_obsolete_segments
+        if not (idle or is_resting) or self.store.busy or self._interruptions.stopping_since_ms is not None:
             return _ACTIVE_POLL_MS
-        return min(max(self.core.next_ms() - self._now_ms, 1), _IDLE_POLL_MS)
+        return min(max(self.core.next_ms() - self._now_ms, 1), _RESTING_POLL_MS if is_resting else _IDLE_POLL_MS)
 
     # For `run_turn` --------------------------------------------------------------------------------------------------
 
@@ -148,6 +151,8 @@ class CoordinatorProcess:
         self.store.flusher.signal()
         ready = self._poller.ready(self._poll_ms)
         self._has_input = bool(ready)
+        if self._interruptions in ready:
+            self._interruptions.clear()
         self.log(self._connections.update(ready))
         check = None
         if self._access is not None:
@@ -182,7 +187,8 @@ class CoordinatorProcess:
 
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
         """Send one frame to each of these coordinators."""
-        self.peers.learn(self.core.addresses())
+        if lane == RAFT_LANE:  # the first call of a turn
+            self.peers.learn(self.core.addresses())
         for peer, batch in messages.items():
             self.peers.send(0, peer, batch, self.core.host.now_ms, lane=lane)
 
@@ -235,26 +241,20 @@ class CoordinatorProcess:
     def _addresses(self) -> tuple[str, str, str]:
         return self.settings.id, self.settings.listen, self.settings.publish
 
-    def _stop(self, number: int, frame: FrameType | None) -> None:
-        del number, frame
-        if self._stopping_since is None:
-            self._stopping_since = now_ms()
-
     def _unready_reason(self) -> str:
-        if self._stopping_since is not None:
+        if self._interruptions.stopping_since_ms is not None:
             return STOPPING
         return self._readiness.unready_reason(self.core.host.now_ms)
 
     def _stopped(self) -> bool:
         """Whether a stop was requested and leadership is transferred, or the transfer timed out."""
-        if self._stopping_since is None:
-            return False
-        return self._transferred or now_ms() - self._stopping_since > _TRANSFER_TIMEOUT_MS
+        return self._transferred or self._interruptions.has_stopped_for(_TRANSFER_TIMEOUT_MS)
 
     def _close(self) -> None:
         log.info("coordinator %s is stopping", self.settings.id)
         self.peers.close(clean=True)
         self._poller.close()
+        self._interruptions.close()
         self._connections.close()
         self.close_audit()
         if self._access is not None:

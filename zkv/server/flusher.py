@@ -25,8 +25,6 @@ costs 45 us of processor time and 0.1 ms per flush (three processes at once), bu
 client that sends only a few requests a second does not count as active, so a stall can delay its reads.
 """
 
-import os
-import socket
 import sys
 import threading
 import time
@@ -36,6 +34,7 @@ from typing import Protocol
 
 from zkv.core.latency_histogram import RecentLatencies
 from zkv.errors import StorageError
+from zkv.net.wakeup import WakeupEvent
 from zkv.storage.errors import FlushFailed
 from zkv.storage.log import Log
 
@@ -43,7 +42,6 @@ SWITCH_INTERVAL_S = 0.0002  # how long the flush thread waits before it requests
 INLINE_BELOW_S = 0.001
 WAIT_S = 0.002
 _AVERAGED_FLUSHES = 16
-_WAKE = b"\x01\0\0\0\0\0\0\0"  # an eventfd requires 8 bytes
 
 
 class Flush(Protocol):
@@ -77,38 +75,6 @@ class Flush(Protocol):
         ...
 
 
-class _WakeupEvent:
-    """A pollable event that one thread sets and another clears."""
-
-    def __init__(self) -> None:
-        if hasattr(os, "eventfd"):
-            self._reader = self._writer = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        else:
-            ends = socket.socketpair()
-            for end in ends:
-                end.setblocking(False)
-            self._reader, self._writer = (end.detach() for end in ends)
-
-    def fileno(self) -> int:
-        return self._reader
-
-    def set(self) -> None:
-        try:
-            os.write(self._writer, _WAKE)
-        except BlockingIOError:  # the event is already set
-            return
-
-    def clear(self) -> None:
-        try:
-            os.read(self._reader, 4096)
-        except BlockingIOError:
-            return
-
-    def close(self) -> None:
-        for end in {self._reader, self._writer}:
-            os.close(end)
-
-
 class InlineFlusher:
     """Flushes in `submit`, which blocks the loop."""
 
@@ -116,7 +82,7 @@ class InlineFlusher:
         self.latencies = RecentLatencies()
         self.has_other_clients = False  # ignored
         self._log = log
-        self._wakeup = _WakeupEvent()
+        self._wakeup = WakeupEvent()
         self._submitted = 0
         self._done = 0
         self._error: StorageError | None = None
@@ -179,7 +145,7 @@ class Flusher:
         self._log = log
         self._inline_below_s = inline_below_s
         self._clock = clock
-        self._wakeup = _WakeupEvent()
+        self._wakeup = WakeupEvent()
         self._wakeup_is_set = False
         self._needs_signal = False  # a flush in `submit` has ended since the last `done`
         self._jobs: SimpleQueue[tuple[Callable[[bytes], None], bytes, int, bool] | None] = SimpleQueue()

@@ -13,13 +13,13 @@ class Probes:
 
     def __init__(self) -> None:
         self.is_asked = False
-        self._has_begun = False
+        self._wake: Callable[[], None] | None = None
         self._answered = Condition()
         self._reason = ""
 
-    def begin(self) -> None:
-        """The event loop runs from now on."""
-        self._has_begun = True
+    def begin(self, wake: Callable[[], None] = lambda: None) -> None:
+        """The event loop runs from now on. `wake` ends its wait."""
+        self._wake = wake
 
     def answer(self, unready_reason: str) -> None:
         """Answer all probes that wait."""
@@ -29,10 +29,11 @@ class Probes:
 
     def ask(self, timeout_s: float) -> str | None:
         """Why the process is not ready, or "". None: its event loop has not answered in time."""
-        if not self._has_begun:
+        if self._wake is None:
             return STARTING
         with self._answered:
             self.is_asked = True
+            self._wake()
             return self._reason if self._answered.wait(timeout_s) else None
 
 

@@ -209,9 +209,16 @@ class Coordinator:
     def next_ms(self) -> int:
         """Return the time, on the process's clock, of the next turn if no message arrives."""
         due_ms = min(self.host.next_deadline_ms(), self.peers.next_ms())
+        if self.leadership.leading:
+            due_ms = self.driver.liveness.next_ms(due_ms)
         if self.snapshot_streams.busy:
             due_ms = min(due_ms, self.host.now_ms + _SNAPSHOT_POLL_MS)
         return due_ms - self.host.clock.shift_ms
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether it leads, and no work waits for further turns but that of `next_ms`."""
+        return self.leadership.has_lease and self.driver.is_resting
 
     @property
     def hosted(self) -> LocalReplica[MapStateMachine] | None:

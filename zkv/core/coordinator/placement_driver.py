@@ -57,6 +57,7 @@ from zkv.ids import NodeId
 
 BEACON_MS: Final = 1_000  # without changes, the map version is broadcast this often
 CHECK_MS: Final = 100  # interval of the checks for work that depends on time
+_ACTIVE_MS: Final = 2 * CHECK_MS  # after work; pending work is found again within that time
 DEFAULT_TABLE: Final = "default"
 
 
@@ -116,7 +117,7 @@ class PlacementDriver:
         self._leading = False
         self._proposed: MapCommand | None = None
         self._has_changes = True  # an event may require a map command, a reply or a command to a node
-        self._beacon_at_ms = self._check_at_ms = 0
+        self._beacon_at_ms = self._check_at_ms = self._active_until_ms = 0
         self._outbox: list[tuple[bytes, Message]] = []
         self._broadcasts: list[MapDelta | MapVersion | CoordinatorAddresses] = []
         self._last_deltas: list[MapDelta] = []  # the last applied delta
@@ -130,6 +131,13 @@ class PlacementDriver:
     def is_single_coordinator(self) -> bool:
         """Whether it is the only coordinator."""
         return set(self.state.coordinators or self.known_addresses) <= {self.name}
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether no change, leader transfer or reply is in progress."""
+        if self._has_changes or self._proposed is not None or self.liveness.now_ms < self._active_until_ms:
+            return False
+        return not (self.maps.is_busy or self._statuses.is_busy or self._plans.is_busy)
 
     @property
     def _answers_clients(self) -> bool:
@@ -226,6 +234,8 @@ class PlacementDriver:
         orders = [order] if order is not None else []
         if is_gathering:
             orders += self._home_transfers.orders(self.state.map, homes, busy | scheduler.pinned(now_ms))
+        if orders:
+            self._active_until_ms = now_ms + _ACTIVE_MS
         connections = self.liveness.connections
         self._outbox += [(connections[node].source, command) for node, command in orders if node in connections]
 
@@ -235,6 +245,7 @@ class PlacementDriver:
             return []
         self._send_due()
         now_ms = self.liveness.now_ms
+        self._active_until_ms = now_ms + _ACTIVE_MS
         self._proposed = self._next_command() if self.state.map.version else self.search.first_command(now_ms)
         return [encode_command(self._proposed)] if self._proposed is not None else []
 
@@ -268,7 +279,8 @@ class PlacementDriver:
             current = self.state.map
             self._broadcasts.append(MapVersion(current.incarnation, current.version))
             self._broadcast_addresses()
-            self._beacon_at_ms = self.liveness.now_ms + BEACON_MS
+            now_ms = self.liveness.now_ms
+            self._beacon_at_ms = now_ms - now_ms % BEACON_MS + BEACON_MS  # together with the heartbeats of the nodes
 
     def _broadcast_addresses(self) -> None:
         if not self.is_single_coordinator:

@@ -21,6 +21,11 @@ class SlowReplies:
         self._waiting: deque[tuple[bytes, Callable[[], Steps[Message]]]] = deque()
         self._work: SlicedWork[Message] = SlicedWork()
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether replies wait for a later turn."""
+        return bool(self._waiting)
+
     def clear(self) -> None:
         """Drop all requests. Clients repeat them."""
         self._waiting.clear()

@@ -68,6 +68,13 @@ class Liveness:
             self.listening_since_ms = max(self.listening_since_ms, now_ms)
         self.now_ms = max(self.now_ms, now_ms)
 
+    def next_ms(self, latest_ms: int) -> int:
+        """Return when the next node counts as down unless it sends a message; `latest_ms` if that is earlier."""
+        for since_ms in (self.listening_since_ms, *[one.last_heard_ms for one in self.connections.values()]):
+            if self.now_ms <= since_ms + limits.NODE_DOWN_MS < latest_ms:
+                latest_ms = since_ms + limits.NODE_DOWN_MS + 1
+        return latest_ms
+
     def is_up(self, node: NodeId) -> bool:
         """Whether the node has sent a message within limits.NODE_DOWN_MS."""
         connection = self.connections.get(node)

@@ -21,6 +21,11 @@ class MapSender:
         self._waiting: dict[bytes, MakeReply] = {}
         self._sent_bytes = 0
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether replies wait for a later turn."""
+        return bool(self._waiting)
+
     def clear(self) -> None:
         """Drop the waiting replies. Nodes and clients repeat their requests."""
         self._waiting.clear()

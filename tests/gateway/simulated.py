@@ -13,6 +13,7 @@ class Simulation:
 
     def __init__(self, run: Run) -> None:
         assert run.gateways is not None
+        self.world, self.cluster = run.world, run.cluster
         self.driver = run.gateways._driver
         self.gateways = run.gateways._gateways
         self.run = run.gateways._processes.complete

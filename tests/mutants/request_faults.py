@@ -28,8 +28,8 @@ FAULTS = (
         (
             Edit(
                 _SHORT_PATH,
-                "        if request.kind == WRITE:\n            part.sequences",
-                "        if False:\n            part.sequences",
+                "        if request.kind == WRITE:\n            part.first",
+                "        if False:\n            part.first",
             ),
         ),
     ),
@@ -37,7 +37,16 @@ FAULTS = (
         "a short path uses a number twice",
         "12",
         "a write gets the result of the one before, and is not applied",
-        (Edit(_SHORT_PATH, "self._sequence = first = self._sequence + 1", "self._sequence = first = 1"),),
+        (Edit(_SHORT_PATH, "self._sequence += len(items)", "self._sequence = len(items); first = 1"),),
+    ),
+    Mutant(
+        "a short path hands a batch over under later numbers",
+        "12",
+        "a Redis command whose reply was lost takes effect twice",
+        (Edit(_SHORT_PATH, "part.first = self._sequence - len(request.items) + 1", "part.first = self._sequence + 1"),),
+        seeds=0,
+        tests=("tests/gateway/redis/test_small_commits.py",),
+        why="only gateways send such batches, and the reply must be lost",
     ),
     Mutant(
         "results of requests are not written to disk",

@@ -5,11 +5,12 @@ import pytest
 from tests.core.client.fake_cluster import Call, FakeCluster
 from zkv import limits
 from zkv.core.client import operations as ops
-from zkv.core.client.request import KeyRequest
+from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, SeparateBatches
 from zkv.core.client.retry_policy import ATTEMPT_MS
 from zkv.core.client.short_path import UNUSUAL, ShortPath
 from zkv.core.protocol.frames import ReplyFrame
-from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
+from zkv.core.shard.atomic_batch import Append, CheckVersion
+from zkv.core.shard.commands import EFFECT_NONE, MAJORITY, Put, Reason, Rejected
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import ConditionFailed, Timeout, Unavailable
 
@@ -63,6 +64,28 @@ def test_read_of_a_few_keys_is_short_only_within_one_shard() -> None:
     assert cluster.sent == []
     for keys in (["a", "m"], ["m", "a"], []):
         assert cluster.path.begin(ops.mget(keys), cluster.now_ms + 100, cluster.now_ms) is None
+
+
+def batch_of(*operations: object, kind: type[AtomicRequest[object]] = AtomicRequest) -> KeyRequest[object]:
+    return kind(WRITE, "default", MAJORITY, operations, lambda results, _: results, 100, single=False)
+
+
+def test_batch_is_short_only_with_a_few_simple_operations_in_one_shard() -> None:
+    cluster, put = Cluster(partitioner=Partitioner.RANGE, splits=(b"m",)), Put(b"a", b"")
+    others = [batch_of(put, Put(b"m", b"")), batch_of(*[put] * 9), batch_of(put, Append(b"a/", b"")), batch_of()]
+    for request in (*others, batch_of(put, put, kind=SeparateBatches)):
+        assert cluster.path.begin(request, cluster.now_ms + 100, cluster.now_ms) is None
+    assert cluster.path.begin(batch_of(*[put] * 8), cluster.now_ms + 100, cluster.now_ms) is not None
+
+
+def test_batch_keeps_a_number_for_each_operation_at_a_handover() -> None:
+    cluster = Cluster(partitioner=Partitioner.RANGE, splits=(b"m",))
+    for first in (1, 4):
+        request = batch_of(CheckVersion(b"a", 0), Put(b"a", b""), Put(b"b", b""))
+        group = cluster.path.begin(request, cluster.now_ms + 100, cluster.now_ms)
+        [(part, _)] = cluster.path.hand_over(None, None).attempt.spans
+        assert (group.batches[0].first, group.lowest) == (first, first)
+        assert (part.first, part.sequences.first, part.sequences.unanswered) == (first, first, 3)
 
 
 def test_other_requests_are_left_to_the_router(cluster: Cluster) -> None:

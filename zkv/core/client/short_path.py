@@ -2,10 +2,14 @@
 
 A ShortPath has one call at a time, and a session of its own. It only reads published routes, so it can run in any
 thread. It makes the first attempt of a call and knows only success. The router adopts every other case as a Handover:
-an attempt that has the number, the session and the shard of the first one (rule 12).
+an attempt that has the numbers, the session and the shard of the first one (rule 12).
+
+A call has one key, or it is a read or an atomic batch with a few keys in one shard. Each operation of a batch has a
+sequence number of its own, so a batch takes consecutive numbers.
 """
 
 from bisect import bisect_right
+from operator import attrgetter
 from typing import Any, Final
 
 from zkv import limits
@@ -31,8 +35,8 @@ from zkv.core.message import Message
 from zkv.core.protocol.access_messages import UserRequest
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
 from zkv.core.protocol.versions import TRANSACTIONS_SINCE
-from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, ExtendTtl, IncrementWithTtl, PutWithTtl
-from zkv.core.shard.commands import MAJORITY, GetWithTtl, ReadGroup, Rejected, Values, WriteGroup, Written
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, ExtendTtl, IncrementWithTtl, PutWithTtl
+from zkv.core.shard.commands import MAJORITY, Delete, GetWithTtl, Put, ReadGroup, Rejected, Values, WriteGroup, Written
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants
 from zkv.core.shard.groups import Group, GroupReply
@@ -43,8 +47,10 @@ from zkv.ids import ClientId, ShardId
 UNUSUAL: Final = object()  # in place of a result: hand the call over
 LOOK_MS: Final = 20  # the owner asks `is_waiting` at this interval
 IDS_PER_PATH: Final = 1 << 44  # group ids; those of the router are in the first such block
+KEYS_MAX: Final = 8  # of one call; the window of a session has room for so many numbers
+BATCH_OPERATIONS: Final = frozenset({CheckVersion, Put, PutWithTtl, Delete})  # the kinds that a batch can have
 
-_READ_KEYS_MAX: Final = 8
+_KEY_OF: Final = attrgetter("key")
 _WITH_TTL: Final = frozenset({PutWithTtl, ExtendTtl, IncrementWithTtl})
 
 
@@ -101,7 +107,7 @@ class ShortPath:
         self._routes = source.routes
         self._known: dict[ShardId, Route] = {}  # by `_routes`
         self._client = b""  # the id of the session, from the first write on
-        self._sequence = 0  # of the latest write
+        self._sequence = 0  # of the last operation of the latest write
         self.address = ""
         self.id = first_id
 
@@ -114,7 +120,7 @@ class ShortPath:
         table, kind = routes.tables.get(request.table), request.kind
         if table is None or kind > READ or request.deadline_ms:
             return None
-        if not request.single and not _reads_one_shard(request, table):
+        if not request.single and not _is_in_one_shard(request, table):
             return None
         items: Any = request.items
         key = items[0] if kind == READ else items[0].key
@@ -158,9 +164,9 @@ class ShortPath:
         if type(reply) is Values and request.kind == READ and request.level < CACHED and request.single:
             info = ReplyInfo(self._info.shard, frame.node, (), True, reply.stale_ms)
             return request.convert(reply.rows[0], info) if len(reply.rows) == 1 else UNUSUAL
-        if type(reply) is Written and request.kind == WRITE and len(reply.results) == 1:
+        if type(reply) is Written and request.kind == WRITE and len(reply.results) == request.remaining:
             info = ReplyInfo(self._info.shard, frame.node, reply.holders, reply.committed, -1)
-            return request.convert(reply.results[0], info)
+            return request.convert(reply.results[0] if request.single else reply.results, info)
         if not isinstance(reply, Values) or request.kind != READ or len(reply.rows) != len(request.items):
             return UNUSUAL
         rows, info = reply.rows, ReplyInfo(self._info.shard, frame.node)
@@ -190,8 +196,8 @@ class ShortPath:
         request, route = self._request, self._route
         part = SubRequest(request, request.items, request.size)
         if request.kind == WRITE:
-            part.sequences = ClientSession(ClientId(self._client), first=self._sequence).allot(1)
-            part.first = self._sequence
+            part.first = self._sequence - len(request.items) + 1
+            part.sequences = ClientSession(ClientId(self._client), first=part.first).allot(len(request.items))
         if type(reply) is Rejected and reply.floor:  # the shard has evicted the session (rule 13)
             self._client = self._sessions.id_above(reply.floor, request.submitted_ms)
         attempt = Attempt(self.id, request.kind, RequestTarget(route.address, route.forwarding), self._info, [part])
@@ -219,11 +225,12 @@ class ShortPath:
             return None
         if request.level != MAJORITY or request.size > limits.VALUE_BYTES_MAX:
             return None
-        if not is_plain and not (_is_with_ttl(request) and route.protocol >= request.protocol):
+        if not is_plain and (route.protocol < request.protocol or (request.single and not _is_with_ttl(request))):
             return None
         if not self._client:
             self._client = self._sessions.id_above(b"", now_ms)
-        self._sequence = first = self._sequence + 1
+        first = self._sequence + 1
+        self._sequence += len(items)
         shard, version, client = info.shard, info.range_version, self._client
         if self._holder is not None:
             self._release = self._holder.before_write(shard, items)
@@ -260,11 +267,15 @@ def is_current(routes: Routes, table: str, info: ShardDescriptor, route: Route) 
     return now.shard == info.shard and other is not None and other.address == route.address
 
 
-def _reads_one_shard(request: KeyRequest[Any], table: TableRoutes) -> bool:
-    """Whether the request reads a few keys of one shard of a range table."""
+def _is_in_one_shard(request: KeyRequest[Any], table: TableRoutes) -> bool:
+    """Whether the request is a read or a simple atomic batch with a few keys, all in one shard of a range table."""
     keys: Any = request.items
-    if request.kind != READ or table.is_hashed or not 0 < len(keys) <= _READ_KEYS_MAX:
+    if table.is_hashed or not 0 < len(keys) <= KEYS_MAX:
         return False
+    if request.kind != READ:
+        if type(request) is not AtomicRequest or not BATCH_OPERATIONS.issuperset(map(type, keys)) or request.is_part:
+            return False
+        keys = [*map(_KEY_OF, keys)]
     info = table.shards[bisect_right(table.starts, min(keys)) - 1]
     return not info.end or max(keys) < info.end
 

@@ -14,6 +14,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.key_counts import count_keys
 from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, CommitRequest, KeyRequest, ReplyInfo
+from zkv.core.client.shard_lookup import SeveralShards
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
 from zkv.core.client.transactions.transaction import commit_request, operation_bytes, parts_s, require_transaction_size
@@ -30,6 +31,7 @@ from zkv.gateway.read_cache import ask_cached
 from zkv.gateway.redis.cluster.absent_rows import AbsentRows
 from zkv.gateway.redis.cluster.events.first_changes import FirstChanges
 from zkv.gateway.redis.cluster.large_rows import LargeRows
+from zkv.gateway.redis.cluster.small_commits import SmallCommits
 from zkv.gateway.redis.cluster.table_drops import TableDrops
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_setting import EventSetting
@@ -63,6 +65,7 @@ from zkv.net import machine
 
 T = TypeVar("T")
 _REQUESTS_MAX: Final = 4  # of one load at a time, so that each has its own time limit
+_LEFT_S_MIN: Final = 0.1  # for a transaction after a batch that has met several shards
 _PAUSE_S: Final = 0.01  # after a conflict of a flush
 
 
@@ -129,6 +132,7 @@ class ClusterRows:
         self._client = client
         self._conditions = conditions
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
+        self._small = SmallCommits()
         self.allows_trees = False
         self.events = EventSetting(lambda: self.allows_trees)
         self._first_changes = FirstChanges(client, self.events)
@@ -387,8 +391,19 @@ class ClusterRows:
             return convert(results, reply)
 
         request.convert = with_versions
+        began_s = machine.monotonic_s()
+        if writes and (batch := self._small.batch_of(request)) is not None:
+            try:
+                await self._client.ask(batch, timeout_s=limits.REQUEST_S)
+            except SeveralShards as error:
+                self._small.divided.add(batch.table)
+                if error.effect != "none":  # the shard was split after an attempt without a reply
+                    raise
+            else:
+                return versions
         if request.items:
-            await self._client.ask(request, timeout_s=limits.REQUEST_S + parts_s(count, request.size))
+            left_s = max(limits.REQUEST_S - (machine.monotonic_s() - began_s), _LEFT_S_MIN)
+            await self._client.ask(request, timeout_s=left_s + parts_s(count, request.size))
         return versions
 
     async def _create(self, used: Iterable[tuple[int, object]]) -> None:

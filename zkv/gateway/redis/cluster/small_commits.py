@@ -1,0 +1,34 @@
+"""Sends a commit with a few operations in one shard as one atomic batch, without the client's transactions.
+
+The shard gets the same batch as from a transaction. But a lone batch takes the client's short path, which saves a third
+of the work of a command such as LPUSH. The client retries it under the same sequence numbers (rule 12).
+"""
+
+from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest
+from zkv.core.client.short_path import BATCH_OPERATIONS, KEYS_MAX
+from zkv.core.shard.commands import MAJORITY
+from zkv.gateway.redis.model.rows import SLOT_BYTES
+from zkv.limits import SMALL_WORK_BYTES
+
+
+class SmallCommits:
+    """Chooses the commits that are worth a try as one batch. Only the client knows whether their keys share a shard.
+
+    `divided`: the tables in which a batch has met several shards. There, only the commits within one hash slot are
+    tried. This is a hint: a wrong choice costs time, and changes no result.
+    """
+
+    def __init__(self) -> None:
+        self.divided: set[str] = set()
+
+    def batch_of(self, commit: CommitRequest[None]) -> AtomicRequest[None] | None:
+        """The commit as one batch, which can end with SeveralShards. None: it needs a transaction."""
+        if len(commit.items) > KEYS_MAX or commit.size > SMALL_WORK_BYTES:
+            return None
+        tables, operations = zip(*commit.items, strict=True)
+        table = tables[0]
+        if tables.count(table) < len(tables) or not BATCH_OPERATIONS.issuperset(map(type, operations)):
+            return None
+        if table in self.divided and len({operation.key[:SLOT_BYTES] for operation in operations}) > 1:
+            return None
+        return AtomicRequest(WRITE, table, MAJORITY, operations, commit.convert, commit.size, single=False)

@@ -133,7 +133,7 @@ class InMemory:
     def __init__(self, gateways: int) -> None:
         self.loop = asyncio.new_event_loop()
         self._rows = MemoryRows()
-        self._servers = [RedisServer(self._rows, lambda *_: None, 6379, Channels()) for _ in range(gateways)]
+        self._servers = [RedisServer(self._rows, 6379, Channels()) for _ in range(gateways)]
 
     def wall_s(self) -> float:
         return 1_800_000_000 + (self._rows.now_ms + 0.5) / 1_000

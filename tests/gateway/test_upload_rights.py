@@ -33,7 +33,7 @@ VALUE = bytes(100_000)
 async def test_redis_uploads_only_with_the_right(before, reply: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PIECE_BYTES", 20_000)
     rows, transport = MemoryRows(), FakeTransport()
-    connection = RedisServer(rows, lambda *_: None, 6379, Channels(), access=access_of(POLICY)).connection()
+    connection = RedisServer(rows, 6379, Channels(), access=access_of(POLICY)).connection()
     connection.connection_made(transport)
     connection.data_received(b"".join(map(hiredis.pack_command, [*before, ("SET", "key", VALUE)])))
     async with asyncio.timeout(30):

@@ -5,7 +5,7 @@ from tests.mutants.mutant import Edit, Mutant
 _REDIS = "zkv/gateway/redis/"
 _STORE = "zkv/documents/store/"
 _ATTEMPTS = _REDIS + "engine/attempts.py"
-_SHORT = _REDIS + "engine/short_commands.py"
+_SHORTCUT = _REDIS + "engine/shortcut/"
 
 FAULTS = (
     Mutant(
@@ -159,14 +159,20 @@ FAULTS = (
         "short command trusts its cached row",
         "40",
         "INCR loses the increments of another gateway",
-        (Edit(_SHORT, "put_operation(key, row, version=version, ttl_ms", "put_operation(key, row, ttl_ms"),),
+        (
+            Edit(
+                _SHORTCUT + "writes.py",
+                "put_operation(key, row, version=version, ttl_ms",
+                "put_operation(key, row, ttl_ms",
+            ),
+        ),
         include=("redis registers", "quiet"),
     ),
     Mutant(
         "short command is executed again after any error",
         "40",
         "INCR takes effect twice",
-        (Edit(_SHORT, "reply = None if may_execute_after(outcome) else", "reply = None if outcome else"),),
+        (Edit(_SHORTCUT + "writes.py", "reply = reply_after(outcome)\n", "reply = None\n"),),
         seeds=0,
         tests=("tests/gateway/redis/test_short_commands.py",),
         why="it needs an outage of seconds that begins after the commit",
@@ -175,7 +181,13 @@ FAULTS = (
         "hit ignores the state of its connection",
         "45",
         "a client without the right reads cached keys",
-        (Edit(_SHORT, "len(words) != 2 or not session.is_plain:", "len(words) != 2:"),),
+        (
+            Edit(
+                _SHORTCUT + "shortcut.py",
+                "or not session.may_take_shortcut:",
+                "or (write and not session.may_take_shortcut):",
+            ),
+        ),
         seeds=0,
         tests=("tests/gateway/test_read_cache.py",),
         why="the simulated gateways have no users",
@@ -325,7 +337,7 @@ FAULTS = (
         "other clients see the SETs of a pipeline in another order",
         (
             Edit(
-                _REDIS + "engine/write_groups.py",
+                _REDIS + "engine/shortcut/write_groups.py",
                 "commit = self._client.ask(request, timeout_s=limits.REQUEST_S)",
                 "commit = asyncio.gather(*[self._client.ask(commit_request((), [put])) for put in request.items])",
             ),

@@ -28,4 +28,4 @@ class _CopiedRows(MemoryRows):
 
 def redis_on(trio: Limited, loop: asyncio.AbstractEventLoop) -> tuple[RedisClient, MemoryRows]:
     rows = _CopiedRows(trio)
-    return RedisClient(RedisServer(rows, lambda *_: None, 6379, Channels()), loop), rows
+    return RedisClient(RedisServer(rows, 6379, Channels()), loop), rows

@@ -106,9 +106,9 @@ class Client(asyncio.Transport):
 
 
 class MemoryGateway:
-    """`handle` answers the requests of HTTP. `start`: see RedisConnection."""
+    """`handle` answers the requests of HTTP. `client`: see RedisServer."""
 
-    def __init__(self, access=None, start=lambda *_: None):
+    def __init__(self, access=None, client=None):
         self.access = access = access or Access()
         self.connections = access.connections
         self.handle = lambda request: Response(200)
@@ -117,7 +117,7 @@ class MemoryGateway:
         http = HttpServer("http", access, failure=problem, refusal=refusal)
         self.new = {
             "http": lambda: http.connection(lambda request: self.handle(request)),
-            "redis": RedisServer(self.rows, start, 6379, Channels(), access=access).connection,
+            "redis": RedisServer(self.rows, 6379, Channels(), access=access, client=client).connection,
             "mongo": lambda: Connection(self.mongo, "a:1"),
         }
 

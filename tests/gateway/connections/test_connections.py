@@ -21,6 +21,7 @@ from tests.gateway.connections.clients import (
 )
 from tests.gateway.connections.loops import in_loop
 from tests.gateway.mongo.frames import message, section, sequence
+from tests.gateway.redis.shortcut_client import ShortcutClient
 from zkv.core.access.rules import Right
 from zkv.gateway import client_log, limits
 from zkv.gateway.http.connection import Pending
@@ -30,7 +31,7 @@ from zkv.gateway.mongo import connection as mongo_connection
 from zkv.gateway.mongo import large_commands
 from zkv.gateway.mongo import limits as mongo_limits
 from zkv.gateway.mongo.frames import EXHAUST_ALLOWED, MORE_TO_COME
-from zkv.gateway.redis.engine.plain_strings import PlainBatch
+from zkv.gateway.redis.model.rows import encode_string
 from zkv.gateway.redis.protocol import limits as redis_limits
 from zkv.gateway.redis.protocol.parser import CommandParser
 from zkv.gateway.redis.server.connection import RedisConnection
@@ -249,18 +250,14 @@ async def test_responses_that_wait_for_an_earlier_one_count(monkeypatch):
 
 @in_loop
 async def test_fewer_gets_share_a_request_after_large_values(monkeypatch):
-    monkeypatch.setattr(redis_limits, "PLAIN_REPLY_BYTES", 50)
-    counts = []
-
-    def start(database, version, pipeline):
-        counts.append(len([*pipeline]))
-        request = asyncio.Future()
-        request.set_result([] if counts[-1] > 5 else [b"$4\r\nabcd\r\n"] * counts[-1])
-        return PlainBatch(request, counts[-1], b"")
-
-    client = MemoryGateway(start=start).connect("redis")
-    await client.send(b"GET a\r\n" * 20)
-    assert (counts, client.written.count(b"abcd")) == ([20, 1, 2, 4, 4, 4, 4, 1], 20)
+    monkeypatch.setattr(redis_limits, "PLAIN_REPLY_BYTES", 5_500)
+    cluster = ShortcutClient(value=encode_string(b"abcd" * 250), has_shards=True)
+    gateway = MemoryGateway(client=cluster)
+    monkeypatch.setattr(gateway.rows, "hold", lambda versions: asyncio.sleep(0, result=True))
+    client = gateway.connect("redis")
+    await client.send(b"".join([b"GET %d\r\n" % number for number in range(20)]))
+    await until(lambda: client.written.count(b"$1000") == 20)
+    assert [len(request.items) for request in cluster.requests] == [20, 1, 2, 4, 4, 4, 4, 1]
 
 
 @in_loop
@@ -373,8 +370,8 @@ async def test_a_reply_that_cannot_be_encoded_gives_an_error(monkeypatch, protoc
     [
         ("http", RequestReader, "on_headers_complete", b"HTTP/1.1 500 "),
         ("redis", CommandParser, "feed", b"-UNKNOWN "),
-        ("redis", RedisConnection, "_start_plain", b"-UNKNOWN "),
-        ("redis", RedisConnection, "_count", b"-UNKNOWN "),
+        ("redis", RedisConnection, "_take_shortcut", b"-UNKNOWN "),
+        ("redis", RedisConnection, "_tallies", b"-UNKNOWN "),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )

@@ -26,7 +26,7 @@ class Database:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.user, self._run = "writer", loop.run_until_complete
-        self._server = RedisServer(MemoryRows(), lambda *_: None, 0, Channels(), access=access_of(RULES))
+        self._server = RedisServer(MemoryRows(), 0, Channels(), access=access_of(RULES))
         self.other = RedisCommands(self._server.new_session, "")
         self.other.session.rights.login = login_of("writer", RULES)
         self._keys = RedisKeys(None, "redis-0", self._connect)

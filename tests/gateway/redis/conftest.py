@@ -59,7 +59,7 @@ def rows():
 
 @pytest.fixture
 def server(rows):
-    return RedisServer(rows, lambda database, version, pipeline: None, 6379, Channels())
+    return RedisServer(rows, 6379, Channels())
 
 
 @pytest.fixture
@@ -76,7 +76,7 @@ def other(server, loop):
 @pytest.fixture
 def remote(rows, loop):
     """A client of a second gateway."""
-    return RedisClient(RedisServer(rows, lambda database, version, pipeline: None, 6379, Channels()), loop)
+    return RedisClient(RedisServer(rows, 6379, Channels()), loop)
 
 
 @pytest.fixture

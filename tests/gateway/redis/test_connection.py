@@ -6,35 +6,23 @@ import pytest
 
 from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.redis.memory_rows import MemoryRows
+from tests.gateway.redis.shortcut_client import ShortcutClient
 from tests.gateway.redis.transport import Transport
 from zkv.core.access.rules import Right
 from zkv.errors import NoSuchTable, Unavailable
 from zkv.gateway.redis.cluster.pubsub import Channels
-from zkv.gateway.redis.engine.plain_strings import PlainBatch
+from zkv.gateway.redis.model.rows import encode_string, head_key
 from zkv.gateway.redis.server.service import RedisServer
 
-ONE, TWO = [b"$1\r\n1\r\n"], [b"$1\r\n2\r\n"]  # results of requests
+VALUES = {head_key(b"a"): encode_string(b"1"), head_key(b"b"): encode_string(b"2")}
 
 
-def replies(pieces, requests=(), access=None):
-    """What the server writes. `requests`: the outcomes of GETs that need no execution."""
+def replies(pieces, client=None, access=None):
+    """What the server writes. `client` answers the requests of the shortcut."""
 
     async def run():
-        outcomes = list(requests)
-
-        def start(database, version, pipeline):
-            if not outcomes or pipeline[0][0] != b"GET":
-                return None
-            future = asyncio.get_running_loop().create_future()
-            outcome = outcomes.pop(0)
-            set_outcome = future.set_exception if isinstance(outcome, Exception) else future.set_result
-            asyncio.get_running_loop().call_soon(set_outcome, outcome)
-            return PlainBatch(future, 1, b"$-1\r\n")
-
-        connection, transport = (
-            RedisServer(MemoryRows(), start, 6379, Channels(), access=access).connection(),
-            Transport(),
-        )
+        connection = RedisServer(MemoryRows(), 6379, Channels(), access=access, client=client).connection()
+        transport = Transport()
         connection.connection_made(transport)
         for piece in pieces:
             connection.data_received(piece)
@@ -61,21 +49,27 @@ def test_a_pipeline_can_be_cut_anywhere(size):
 
 
 def test_a_single_get_is_answered_before_later_commands():
-    assert replies([b"GET a\r\n", b"PING\r\nGET b\r\n"], [ONE, TWO]) == b"$1\r\n1\r\n+PONG\r\n$1\r\n2\r\n"
+    assert (
+        replies([b"GET a\r\n", b"PING\r\nGET b\r\n"], ShortcutClient(value=VALUES.get))
+        == b"$1\r\n1\r\n+PONG\r\n$1\r\n2\r\n"
+    )
 
 
 def test_an_error_of_a_single_get_is_its_reply():
-    assert replies([b"GET a\r\n"], [Unavailable("no leader")]) == b"-LOADING zkv: no leader\r\n"
+    assert replies([b"GET a\r\n"], ShortcutClient(Unavailable("no leader"))) == b"-LOADING zkv: no leader\r\n"
 
 
 def test_a_missing_table_has_no_values():
-    assert replies([b"GET a\r\n"], [NoSuchTable("redis-0")]) == b"$-1\r\n"
+    assert replies([b"GET a\r\n"], ShortcutClient(NoSuchTable("redis-0"))) == b"$-1\r\n"
 
 
 def test_single_gets_need_a_login_too():
     access = access_of(rules_of(ada=(Right.WRITE, "redis-0")))
     sent = [b"GET a\r\n", b"AUTH ada adaada\r\nGET a\r\n"]
-    assert replies(sent, [ONE], access) == b"-NOAUTH Authentication required.\r\n+OK\r\n$1\r\n1\r\n"
+    assert (
+        replies(sent, ShortcutClient(value=VALUES.get), access)
+        == b"-NOAUTH Authentication required.\r\n+OK\r\n$1\r\n1\r\n"
+    )
 
 
 def test_large_commands_need_a_login():
@@ -120,7 +114,7 @@ def pipeline(sent, rows):
     """The replies to commands that arrive together, without requests for plain strings."""
 
     async def run():
-        server, transport = RedisServer(rows, lambda database, version, pipeline: None, 6379, Channels()), Transport()
+        server, transport = RedisServer(rows, 6379, Channels()), Transport()
         connection = server.connection()
         connection.connection_made(transport)
         connection.data_received(sent)
@@ -164,7 +158,7 @@ def ended(sent, end):
 
     async def run():
         rows, transport = MemoryRows(), Transport()
-        connection = RedisServer(rows, lambda *_: None, 6379, Channels()).connection()
+        connection = RedisServer(rows, 6379, Channels()).connection()
         connection.connection_made(transport)
         connection.data_received(sent)
         end(connection, transport)
@@ -198,19 +192,14 @@ def test_commands_before_the_connection_breaks_are_executed():
 
 def test_gets_are_skipped_after_the_connection_breaks():
     async def run():
-        started = []
-
-        def start(database, version, pipeline):
-            started.append(asyncio.Future())
-            return PlainBatch(started[-1], 1, b"")
-
-        connection, transport = RedisServer(MemoryRows(), start, 6379, Channels()).connection(), Transport()
+        client = ShortcutClient()
+        connection, transport = RedisServer(MemoryRows(), 6379, Channels(), client=client).connection(), Transport()
         connection.connection_made(transport)
-        connection.data_received(b"GET a\r\n" * 3)
+        connection.data_received(b"GET a\r\n")
+        connection.data_received(b"GET a\r\n" * 2)
         reset(connection, transport)
-        started[0].set_result(ONE)
         await asyncio.sleep(0)
-        return len(started), connection.is_busy
+        return len(client.requests), connection.is_busy
 
     assert asyncio.run(run()) == (1, False)
 

@@ -174,7 +174,7 @@ def test_transfers_through_three_gateways_keep_their_sum(rows, loop, monkeypatch
         monkeypatch.setattr(limits, name, value)
     monkeypatch.setattr("zkv.gateway.redis.engine.attempts._PAUSE_S", 0)
     monkeypatch.setattr(machine, "random", choose.random)
-    servers = [RedisServer(rows, lambda *_: None, 6379, Channels()) for _ in range(3)]
+    servers = [RedisServer(rows, 6379, Channels()) for _ in range(3)]
     transfer = "redis.call('HINCRBY', KEYS[1], ARGV[1], -1); return redis.call('HINCRBY', KEYS[2], ARGV[2], 1)"
     total = """local sum = 0
         for _, key in ipairs(KEYS) do for _, one in ipairs(redis.call('HVALS', key)) do sum = sum + one end end

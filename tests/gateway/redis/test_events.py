@@ -89,7 +89,7 @@ def test_the_databases_of_a_subscription(kind, name, databases):
 
 def test_a_subscriber_gets_only_keys_of_its_rights_and_its_slots(rows, loop):
     policy, channels = rules_of(app=(Right.READ, "redis-*0"), admin=(Right.ADMIN, "*")), Channels()
-    server = RedisServer(rows, lambda *_: None, 6379, channels, access=access_of(policy))
+    server = RedisServer(rows, 6379, channels, access=access_of(policy))
     limited, node = RedisClient(server, loop), RedisClient(server, loop)
     for client in (limited, node):
         client.session.rights.login = login_of("admin", policy)

@@ -25,7 +25,7 @@ JOB = "j" * 3_000_000
 
 
 def client_of(rows, loop):
-    return RedisClient(RedisServer(rows, lambda *_: None, 6379, Channels()), loop)
+    return RedisClient(RedisServer(rows, 6379, Channels()), loop)
 
 
 def random_command(rng, number):

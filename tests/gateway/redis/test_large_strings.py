@@ -52,7 +52,7 @@ def test_commands_reply_alike_with_and_without_pieces(loop, request):
         commands += some if len(some) == 1 else [("MULTI",), *some, ("EXEC",)]
 
     def replies(rows):
-        client = RedisClient(RedisServer(rows, lambda *_: None, 6379, Channels()), loop)
+        client = RedisClient(RedisServer(rows, 6379, Channels()), loop)
         return [repr(client(*words)) for words in commands]
 
     expected, rows = replies(MemoryRows()), MemoryRows()

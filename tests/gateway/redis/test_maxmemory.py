@@ -47,7 +47,7 @@ def test_info_needs_no_coordinator(redis, rows):
 
 def test_the_settings_need_the_admin_right_on_all_databases(rows, loop):
     policy = rules_of(app=(Right.WRITE, "redis-*"), one=(Right.ADMIN, "redis-0"), every=(Right.ADMIN, "redis-*"))
-    client = RedisClient(RedisServer(rows, lambda *_: None, 6379, Channels(), access=access_of(policy)), loop)
+    client = RedisClient(RedisServer(rows, 6379, Channels(), access=access_of(policy)), loop)
     for user, reply in (("app", "NOPERM"), ("one", "NOPERM"), ("every", b"OK")):
         assert rows.quota == Quota("redis-0")
         assert client("AUTH", user, 2 * user) == b"OK"

@@ -11,14 +11,15 @@ from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.random_commands import FILLING, SECRET, random_command
+from tests.gateway.redis.shortcut_client import ShortcutClient
 from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.gateway.access import logins
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.needs import ANY_USER
 from zkv.gateway.redis.commands.registry import COMMANDS
-from zkv.gateway.redis.engine.plain_strings import PlainBatch
 from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED
+from zkv.gateway.redis.model.rows import encode_string
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer
@@ -78,7 +79,7 @@ def access():
 
 @pytest.fixture
 def connect(rows, access, loop):
-    server = RedisServer(rows, lambda *_: None, 6379, Channels(), access=access)
+    server = RedisServer(rows, 6379, Channels(), access=access)
 
     def connect(user):
         client = RedisClient(server, loop)
@@ -189,16 +190,10 @@ def test_rights_are_asked_again_after_a_request_to_the_cluster(connect, rows, ac
 
 
 def test_a_get_without_an_execution_is_refused_after_a_revocation(rows, access, loop):
-    def start(database, version, pipeline):
-        if next(iter(pipeline))[0] != b"GET":
-            return None
-        request = loop.create_future()
-        request.set_result([b"+" + SECRET + b"\r\n"])
-        access.use(REVOKED)
-        return PlainBatch(request, 1, b"")
+    client = ShortcutClient(value=encode_string(SECRET), before=lambda request: access.use(REVOKED))
 
     async def exchange():
-        server = RedisServer(rows, start, 6379, Channels(), access=access)
+        server = RedisServer(rows, 6379, Channels(), access=access, client=client)
         async with await loop.create_server(server.connection, "127.0.0.1", 0) as listening:
             reader, writer = await asyncio.open_connection(*listening.sockets[0].getsockname())
             writer.write(b"AUTH app appapp\r\nGET string\r\nQUIT\r\n")

@@ -94,7 +94,7 @@ def gateway(table, rows, loop):
         channels = Channels()
         relay = peers.Peers(table, channels)
         tasks.append(loop.create_task(relay.run()))
-        server = RedisServer(rows, lambda *_: None, 6379, channels, relay=relay)
+        server = RedisServer(rows, 6379, channels, relay=relay)
         return lambda: RedisClient(server, loop)
 
     yield start

@@ -36,7 +36,7 @@ COMMANDS = [
 
 
 def new_client(loop, rows):
-    return RedisClient(RedisServer(rows, lambda database, version, pipeline: None, 6379, Channels()), loop)
+    return RedisClient(RedisServer(rows, 6379, Channels()), loop)
 
 
 def send(client, command):

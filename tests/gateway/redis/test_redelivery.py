@@ -25,7 +25,7 @@ class Worker:
 
     def __init__(self, rows, loop):
         self._loop, self._reader = loop, hiredis.Reader()
-        self.server = RedisServer(rows, lambda *_: None, 6379, Channels())
+        self.server = RedisServer(rows, 6379, Channels())
         self.server.redelivery.use_for([b"jobs*"])
         self.connection, self._transport = self.server.connection(), Transport()
         self._soon(self.connection.connection_made, self._transport)

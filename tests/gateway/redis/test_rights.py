@@ -74,7 +74,7 @@ def access(monkeypatch):
 
 @pytest.fixture
 def server(access):
-    return RedisServer(MemoryRows(), lambda database, version, pipeline: None, 6379, Channels(), access=access)
+    return RedisServer(MemoryRows(), 6379, Channels(), access=access)
 
 
 def test_login_is_required_as_by_redis(redis):
@@ -170,7 +170,7 @@ def test_changed_rights_end_connections(server, loop, access):
 
 def test_first_user_ends_connections_without_a_login(loop):
     access = access_of(rules_of(0))
-    connections = Connections(RedisServer(MemoryRows(), lambda *_: [], 6379, Channels(), access=access), loop)
+    connections = Connections(RedisServer(MemoryRows(), 6379, Channels(), access=access), loop)
     client = connections.open("old")
     assert client("SET", "a", 1) == b"OK"
     assert client("ACL", "WHOAMI") == b"default"
@@ -181,7 +181,7 @@ def test_first_user_ends_connections_without_a_login(loop):
 
 def test_gateway_can_serve_clients_without_a_login_too(loop):
     access = access_of(POLICY, serves_anonymous=True)
-    client = RedisClient(RedisServer(MemoryRows(), lambda *_: [], 6379, Channels(), access=access), loop)
+    client = RedisClient(RedisServer(MemoryRows(), 6379, Channels(), access=access), loop)
     assert client("HELLO", 2)[1] == b"redis"
     assert client("SET", "a", 1) == b"OK"
     assert client("AUTH", "reader", "readerreader") == b"OK"

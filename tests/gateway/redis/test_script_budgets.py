@@ -42,7 +42,7 @@ def server(rows, loop, workers):
         workers.append(WorkerProcess())
         return workers[-1]
 
-    server = RedisServer(rows, lambda *_: None, 6379, Channels(), access=access_of(POLICY), new_worker=new_worker)
+    server = RedisServer(rows, 6379, Channels(), access=access_of(POLICY), new_worker=new_worker)
     yield server
     tasks = asyncio.all_tasks(loop)
     for task in tasks:
@@ -241,7 +241,7 @@ def test_above_the_threshold_only_the_user_of_the_script_gets_busy(connect, ada,
         == second(other, "KILL")
         == f"BUSY Redis is busy running a script. You can only call {kind} KILL."
     )
-    assert (second.session.is_plain, bob("INCR", "n"), bob("FUNCTION", "STATS")[1]) == (False, 1, None)
+    assert (second.session.may_take_shortcut, bob("INCR", "n"), bob("FUNCTION", "STATS")[1]) == (False, 1, None)
     assert (second("FUNCTION", "STATS")[1] or [])[:4] == [b"name", b"f", b"command", [b"fcall", b"f", b"0"]] * (
         kind == "FUNCTION"
     )

@@ -21,7 +21,7 @@ COUNTER = "#!lua name=lib\nlocal n = 0 redis.register_function('count', function
 
 @pytest.fixture
 def users(rows, loop):
-    server = RedisServer(rows, lambda *_: None, 6379, Channels(), access=access_of(POLICY))
+    server = RedisServer(rows, 6379, Channels(), access=access_of(POLICY))
     clients = {name: RedisClient(server, loop) for name in ("reader", "writer", "app")}
     for name, client in clients.items():
         client.session.rights.login = login_of(name, POLICY)

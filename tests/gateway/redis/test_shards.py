@@ -12,8 +12,8 @@ from zkv.core.client import admin
 from zkv.errors import Unavailable
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.cluster.table_drops import TableDrops
+from zkv.gateway.redis.engine.shortcut.write_groups import WriteGroups
 from zkv.gateway.redis.engine.sweeper import Sweeper
-from zkv.gateway.redis.engine.write_groups import WriteGroups
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisService

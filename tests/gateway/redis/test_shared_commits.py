@@ -24,7 +24,7 @@ STEPS = (
 
 
 def new_server(rows):
-    return RedisServer(rows, lambda *_: None, 6379, Channels())
+    return RedisServer(rows, 6379, Channels())
 
 
 def queued(server, loop, commands):
@@ -84,7 +84,7 @@ def test_cancelled_clients_leave_no_key_locked_and_no_half_of_a_transaction(serv
 def test_a_revoked_transaction_has_no_effect_in_the_commit_of_others(rows, loop, step):
     users = dict.fromkeys(("ada", "bob"), (Right.WRITE, "redis-0"))
     access = access_of(policy := rules_of(**users))
-    server = RedisServer(rows, lambda *_: None, 6379, Channels(), access=access)
+    server = RedisServer(rows, 6379, Channels(), access=access)
     clients = [RedisClient(server, loop) for _ in range(4)]
     for client, user in zip(clients, ("ada", "ada", "bob", "ada"), strict=True):
         client.session.rights.login = login_of(user, policy)

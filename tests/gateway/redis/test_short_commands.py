@@ -1,8 +1,8 @@
 """Lone commands on strings: they reply as an execution does, with one request, and never write twice."""
 
 import asyncio
-from functools import partial
 from random import Random
+from types import SimpleNamespace
 
 import hiredis
 import pytest
@@ -19,7 +19,6 @@ from zkv.core.shard.commands import ConditionError, Failed
 from zkv.core.shard.key_layout import pack_row
 from zkv.errors import NoSuchTable, QuotaExceeded, Timeout
 from zkv.gateway.redis.cluster.pubsub import Channels
-from zkv.gateway.redis.engine.short_commands import ShortCommands
 from zkv.gateway.redis.model.rows import head_key
 from zkv.gateway.redis.model.store import RowAddress
 from zkv.gateway.redis.server.service import RedisServer
@@ -35,8 +34,8 @@ class Gateway:
         self.rows, self.loop = rows, loop
         self.requests, self.errors, self.tasks = [], [], []
         self.before = lambda: None
-        short = partial(ShortCommands, self._call, NO_CACHE)
-        self.server = RedisServer(rows, lambda *_: None, 6379, Channels(), access=access, new_short=short)
+        client = SimpleNamespace(_cache=NO_CACHE, _io=SimpleNamespace(call=self._call))
+        self.server = RedisServer(rows, 6379, Channels(), access=access, client=client)
 
     def _call(self, request, timeout_ms, done):
         self.requests.append(request)
@@ -107,7 +106,7 @@ COMMANDS = (
 @pytest.mark.slow
 def test_short_commands_of_two_gateways_reply_as_executions_do(rows, loop, clock):
     rng, gateways, model_rows = Random(1), [Gateway(rows, loop) for _ in range(2)], MemoryRows()
-    model = RedisServer(model_rows, lambda *_: None, 6379, Channels())
+    model = RedisServer(model_rows, 6379, Channels())
     pairs = [(Client(gateway), RedisClient(model, loop)) for gateway in gateways]
     for _ in range(1_500):
         client, expected = pairs[rng.random() < 0.2]

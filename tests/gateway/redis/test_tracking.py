@@ -63,7 +63,7 @@ class Gateway:
     """A server whose changefeed of database 0 has what `report` gets."""
 
     def __init__(self, loop, rows, **options):
-        self.server = RedisServer(rows, lambda *_: None, 6379, Channels(), **options)
+        self.server = RedisServer(rows, 6379, Channels(), **options)
         self.version = 2**40  # of the reported changes
         self.server.tracked.changes = self._changes
         self._loop, self._reports, self._clients = loop, asyncio.Queue(), []

@@ -3,7 +3,7 @@
 import asyncio
 
 from zkv.errors import Unavailable
-from zkv.gateway.redis.engine.write_groups import WriteGroups
+from zkv.gateway.redis.engine.shortcut.write_groups import WriteGroups
 from zkv.gateway.redis.protocol import limits
 
 

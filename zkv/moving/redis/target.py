@@ -80,7 +80,7 @@ class Target:
         self._rows = ClusterRows(self._async) if state is None else _LockedRows(self._async, state)
         self._rows.allows_trees = client.ask(admin.spreading()).result().is_on
         self._sweeper = Sweeper(self._async, self._rows)
-        self._server = RedisServer(self._rows, lambda *_: None, 0, Channels(), new_worker=WorkerProcess)
+        self._server = RedisServer(self._rows, 0, Channels(), new_worker=WorkerProcess)
         self._session = self._server.new_session(Wire(lambda _: None, lambda: True, lambda: None, "import"))
         self._thresholds = gc.get_threshold()
         gc.set_threshold(_YOUNG_OBJECTS)

@@ -38,18 +38,21 @@ def get(c: Context, key: bytes) -> Reply:
 @command("set", -3, first_key, "Write a string", right=WRITE, flags=_SETS, values=_SECOND)
 def set_(c: Context, key: bytes, value: bytes, *words: bytes) -> Reply:
     """SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
-    options = Options(words)
+    if not words:
+        c.set(key, string_of(value))
+        return OK
     condition, unit, time, keeps_ttl, gets = "", "", b"", False, False
-    while options:
-        word = options.word()
-        if word in ("NX", "XX") and condition in ("", word):
+    rest = iter(words)  # faster than `Options`, and caches send a TTL with each SET
+    for given in rest:
+        word = given.decode("latin-1").upper()
+        if word in _EXPIRY and unit in ("", word) and not keeps_ttl and (following := next(rest, None)) is not None:
+            unit, time = word, following
+        elif word in ("NX", "XX") and condition in ("", word):
             condition = word
         elif word == "GET":
             gets = True
         elif word == "KEEPTTL" and not unit:
             keeps_ttl = True
-        elif word in _EXPIRY and unit in ("", word) and not keeps_ttl:
-            unit, time = word, options.value()
         else:
             raise RedisError(SYNTAX_ERROR)
     expires_ms = expiry_ms("set", unit, time, c.now_ms) if unit else 0

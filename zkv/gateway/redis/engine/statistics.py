@@ -10,12 +10,15 @@ from zkv.gateway.redis.commands.registry import COMMANDS
 from zkv.net import machine
 
 _ERROR: Final = ord("-")
-_NULLS: Final = (b"$-1\r\n", b"_\r\n")
 _REJECTIONS: Final = (b"-NOAUTH ", b"-NOPERM ", b"-MOVED ", b"-ERR wrong number of arguments")
 _CODES_MAX: Final = 128  # scripts can invent error codes
 _CODE_BYTES_MAX: Final = 32
 _WORDS_MAX: Final = 32  # of a command in the slow log, as in Redis
 _WORD_BYTES_MAX: Final = 128
+
+# So many commands of one name have had the same outcome: (name, reply, count). An empty name: they are unknown.
+# Only an error matters in the reply, so it can be empty after a success.
+Tally = tuple[str, bytes, int]
 
 
 @dataclass(slots=True)
@@ -59,55 +62,22 @@ class Statistics:
         """A negative one turns the slow log off."""
         self.slower_than_us, self.slow_s = microseconds, microseconds / 1e6 if microseconds >= 0 else float("inf")
 
-    def add(self, name: str, reply: bytes, seconds: float) -> str:
-        """A command has its reply. `name` empty: it is unknown. Returns the outcome for the metrics."""
+    def add(self, name: str, reply: bytes, count: int, seconds: float) -> str:
+        """Count a Tally, whose commands have taken so long together. Returns their outcome for the metrics."""
         counts = self.commands[name]
-        counts.calls += 1
+        counts.calls += count
         counts.seconds += seconds
         if reply and reply[0] == _ERROR:
-            self._add_error(counts, reply)
+            self._add_error(counts, reply, count)
             return "error"
         return "ok"
-
-    def add_get(self, reply: bytes, seconds: float) -> str:
-        """As `add`, for a GET without an execution."""
-        if reply[0] == _ERROR:
-            self.hits += reply.startswith(b"-WRONGTYPE")
-            return self.add("get", reply, seconds)
-        counts = self.commands["get"]
-        counts.calls += 1
-        counts.seconds += seconds
-        if reply in _NULLS:
-            self.misses += 1
-        else:
-            self.hits += 1
-        return "ok"
-
-    def add_plain(self, name: str, count: int, seconds: float, replies: Sequence[bytes]) -> None:
-        """GETs or SETs of a pipeline have succeeded without an execution. Other commands there have no null reply."""
-        counts = self.commands[name]
-        counts.calls += count
-        counts.seconds += seconds
-        if name == "get":
-            misses = replies.count(_NULLS[0]) or replies.count(_NULLS[1])
-            self.add_lookups(count - misses, misses)
-
-    def add_plain_errors(self, name: str, count: int, seconds: float, replies: Sequence[bytes]) -> None:
-        """As `add_plain`, for those that have failed. All errors among the replies are equal."""
-        error = next(reply for reply in replies if reply[0] == _ERROR)
-        counts = self.commands[name]
-        counts.calls += count
-        counts.seconds += seconds
-        self._add_error(counts, error, count)
-        if error.startswith(b"-WRONGTYPE"):
-            self.hits += count
 
     def add_lookups(self, hits: int, misses: int) -> None:
         """Commands have found so many keys, and missed so many."""
         self.hits += hits
         self.misses += misses
 
-    def _add_error(self, counts: CommandCounts, reply: bytes, count: int = 1) -> None:
+    def _add_error(self, counts: CommandCounts, reply: bytes, count: int) -> None:
         if reply.startswith(_REJECTIONS):
             counts.calls -= count
             counts.rejected += count

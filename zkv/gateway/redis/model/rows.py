@@ -44,6 +44,12 @@ KEY_BYTES_MAX: Final = ROW_KEY_BYTES_MAX - SLOT_BYTES - 1  # of a key; a command
 _RECENT_KEYS: Final = 2_000  # whose row keys are not computed again; at most 16 MiB
 _STRING: Final = ord("s")
 _MARKER: Final = ord("w")
+_LASTING_STRING: Final = b"s" + bytes(8)  # the header of a string that does not expire
+# What a head row stands for; see `state_of`
+NO_KEY: Final = 0
+EXPIRED: Final = 1
+LIVE_STRING: Final = 2
+LIVE_COLLECTION: Final = 3
 _TYPES: Final = dict(zip(b"lhezx", KINDS, strict=True))
 _TYPE_BYTES: Final = {kind: byte for byte, kind in _TYPES.items()}
 _LONG_STRING: Final = b"\xc6"  # in msgpack, before a length of 4 bytes
@@ -165,7 +171,7 @@ def generation_of(row: bytes) -> bytes:
 
 def name_of(row_key: bytes, row: bytes, at_ms: int) -> tuple[bytes, str] | None:
     """Return the key and the name of its type, if this is the head row of a key that exists at that time."""
-    if not is_head(row_key) or is_marker(row) or has_expired(row, at_ms):
+    if not is_head(row_key) or state_of(row, at_ms) in (NO_KEY, EXPIRED):
         return None
     return row_key[SLOT_BYTES + 1 :], "string" if row[0] == _STRING else _TYPES[row[0]].name
 
@@ -173,6 +179,20 @@ def name_of(row_key: bytes, row: bytes, at_ms: int) -> tuple[bytes, str] | None:
 def now_ms() -> int:
     """Return the time that times of expiry are compared with: in ms since the epoch."""
     return int(machine.wall_s() * 1_000)
+
+
+def state_of(row: bytes, at_ms: int) -> int:
+    """Return what a head row stands for at this time. Only its first HEADER_BYTES are needed.
+
+    NO_KEY: it is a marker. EXPIRED: the row must be deleted before a reply treats the key as absent.
+    """
+    if row.startswith(_LASTING_STRING):  # the usual case, for speed
+        return LIVE_STRING
+    if row[0] == _MARKER:
+        return NO_KEY
+    if has_expired(row, at_ms):
+        return EXPIRED
+    return LIVE_STRING if row[0] == _STRING else LIVE_COLLECTION
 
 
 def has_expired(row: bytes, at_ms: int) -> bool:

@@ -434,7 +434,7 @@ class View:
     def _head(self, address: RowAddress) -> StoredRow | None:
         row = self._row(address)
         self.required[address] = version_of(row)
-        if row is not None and r.has_expired(row.value, self.now_ms) and not r.is_marker(row.value):
+        if row is not None and r.state_of(row.value, self.now_ms) == r.EXPIRED:
             self.expired[address] = row.version
         return row
 

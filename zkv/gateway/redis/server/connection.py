@@ -2,9 +2,8 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
-from itertools import islice, takewhile
+from collections.abc import Callable, Coroutine, Sequence
+from itertools import islice
 from typing import Any, Final
 
 from zkv.errors import InvalidRequest
@@ -15,10 +14,10 @@ from zkv.gateway.connections.connection import UNCOUNTED_BYTES, Connection
 from zkv.gateway.connections.registry import ConnectionSet
 from zkv.gateway.redis.commands.registry import find_command
 from zkv.gateway.redis.engine.execution import error_reply
-from zkv.gateway.redis.engine.plain_strings import PlainBatch, is_get
 from zkv.gateway.redis.engine.redelivery import Deliveries
-from zkv.gateway.redis.engine.short_commands import ShortCommands
-from zkv.gateway.redis.engine.statistics import Statistics
+from zkv.gateway.redis.engine.shortcut.reads import is_get
+from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
+from zkv.gateway.redis.engine.statistics import Statistics, Tally
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.parser import CommandParser, LongWord, SpeaksHttp, Words
 from zkv.gateway.redis.protocol.replies import RedisError, encode
@@ -29,17 +28,25 @@ from zkv.server.slow_log import SLOW_LOG
 
 _PENDING_COMMANDS: Final = 1_000  # with more, or with more bytes, further input is not parsed yet
 _PENDING_BYTES: Final = 4 * 1024 * 1024
+_UNLIMITED: Final = 2**30  # commands
 _LONE_BYTES: Final = UNCOUNTED_BYTES // 2
 _NO_LOGIN: Final = "the command is too large for a client without a login"
 
-Start = Callable[[int, int, Iterable[Words | RedisError]], PlainBatch | None]  # see PlainStrings.start
-
 
 class RedisConnection(Connection):
-    """`new_session` makes the state of the connection.
+    """The connection of one Redis client.
 
-    `start` starts the commands at the front of a pipeline that need no execution, and `short` a lone one.
-    `deliveries` None: the gateway has no job lists.
+    Parsed commands wait in `_pending`. Those at its front either take the shortcut, or are executed by `_task` through
+    the session. Both ways end in `_answer`, which alone replies to them and counts them.
+
+    Invariants:
+
+    - a command stays in `_pending` until it has its reply, and replies have the order of their commands
+    - the shortcut and an execution never work on commands at the same time
+    - commands that the shortcut has given back are executed before it is asked again
+
+    `new_session` makes the state of the connection. `shortcut` None: each command is executed. `deliveries` None: the
+    gateway has no job lists.
     """
 
     _session: Session
@@ -49,25 +56,23 @@ class RedisConnection(Connection):
         self,
         connections: ConnectionSet,
         new_session: Callable[[Wire], Session],
-        start: Start,
-        short: ShortCommands | None,
+        shortcut: Shortcut | None,
         deliveries: Deliveries | None,
     ) -> None:
         super().__init__(connections)
         self._new_session = new_session
-        self._start = start
-        self._short = short
+        self._shortcut = shortcut
         self._deliveries = deliveries
-        self._began_s = 0.0  # of the short command in progress
+        self._began_s = 0.0  # of the commands in progress
         self._pending: deque[Words | RedisError] = deque()
         self._parser = CommandParser(self._pending, transfers.takes_value)
         self._pending_bytes = 0
         self._sizes: deque[tuple[int, int]] = deque()  # for each slice: `_done` after its commands, and their memory
         self._done = 0  # commands that were answered
         self._task: asyncio.Task[None] | None = None
-        self._is_waiting = False  # for commands without a task
-        self._to_execute = 0  # pending commands that were started without an execution, and need one
-        self._together_max: int | None = None  # commands that are started together, since their replies were large
+        self._in_shortcut = 0  # the commands at the front that wait for the shortcut
+        self._to_execute = 0  # the commands at the front that the shortcut has given back
+        self._together_max = _UNLIMITED  # commands that are started together; few after large replies
         self._was_admitted = False
 
     @property
@@ -79,7 +84,7 @@ class RedisConnection(Connection):
     @property
     def is_busy(self) -> bool:
         """Whether a command is in progress."""
-        return self._is_waiting or self._task is not None
+        return self._in_shortcut > 0 or self._task is not None
 
     def _begin(self) -> None:
         wire = Wire(
@@ -159,7 +164,7 @@ class RedisConnection(Connection):
     # Input ----------------------------------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        """A small command of an idle connection needs no share of the budget. A hit of the cache is answered here."""
+        """A small command of an idle connection begins at once, and needs no share of the budget."""
         is_idle = self._has_input and self.can_write and not (self._pending or self._unread or self._task)
         if self._deliveries is not None and self._deliveries.sent and is_idle and not self._parser.unfinished_bytes:
             self._deliveries.acknowledge(self.received_bytes())
@@ -167,17 +172,11 @@ class RedisConnection(Connection):
         if words is None:
             super().data_received(data)
             return
-        self.active_s = began_s = machine.monotonic_s()
+        self.active_s = machine.monotonic_s()
+        self._pending.append(words)
         try:
-            if self._short is not None and self._serves(words) and (reply := self._short.hit(self._session, words)):
-                self.write(reply)
-                seconds, statistics = machine.monotonic_s() - began_s, self._statistics
-                self._metrics.add("get", statistics.add_get(reply, seconds), seconds)
-                if seconds >= statistics.slow_s:
-                    self._add_slow("get", words, seconds)
-            else:
-                self._pending.append(words)
-                self._begin_next()
+            if not self._take_shortcut():
+                self._begin_task(self._run())
         except Exception as error:
             self._break_off(self.unexpected(error))
 
@@ -224,20 +223,19 @@ class RedisConnection(Connection):
     # Execution ------------------------------------------------------------------------------------------------------
 
     def _proceed(self) -> None:
-        if self._parser.value is not None:
-            self._proceed_with(self._parser.value)
-        if not self._pending or self._is_waiting or self._task is not None or self._session.is_closing:
-            return
-        while self._is_lost and self._session.is_plain and is_get(self._pending[0]):  # its reply has no reader
-            self._remove(1)
-            if not self._pending:
+        while True:  # a hit of the read cache is answered at once
+            if self._parser.value is not None:
+                self._proceed_with(self._parser.value)
+            if not self._pending or self._in_shortcut or self._task is not None or self._session.is_closing:
                 return
-        self._begin_next()
+            if self._is_lost and self._session.may_take_shortcut and is_get(self._pending[0]):
+                self._remove(1)  # its reply has no reader
+            elif not self._take_shortcut():
+                self._begin_task(self._run())
 
-    def _begin_next(self) -> None:
-        if self._to_execute or not (self._start_short() or self._start_plain()):
-            self._task = self._loop.create_task(self._run())
-            self._task.add_done_callback(self._ended)
+    def _begin_task(self, work: Coroutine[Any, Any, None]) -> None:
+        self._task = self._loop.create_task(work)
+        self._task.add_done_callback(self._ended)
 
     def _proceed_with(self, value: LongWord) -> None:
         """Upload a value after all earlier commands: they can log in, or select another database."""
@@ -251,8 +249,7 @@ class RedisConnection(Connection):
             self.stop_input()
             return
         value.incoming.on_read = self._read_on
-        self._task = self._loop.create_task(self._receive(value))
-        self._task.add_done_callback(self._ended)
+        self._begin_task(self._receive(value))
 
     def _read_on(self) -> None:
         self.active_s = machine.monotonic_s()  # the client has waited for the cluster
@@ -266,123 +263,53 @@ class RedisConnection(Connection):
         after, self._task = self._parser.end_value(word), None
         self.advance(after)
 
-    def _front(self) -> Iterable[Words | RedisError]:
-        """The commands that may be started together."""
-        return self._pending if self._together_max is None else islice(self._pending, self._together_max)
-
-    def _serves(self, words: Words | RedisError) -> bool:
-        """Whether a short or plain command, whose key is its second word, needs no redirection."""
-        mode = self._session.mode
-        return not mode.redirects or (type(words) is list and len(words) > 1 and mode.serves(words[1]))
-
-    def _start_short(self) -> bool:
-        """Start the only pending command, if it is a short one."""
-        short, session, words = self._short, self._session, self._pending[0]
-        if len(self._pending) > 1 or short is None or type(words) is not list or not session.is_plain:
+    def _take_shortcut(self) -> bool:
+        """Offer the pending commands to the shortcut. False: the first one needs an execution."""
+        if self._shortcut is None or self._to_execute or not self.can_write:
             return False
         self._began_s = machine.monotonic_s()
-        self._is_waiting = self.can_write and self._serves(words) and short.start(session, words, self._short_ended)
-        return self._is_waiting
+        count = self._shortcut.start(self._session, self._pending, self._together_max, self._shortcut_ended)
+        if count > 0:
+            self._in_shortcut = count
+        return count != 0
 
-    def _short_ended(self, reply: bytes | None) -> None:
-        """Write the reply, and continue. Without a reply, execute the command."""
-        self._is_waiting = False
-        if reply is None:
-            self._to_execute = 1
-        else:
-            name, statistics, seconds = self._session.command, self._statistics, machine.monotonic_s() - self._began_s
-            if seconds >= statistics.slow_s and self._pending:
-                self._add_slow(name, self._pending[0], seconds)
-            self._answer([reply])
-            outcome = statistics.add_get(reply, seconds) if name == "get" else statistics.add(name, reply, seconds)
-            self._metrics.add(name, outcome, seconds)
-            if seconds >= SLOW_LOG.after_s:
-                self._log_slow_command(seconds, name, outcome)
-        self._go_on()
-
-    def _start_plain(self) -> bool:
-        """Start the pending commands that need no execution. They need no task either, which saves a third."""
-        if not self._session.is_plain or not self.can_write:
-            return False
-        front = takewhile(self._serves, self._front()) if self._session.mode.redirects else self._front()
-        batch = self._start(self._session.database, self._session.version, front)
-        if batch is None:
-            return False
-        self._is_waiting = True
-        batch.when_done(partial(self._plain_ended, batch, machine.monotonic_s()))
-        return True
-
-    def _plain_ended(self, batch: PlainBatch, began_s: float, request: "asyncio.Future[Any]") -> None:
-        """Write the replies, and continue. Without replies, execute the commands."""
-        self._is_waiting = False
-        if request.cancelled():
-            self.abort()
-            return
-        try:
-            replies = None if self._session.rights.is_limited and self._lost_right(batch) else batch.replies()
-        except Exception as error:
-            replies = [self._failed(error)] * len(batch)
+    def _shortcut_ended(self, replies: list[bytes] | None, tallies: Sequence[Tally]) -> None:
+        """Answer the commands and continue. Without replies, execute them."""
+        count, self._in_shortcut = self._in_shortcut, 0
         if replies is None:
-            self._to_execute = len(batch)
+            self._to_execute = count
         else:
-            self._count_plain(batch, replies, machine.monotonic_s() - began_s)
-            self._answer(replies)
-        self._go_on()
-
-    def _count_plain(self, batch: PlainBatch, replies: list[bytes], seconds: float) -> None:
-        """Count the commands together: at a time-out, the requests of all connections end in one turn of the loop."""
-        statistics, share_s = self._statistics, seconds / max(len(replies), 1)
-        for (name, outcome), count in batch.counts(replies).items():
-            self._metrics.add(name, outcome, seconds, count)
-            if seconds >= SLOW_LOG.after_s:
-                self._log_slow_command(seconds, name, outcome)
-            add = statistics.add_plain if outcome == "ok" else statistics.add_plain_errors
-            add(name, count, share_s * count, replies)
-        if share_s >= statistics.slow_s:
-            for words in islice(self._pending, min(len(replies), limits.PLAIN_SLOW_ENTRIES_MAX)):
-                self._add_slow("get" if is_get(words) else "set", words, share_s)
-
-    def _go_on(self) -> None:
+            self._answer(replies, tallies, 0.0)
         if self._pending or self._parser.value is not None:
             self.advance()
         else:
             self.answered_all()
 
-    def _lost_right(self, batch: PlainBatch) -> bool:
-        """Whether the right to read has ended during the request of GETs. An execution then refuses them."""
-        return batch.only_reads and not self._session.rights.may_read(self._session.database)
-
-    def _answer(self, replies: Sequence[bytes]) -> None:
-        """Send the replies of the commands at the front. After large ones, fewer commands are started together."""
-        data = b"".join(replies)
-        self._remove(len(replies))
-        self.write(data)
-        if not replies or len(data) > limits.PLAIN_REPLY_BYTES:
-            self._together_max = max(len(replies) * limits.PLAIN_REPLY_BYTES // (len(data) + 1), 1)
-        elif self._together_max is not None and 2 * len(data) <= limits.PLAIN_REPLY_BYTES:
-            self._together_max = 2 * self._together_max if self._together_max < _PENDING_COMMANDS else None
-
     async def _run(self) -> None:
-        """Execute commands until none is pending, or until some can start that need no execution."""
-        session, is_first = self._session, True  # `_proceed` has tried to start the first without an execution
+        """Execute commands until none is pending, or until some take the shortcut."""
+        session = self._session
+        was_offered = True  # the shortcut has declined the first command
         while self._pending and not session.is_closing:
             if not self.can_write:
                 await self.writable()
-                is_first = False
+                was_offered = False
                 continue
-            if not is_first and not self._to_execute and self._start_plain():
+            if not was_offered and self._take_shortcut():
                 break
-            began_s, is_first = machine.monotonic_s(), False
+            was_offered = False
+            self._began_s = machine.monotonic_s()
             replies = await self._execute_next()
-            seconds = machine.monotonic_s() - began_s
-            self._count(replies, seconds)
-            self._answer(replies if session.tracking is None else session.tracking.after(replies))
+            tallies = self._tallies(replies)
+            if session.tracking is not None:
+                replies = session.tracking.after(replies)
+            self._answer(replies, tallies, session.blocked_s)
+            session.blocked_s = 0.0
             if self._deliveries is not None and self._deliveries.taken:
                 self._deliveries.written(self.written_bytes)
             self._to_execute = max(self._to_execute - len(replies), 0)
             if self._pending:
                 self.advance()
-            if self._pending and self.is_turn_over(machine.monotonic_s() - began_s):
+            if self._pending and self.is_turn_over(machine.monotonic_s() - self._began_s):
                 await asyncio.sleep(0)
         self._task = None
         if session.is_closing:
@@ -395,40 +322,13 @@ class RedisConnection(Connection):
         if isinstance(words, RedisError):
             return [encode(words, session.version)]
         try:
-            calls = session.calls_together(self._front()) if len(self._pending) > 1 else []
+            calls = session.calls_together(islice(self._pending, self._together_max)) if len(self._pending) > 1 else []
             count = max(len(calls), 1)
             return await session.handle_together(calls) if count > 1 else [await session.handle(words)]
         except Exception as error:
             if self._deliveries is not None:
                 self._deliveries.taken.clear()
-            return [self._failed(error)] * count
-
-    def _failed(self, error: Exception) -> bytes:
-        return encode(error_reply(self.unexpected(error)), 2)
-
-    def _count(self, replies: Sequence[bytes], seconds: float) -> None:
-        """In the statistics, commands that were answered together share their time. A wait for a key does not count."""
-        statistics, session = self._statistics, self._session
-        busy_s, session.blocked_s = max(seconds - session.blocked_s, 0), 0.0
-        share_s = busy_s / max(len(replies), 1)
-        for words, reply in zip(self._pending, replies, strict=False):
-            if isinstance(words, RedisError):
-                continue
-            command = find_command(words)[0]
-            name = "" if command is None else command.name
-            outcome = statistics.add(name, reply, share_s)
-            self._metrics.add(name.partition("|")[0] or "unknown", outcome, seconds)
-            if share_s >= statistics.slow_s and name and session.rights.is_admitted:
-                self._add_slow(name, words, share_s)
-            if busy_s >= SLOW_LOG.after_s:
-                self._log_slow_command(busy_s, name or "unknown", outcome)
-
-    def _log_slow_command(self, seconds: float, name: str, outcome: str) -> None:
-        self.log_slow(seconds, name, outcome, database=self._session.database, user=self._session.rights.user)
-
-    def _add_slow(self, name: str, words: Words | RedisError, seconds: float) -> None:
-        if not isinstance(words, RedisError):
-            self._statistics.add_slow(name, words, seconds, self._session.wire.address, self._session.name)
+            return [encode(error_reply(self.unexpected(error)), 2)] * count
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
         """Close the connection if its task was cancelled, or has failed outside a command."""
@@ -440,3 +340,55 @@ class RedisConnection(Connection):
         else:
             self.disconnect()
         self.advance()
+
+    # Replies --------------------------------------------------------------------------------------------------------
+
+    def _tallies(self, replies: Sequence[bytes]) -> list[Tally]:
+        """A tally for each executed command."""
+        tallies: list[Tally] = []
+        for words, reply in zip(self._pending, replies, strict=False):
+            if not isinstance(words, RedisError):
+                command = find_command(words)[0]
+                tallies.append(("" if command is None else command.name, reply, 1))
+        return tallies
+
+    def _answer(self, replies: Sequence[bytes], tallies: Sequence[Tally], blocked_s: float) -> None:
+        """Send the replies of the commands at the front, and count the commands.
+
+        In the statistics, the commands share their time, without the `blocked_s` that they have waited for a key. The
+        work here follows the tallies, not the commands: at a timeout, the requests of all connections end together.
+        """
+        statistics, answered = self._statistics, len(replies)
+        seconds = machine.monotonic_s() - self._began_s
+        busy_s = seconds - blocked_s
+        share_s = busy_s / (answered or 1)
+        if share_s >= statistics.slow_s:
+            self._add_slow(min(answered, max(len(tallies), limits.PLAIN_SLOW_ENTRIES_MAX)), share_s)
+        data = b"".join(replies)
+        self._remove(answered)
+        self.write(data)
+        if self._together_max != _UNLIMITED or not answered or len(data) > limits.PLAIN_REPLY_BYTES:
+            self._limit_together(answered, len(data))
+        for name, reply, count in tallies:
+            if count:
+                outcome = statistics.add(name, reply, count, share_s * count)
+                self._metrics.add(name.partition("|")[0] or "unknown", outcome, seconds, count)
+                if busy_s >= SLOW_LOG.after_s:
+                    session = self._session
+                    self.log_slow(
+                        busy_s, name or "unknown", outcome, database=session.database, user=session.rights.user
+                    )
+
+    def _limit_together(self, answered: int, size: int) -> None:
+        """After large replies, fewer commands are started together. After small ones, twice as many."""
+        if not answered or size > limits.PLAIN_REPLY_BYTES:
+            self._together_max = max(answered * limits.PLAIN_REPLY_BYTES // (size + 1), 1)
+        elif 2 * size <= limits.PLAIN_REPLY_BYTES:
+            self._together_max = 2 * self._together_max if self._together_max < _PENDING_COMMANDS else _UNLIMITED
+
+    def _add_slow(self, count: int, seconds: float) -> None:
+        """Add the known ones of the first commands to SLOWLOG."""
+        session = self._session
+        for words in islice(self._pending, count if session.rights.is_admitted else 0):
+            if not isinstance(words, RedisError) and (command := find_command(words)[0]) is not None:
+                self._statistics.add_slow(command.name, words, seconds, session.wire.address, session.name)

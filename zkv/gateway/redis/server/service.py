@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from zkv.client.aio import AsyncClient, cache_of, call_of
+from zkv.client.aio import AsyncClient
 from zkv.gateway.access.access import Access
 from zkv.gateway.background import keep_running
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
@@ -19,14 +19,13 @@ from zkv.gateway.redis.cluster.table_drops import TableDrops
 from zkv.gateway.redis.commands.scripts.runner import Lua
 from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker, Worker, WorkerProcess
 from zkv.gateway.redis.engine.execution import Executor
-from zkv.gateway.redis.engine.plain_strings import PlainStrings
 from zkv.gateway.redis.engine.redelivery import Deliveries, Redelivery
 from zkv.gateway.redis.engine.rights import Rights
-from zkv.gateway.redis.engine.short_commands import ShortCommands
+from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.engine.tracking.changes import changed_heads
 from zkv.gateway.redis.model.store import Rows
-from zkv.gateway.redis.server.connection import RedisConnection, Start
+from zkv.gateway.redis.server.connection import RedisConnection
 from zkv.gateway.redis.server.server_info import ServerInfo
 from zkv.gateway.redis.server.sessions import descriptions
 from zkv.gateway.redis.server.sessions.session import Session, Sessions, Wire
@@ -40,20 +39,19 @@ COMMAND_MODULES = (descriptions,)  # it imports all commands
 class RedisServer:
     """All connections of Redis clients.
 
-    `start`: see RedisConnection. `relay` None: there are no other gateways. `new_short` None: no command is short.
+    `relay` None: there are no other gateways. `client`: for the requests of the shortcut; None: there is no shortcut.
     """
 
     def __init__(
         self,
         rows: Rows,
-        start: Start,
         port: int,
         channels: Channels,
         *,
         relay: Relay | None = None,
         access: Access | None = None,
         new_worker: Callable[[], Worker] = LocalWorker,
-        new_short: Callable[[Executor], ShortCommands] | None = None,
+        client: AsyncClient | None = None,
     ) -> None:
         self._access = access or Access()
         self._access.on_change.append(self._review_rights)
@@ -65,8 +63,7 @@ class RedisServer:
         self._executor = Executor(rows, self._relay, self._channels.count, self.lua)
         self.redelivery = Redelivery(self._executor)
         self.tracked = self._executor.tracked
-        self._start = start
-        self._short = None if new_short is None else new_short(self._executor)
+        self._shortcut = None if client is None else Shortcut(client, self._executor)
         self.connections = self._access.connections.of("redis")
         self._sessions = Sessions()
         self.info = ServerInfo(
@@ -77,7 +74,7 @@ class RedisServer:
         """Return the protocol object of a new connection."""
         new_session = partial(self.new_session, mode=mode)
         deliveries = Deliveries(self.redelivery) if self.redelivery.pops else None
-        return RedisConnection(self.connections, new_session, self._start, self._short, deliveries)
+        return RedisConnection(self.connections, new_session, self._shortcut, deliveries)
 
     def has_clients(self) -> bool:
         """Whether any client has a session."""
@@ -133,13 +130,12 @@ class RedisService:
         self._peers = Peers(client, channels)
         self._server = RedisServer(
             rows,
-            PlainStrings(client, rows).start,
             listeners[0].port if listeners else 0,
             channels,
             relay=self._peers,
             access=access,
             new_worker=new_worker,
-            new_short=partial(ShortCommands, call_of(client), cache_of(client)),
+            client=client,
         )
         self._server.redelivery.use_for(job_lists)
         self._events = self._server.info.events = EventFeeds(client, rows.events, channels)

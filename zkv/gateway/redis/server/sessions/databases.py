@@ -81,4 +81,4 @@ class Databases:
 
 
 def _needs_marker(row: StoredRow | None, now_ms: int) -> bool:
-    return row is None or (r.has_expired(row.value, now_ms) and not r.is_marker(row.value))
+    return row is None or r.state_of(row.value, now_ms) == r.EXPIRED

@@ -138,8 +138,8 @@ class Session:
         self.subscriptions: dict[str, dict[bytes, None]] = {kind: {} for kind in KINDS}
 
     @property
-    def is_plain(self) -> bool:
-        """Whether commands are executed at once: there is no transaction, no subscription and no tracking."""
+    def may_take_shortcut(self) -> bool:
+        """Whether commands can skip an execution: nothing has to queue, show, track, delay or refuse them."""
         is_free = self.queue is None and not self.sessions.monitors and not any(self.subscriptions.values())
         is_free = is_free and not self.silenced and not self._overdue and self.tracking is None
         return is_free and (not self.rights.is_limited or self.rights.may_use(self.database))

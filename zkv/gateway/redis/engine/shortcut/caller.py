@@ -1,0 +1,67 @@
+"""What the shortcut needs from a connection, and how it reports the end of its commands."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol
+
+from zkv.errors import Conflict, NoSuchTable, NotPossible, Unavailable, ZkvError
+from zkv.gateway import client_log
+from zkv.gateway.redis.engine.execution import error_reply
+from zkv.gateway.redis.engine.rights import Rights
+from zkv.gateway.redis.engine.statistics import Tally
+from zkv.gateway.redis.protocol.replies import encode
+
+# Gets the replies of the first commands in order, and their tallies. The connection starts the others again.
+# None in place of the replies: nothing was done, and the commands need an execution.
+Done = Callable[[list[bytes] | None, Sequence[Tally]], None]
+
+
+class Redirections(Protocol):
+    """The mode of a connection, which can send the client to other gateways."""
+
+    @property
+    def redirects(self) -> bool:
+        """Whether the gateway can refuse a command because of its key."""
+
+    def serves(self, key: bytes) -> bool:
+        """Whether the gateway answers a command on this key."""
+
+
+class Caller(Protocol):
+    """The session of a connection. `Session` explains the fields."""
+
+    database: int
+    version: int
+    command: str
+    rights: Rights
+    has_uploaded: bool
+    has_refused_value: bool
+
+    @property
+    def mode(self) -> Redirections:
+        """The mode of the connection."""
+
+    @property
+    def may_take_shortcut(self) -> bool:
+        """Whether the state of the session lets commands skip an execution."""
+
+
+def reply_after(error: ZkvError) -> bytes | None:
+    """The reply to a command whose request has failed. None: an execution can help.
+
+    A write that may have had an effect never runs again (rule 40).
+    """
+    if isinstance(error, NoSuchTable | Conflict | NotPossible) and error.effect == "none":
+        return None
+    return encode(error_reply(error), 2)
+
+
+def pass_outcome(ended: Callable[[object], None], request: "asyncio.Future[Any]") -> None:
+    """Call `ended` with the result of a future that is done, or with a ZkvError."""
+    error = Unavailable("the gateway stops", effect="unknown") if request.cancelled() else request.exception()
+    if error is None:
+        ended(request.result())
+    elif isinstance(error, ZkvError):
+        ended(error)
+    else:
+        ended(client_log.UnexpectedError(client_log.unexpected("redis", error), effect="unknown"))

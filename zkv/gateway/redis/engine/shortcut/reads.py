@@ -1,0 +1,227 @@
+"""GET without an execution. The GETs at the front of a pipeline are one request, and see one moment."""
+
+import asyncio
+from bisect import bisect
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import accumulate
+from typing import Any, Final
+
+from zkv.budget import Charge
+from zkv.client.aio import AsyncClient, cache_of, call_of
+from zkv.core.client.cache.read_cache import MISS
+from zkv.core.client.request import LINEARIZABLE, READ, KeyRequest, ReplyInfo
+from zkv.core.shard.commands import OPERATION_BYTES
+from zkv.core.shard.key_layout import ROW_HEADER_BYTES, unpack_row
+from zkv.core.shard.large_values.rows import has_header
+from zkv.errors import NoSuchTable, ZkvError
+from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
+from zkv.gateway.read_cache import ask_cached
+from zkv.gateway.redis.cluster.cluster_rows import RowReader
+from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, pass_outcome, reply_after
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.tables import TABLES
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.parser import Words
+from zkv.gateway.redis.protocol.replies import WRONG_TYPE, RedisError, bulk, encode
+from zkv.limits import BATCH_BYTES_MAX, SMALL_WORK_BYTES
+
+ANSWERED: Final = -1  # in place of the number of commands in progress: they have their replies already
+GET: Final = frozenset((b"GET", b"get"))  # in other letters, it is executed like all commands
+SET: Final = frozenset((b"SET", b"set"))
+REQUEST_BYTES_MAX: Final = BATCH_BYTES_MAX // 2  # no further command of a pipeline joins a larger request
+_VALUE_AT: Final = ROW_HEADER_BYTES + r.HEADER_BYTES  # in a row as it is in a reply
+_NULLS: Final = {version: encode(None, version) for version in (2, 3)}
+_WRONG_TYPE: Final = encode(RedisError(WRONG_TYPE), 2)
+
+
+class _BoundedReader(RowReader):
+    """Ends its request when the rows exceed their limit. Then `is_full` is set, and the result is incomplete.
+
+    `total`: the rows that the GETs of all connections have got, while they wait for further ones.
+    """
+
+    def __init__(self, total: Charge) -> None:
+        super().__init__()
+        self.size = 0
+        self.is_full = False
+        self._total = total
+        self._request: KeyRequest[dict[bytes, bytes | None]] | None = None
+
+    def close(self) -> None:
+        """The GETs have ended. Release their rows: attempts without a reply still refer to the request."""
+        self._total.set(self._total.size - self.size)
+        if self._request is not None:
+            self._request.results = {}
+        self._request = None
+
+    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
+        """The request for these rows."""
+        self._request = super().request(database, keys)
+        return self._request
+
+    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
+        request, size = self._request, sum(map(len, filter(None, rows)))
+        if request is None:
+            return rows
+        is_large = self.size + size > limits.PLAIN_REPLY_BYTES or self._total.size > limits.PLAIN_REPLIES_BYTES
+        is_large = is_large or (self.size + size > SMALL_WORK_BYTES and size > self._total.process.left())
+        if self.is_full or (is_large and len(rows) < request.remaining):
+            self.is_full = True
+            request.deadline_ms = request.submitted_ms  # its other parts are not sent again
+            return [None] * len(rows)
+        self.size += size
+        self._total.set(self._total.size + size)
+        return super()._count(rows, reply)
+
+
+class Reads:
+    """Starts GETs. The two `start` methods return what `Shortcut.start` returns.
+
+    The result of each request is a list of replies, or None if a key needs an execution. With large values, only the
+    first GETs have replies, or none has. The right to read is checked again when the rows have arrived (rule 46).
+    """
+
+    def __init__(self, client: AsyncClient, executor: Executor) -> None:
+        self._client = client
+        self._call = call_of(client)
+        self._cache = cache_of(client)
+        self._executor = executor
+        self._timeout_ms = int(limits.REQUEST_S * 1_000)
+        self._total = Charge()  # see _BoundedReader
+        self._large_replies = LargeReplies()
+
+    def start_lone(self, session: Caller, words: Words, done: Done) -> int:
+        """Start the only pending command, whose name is GET."""
+        if len(words) != 2 or len(words[1]) > r.KEY_BYTES_MAX:
+            return 0
+        return self._start_one(session, r.head_key(words[1]), done)
+
+    def start_pipeline(self, session: Caller, front: Iterable[Words | RedisError], done: Done) -> int:
+        """Start the GETs at the front. An execution is faster for GETs and SETs that alternate."""
+        keys: list[bytes] = []
+        room = REQUEST_BYTES_MAX
+        for words in front:
+            if not isinstance(words, list) or room < 0:
+                break
+            if len(words) != 2 or words[0] not in GET or len(words[1]) > r.KEY_BYTES_MAX:
+                if words[0] in SET and len(keys) < limits.PLAIN_COMMANDS_MIN:
+                    return 0
+                break
+            key = r.head_key(words[1])
+            keys.append(key)
+            room -= len(key) + OPERATION_BYTES
+        if len(keys) < 2:
+            return self._start_one(session, keys[0], done) if keys else 0
+        session.command = "get"
+        request = asyncio.ensure_future(self._read(session.database, keys, _NULLS[session.version]))
+        request.add_done_callback(partial(pass_outcome, partial(self._ended, session, len(keys), done)))
+        return len(keys)
+
+    def _start_one(self, session: Caller, key: bytes, done: Done) -> int:
+        """One key needs no task, and no request if the read cache has its row."""
+        session.command = "get"
+        table = TABLES[session.database]
+        row = self._cache.stored(table, key)
+        if row is not MISS and (replies := _replies((row,), _NULLS[session.version])) is not None:
+            self._answer(session, replies, done)
+            return ANSWERED
+        size = len(key) + OPERATION_BYTES
+        read: KeyRequest[object] = KeyRequest(READ, table, LINEARIZABLE, (key,), _CONVERTERS[session.version], size)
+        read.keeps_headers = True
+        ended = partial(self._ended, session, 1, done)
+        found = self._cache.answer(read)  # after a miss, the request fills the cache
+        if found is MISS:
+            self._call(read, self._timeout_ms, ended)
+        else:
+            asyncio.get_running_loop().call_soon(ended, found)
+        return 1
+
+    def _ended(self, session: Caller, count: int, done: Done, outcome: object) -> None:
+        rights = session.rights
+        if rights.is_limited and not rights.may_read(session.database):  # an execution refuses the commands
+            done(None, ())
+        elif isinstance(outcome, list):
+            self._answer(session, outcome, done)
+        elif isinstance(outcome, NoSuchTable):
+            self._answer(session, [_NULLS[session.version]] * count, done)
+        elif isinstance(outcome, ZkvError) and (reply := reply_after(outcome)) is not None:
+            done([reply] * count, (("get", reply, count),))
+        else:
+            done(None, ())
+
+    def _answer(self, session: Caller, replies: list[bytes], done: Done) -> None:
+        count = len(replies)
+        misses = replies.count(_NULLS[session.version])
+        self._executor.statistics.add_lookups(count - misses, misses)
+        if _WRONG_TYPE in replies:
+            wrong = replies.count(_WRONG_TYPE)
+            done(replies, (("get", b"", count - wrong), ("get", _WRONG_TYPE, wrong)))
+        else:
+            done(replies, (("get", b"", count),))
+
+    async def _read(self, database: int, keys: Sequence[bytes], null: bytes) -> list[bytes] | None:
+        reader = _BoundedReader(self._total)
+        try:
+            request = reader.request(database, tuple(dict.fromkeys(keys)))
+            rows = await ask_cached(self._client, request, limits.REQUEST_S)
+            if reader.replies > 1 and not reader.is_full and not await self._are_unchanged(database, rows):
+                return None
+            first, size = _first_rows([rows[key] for key in keys])
+            if size > LARGE_BYTES and not reader.is_full:
+                await self._large_replies.turn(size)
+        except ZkvError as error:
+            error.results = {}  # its traceback keeps it until a garbage collection
+            if not reader.is_full:
+                raise
+        finally:
+            reader.close()
+        if reader.is_full:
+            return []
+        return _replies(first, null)
+
+    async def _are_unchanged(self, database: int, rows: Mapping[bytes, bytes | None]) -> bool:
+        versions = {RowAddress(database, key): unpack_row(row).version if row else 0 for key, row in rows.items()}
+        return await self._executor.rows.hold(versions)
+
+
+def is_get(words: Words | RedisError) -> bool:
+    """Whether a command is a GET that the shortcut can take."""
+    return isinstance(words, list) and len(words) == 2 and words[0] in GET
+
+
+def _first_rows(rows: list[bytes | None]) -> tuple[list[bytes | None], int]:
+    """The rows up to the first that exceeds the size of a reply, and their size. Many GETs can ask for the same one."""
+    size = sum(map(len, filter(None, rows)))
+    if size <= limits.PLAIN_REPLY_BYTES:
+        return rows, size
+    sizes = [*accumulate([len(row or b"") for row in rows])]
+    last = bisect(sizes, limits.PLAIN_REPLY_BYTES)
+    return rows[: last + 1], sizes[last]
+
+
+def _replies(rows: Iterable[bytes | None], null: bytes) -> list[bytes] | None:
+    """The replies of GET for stored rows. None: an execution must delete an expired key, or read a large string."""
+    replies: list[bytes] = []
+    now_ms = r.now_ms()
+    for row in rows:
+        if row is None:
+            replies.append(null)
+            continue
+        state = r.state_of(row[ROW_HEADER_BYTES:_VALUE_AT], now_ms)
+        if has_header(row) or state == r.EXPIRED:
+            return None
+        if state == r.LIVE_STRING:
+            replies.append(bulk(row[_VALUE_AT:]))
+        else:
+            replies.append(null if state == r.NO_KEY else _WRONG_TYPE)
+    return replies
+
+
+def _converter(null: bytes) -> Callable[[bytes | None, ReplyInfo], list[bytes] | None]:
+    return lambda row, reply: _replies((row,), null)
+
+
+_CONVERTERS: Final = {version: _converter(null) for version, null in _NULLS.items()}

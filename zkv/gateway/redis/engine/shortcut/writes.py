@@ -1,0 +1,242 @@
+"""Writes of short strings without an execution. The handlers of the commands run here as they do on a view.
+
+A lone write such as INCR can read the row that the gateway has used last, and then requires that row's version
+(rule 40). The SETs at the front of a pipeline read nothing, and are one commit.
+"""
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final
+
+from zkv.client.aio import AsyncClient, call_of
+from zkv.core.client.large_values.uploads import put_operation
+from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
+from zkv.core.shard.atomic_batch import ANY_VERSION
+from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
+from zkv.errors import ZkvError
+from zkv.gateway.redis.commands.all import COMMANDS
+from zkv.gateway.redis.commands.flags import ONE_STRING
+from zkv.gateway.redis.commands.registry import Command, Context
+from zkv.gateway.redis.engine.attempts import lacks_room
+from zkv.gateway.redis.engine.execution import Executor, is_outage
+from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, pass_outcome, reply_after
+from zkv.gateway.redis.engine.shortcut.reads import GET, REQUEST_BYTES_MAX, SET
+from zkv.gateway.redis.engine.shortcut.write_groups import WriteGroups
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.collections import Value
+from zkv.gateway.redis.model.large_strings import Received, String
+from zkv.gateway.redis.model.store import RowAddress, StoredRow, version_of
+from zkv.gateway.redis.model.tables import TABLES
+from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.parser import Words
+from zkv.gateway.redis.protocol.replies import OK, RedisError, bulk, encode
+
+WRITES: Final = {  # by the first word; in mixed letters, a command is executed
+    spelling.encode(): command
+    for name, command in COMMANDS.items()
+    if command.flags & ONE_STRING
+    for spelling in (name, name.upper())
+}
+_OK: Final = encode(OK, 2)
+
+
+class _NeedsExecution(Exception):
+    """The row is not known, or the command needs more than one short string."""
+
+
+class _NewString(Context):
+    """Takes the place of a view for a command that replaces a short string. `row`: the head row that it writes."""
+
+    row = b""
+
+    def __init__(self) -> None:
+        """A command that needs more than the methods below has no flag ONE_STRING."""
+
+    @property
+    def now_ms(self) -> int:
+        return r.now_ms()
+
+    def find(self, key: bytes) -> Value | None:
+        raise _NeedsExecution
+
+    def set(self, key: bytes, value: Value, expires_ms: int = 0) -> None:
+        if type(value) is not bytes or len(value) + r.HEADER_BYTES > limits.PIECE_BYTES:
+            raise _NeedsExecution
+        self.row = r.encode_string(value, expires_ms)
+        if expires_ms and r.state_of(self.row, r.now_ms()) == r.EXPIRED:
+            raise _NeedsExecution
+
+
+class _KnownString(_NewString):
+    """Also lets the command read its key from the gateway's recent rows.
+
+    `name`: of the command. `version_read`: of the row that the command has read, or ANY_VERSION.
+    """
+
+    version_read = ANY_VERSION
+    _expires_ms = 0
+
+    def __init__(self, executor: Executor, address: RowAddress, name: str) -> None:
+        self.address = address
+        self.name = name
+        self._executor = executor
+
+    def find(self, key: bytes) -> Value | None:
+        recent, address = self._executor.recent, self.address
+        if address in recent:
+            row = recent[address]
+        elif self._executor.new_keys.are_expected((self.name, 0)) and not recent.has_seen(address):
+            row = None
+        else:
+            raise _NeedsExecution
+        self.version_read = version_of(row)
+        if row is None or (state := r.state_of(row.value, r.now_ms())) == r.NO_KEY:
+            return None
+        if state != r.LIVE_STRING or row.large:
+            raise _NeedsExecution
+        self._expires_ms = r.expiry_of(row.value)
+        return row.value[r.HEADER_BYTES :]
+
+    def expires_ms(self, key: bytes) -> int:
+        self.find(key)
+        return self._expires_ms
+
+    def update(self, key: bytes, value: String) -> None:
+        self.set(key, value, self._expires_ms)
+
+
+class _Pipeline:
+    """The SETs at the front of a pipeline, and the GETs of their keys between them.
+
+    `rows`: the last row of each key. `replies`: of the commands, if the commit succeeds. `size`: about the bytes of
+    both. `is_slow`: a SET has a TTL, or a GET of another key follows; an execution is faster for few such commands.
+    """
+
+    def __init__(self, front: Iterable[Words | RedisError]) -> None:
+        rows: dict[bytes, bytes] = {}
+        replies: list[bytes] = []
+        size = 0
+        context, run_set = _NewString(), WRITES[b"set"].run
+        is_slow = False
+        for words in front:
+            if not isinstance(words, list) or size > REQUEST_BYTES_MAX:
+                break
+            try:
+                if words[0] in SET and len(words) > 2 and type(words[2]) is bytes:
+                    key = r.head_key(words[1])
+                    run_set(context, *words[1:])
+                    rows[key] = context.row
+                    replies.append(_OK)
+                    size += len(key) + len(context.row) + OPERATION_BYTES
+                    is_slow |= len(words) > 3
+                elif words[0] in GET and len(words) == 2 and (row := rows.get(r.head_key(words[1]))):
+                    replies.append(bulk(row[r.HEADER_BYTES :]))
+                    size += len(row)
+                else:
+                    is_slow |= words[0] in GET
+                    break
+            except (RedisError, _NeedsExecution):
+                break
+        self.rows = rows
+        self.replies = replies
+        self.size = size
+        self.is_slow = is_slow
+
+
+class Writes:
+    """Starts writes. The two `start` methods return what `Shortcut.start` returns.
+
+    A write that has read its key holds that key in the executor's queues until its request has ended.
+    `_groups`: the commits of pipelines, by table.
+    """
+
+    def __init__(self, client: AsyncClient, executor: Executor) -> None:
+        self._client = client
+        self._call = call_of(client)
+        self._executor = executor
+        self._timeout_ms = int(limits.REQUEST_S * 1_000)
+        self._groups: dict[str, WriteGroups] = {}
+
+    def start_lone(self, session: Caller, command: Command, words: Words, done: Done) -> int:
+        """Start the only pending command, which is one of WRITES."""
+        executor, arguments = self._executor, words[1:]
+        if (session.has_uploaded or session.has_refused_value) and Received in map(type, arguments):
+            return 0
+        if not command.accepts(arguments) or not executor.rows.events.allows_plain_writes():
+            return 0
+        try:
+            key = r.head_key(arguments[0])
+            context = _KnownString(executor, RowAddress(session.database, key), command.name)
+            reply = command.run(context, *arguments)
+        except (RedisError, _NeedsExecution):  # an error counts only after its row was checked
+            return 0
+        row, version = context.row, context.version_read
+        if not row or (version != ANY_VERSION and not executor.queues.try_lock(context.address)):
+            return 0
+        session.command = command.name
+        encoded = _OK if reply is OK else encode(reply, session.version)
+        self._put(TABLES[session.database], key, row, version, partial(self._lone_ended, context, encoded, done))
+        return 1
+
+    def start_pipeline(self, session: Caller, front: Iterable[Words | RedisError], done: Done) -> int:
+        """Start the SETs at the front. Of several SETs of a key, only the last is sent."""
+        pipeline = _Pipeline(front)
+        count = len(pipeline.replies)
+        if not count or (pipeline.is_slow and count < limits.PLAIN_COMMANDS_MIN):
+            return 0
+        if not self._executor.rows.events.allows_plain_writes():
+            return 0
+        session.command = "set"
+        table = TABLES[session.database]
+        ended = partial(self._pipeline_ended, pipeline.replies, done)
+        if len(pipeline.rows) == 1:
+            key, row = pipeline.rows.popitem()
+            self._put(table, key, row, ANY_VERSION, ended)
+            return count
+        if table not in self._groups:
+            self._groups[table] = WriteGroups(self._client, table)
+        self._groups[table].write(pipeline.rows, pipeline.size).add_done_callback(partial(pass_outcome, ended))
+        return count
+
+    def _put(self, table: str, key: bytes, row: bytes, version: int, ended: Callable[[object], None]) -> None:
+        """Write one head row. `ended` gets its new version, a failed condition or a ZkvError."""
+        ttl_ms = r.ttl_ms(row, r.now_ms()) if r.expiry_of(row) else 0
+        write = put_operation(key, row, version=version, ttl_ms=ttl_ms)
+        kind = AtomicRequest if ttl_ms else KeyRequest
+        size = len(key) + len(row) + OPERATION_BYTES
+        self._call(kind(WRITE, table, MAJORITY, (write,), _as_it_is, size), self._timeout_ms, ended)
+
+    def _lone_ended(self, context: _KnownString, reply: bytes | None, done: Done, outcome: object) -> None:
+        executor, address, outage = self._executor, context.address, None
+        has_read = context.version_read != ANY_VERSION
+        if type(outcome) is int:
+            if has_read or executor.recent.has_seen(address):
+                executor.recent.written({address: StoredRow(context.row, outcome)})
+        elif isinstance(outcome, ZkvError):
+            reply = reply_after(outcome)
+            outage = outcome if is_outage(outcome) else None
+        else:  # the row has another version
+            reply = None
+            executor.recent.outdated([address])
+            executor.new_keys.found((context.name, 0), is_new=False)
+        if has_read:
+            executor.queues.release(address, outage)
+        if reply is None:
+            done(None, ())
+        else:
+            done([reply], ((context.name, reply, 1),))
+
+    def _pipeline_ended(self, replies: list[bytes], done: Done, outcome: object) -> None:
+        sets = replies.count(_OK)
+        gets = len(replies) - sets
+        if not isinstance(outcome, ZkvError):
+            self._executor.statistics.add_lookups(gets, 0)
+            done(replies, (("set", b"", sets), ("get", b"", gets)))
+        elif (reply := reply_after(outcome)) is None or (gets and lacks_room(outcome)):  # the GETs need no room
+            done(None, ())
+        else:
+            done([reply] * len(replies), (("set", reply, sets), ("get", reply, gets)))
+
+
+def _as_it_is(result: object, reply: ReplyInfo) -> object:
+    return result

@@ -12,7 +12,7 @@ FAULTS = (
         "tracking connection takes the short path",
         "73",
         "a client keeps a stale value in its cache",
-        (Edit(_REDIS + "server/sessions/session.py", " and self.tracking is None\n", "\n"),),
+        (Edit(_REDIS + "server/sessions/session.py", "self._overdue or self.tracking is not None:", "self._overdue:"),),
         include=("redis tracking", "quiet"),
     ),
     Mutant(

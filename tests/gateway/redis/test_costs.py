@@ -205,7 +205,7 @@ def test_state_counts_in_the_budget_of_the_connection(redis, words):
         held.append(size if sum(held) + size <= room else 0)
         return held[-1] == size
 
-    redis.session.wire = redis.session.wire._replace(hold=hold)
+    redis.session = redis.server.new_session(redis.session.wire._replace(hold=hold))
     assert "no memory left" in [redis(*one.split()) for one in words.split(",")][-1]
     redis("RESET")
     room = MB
@@ -456,7 +456,7 @@ def test_a_client_cannot_add_lines_or_fields_to_client_list(redis, words, text):
 def test_a_transaction_that_cannot_run_keeps_no_commands(redis):
     redis("MULTI")
     redis("SET", "a", 1)
-    queued = redis.session.queue
+    queued = redis.session.transaction.calls
     assert "unknown command" in redis("NOTHING")
     assert (redis("SET", "b", 1), queued) == (b"QUEUED", [])
     assert redis("EXEC").startswith("EXECABORT")

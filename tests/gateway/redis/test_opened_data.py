@@ -146,7 +146,7 @@ def test_a_wrong_declaration_gives_no_right(connect, rows, loop, monkeypatch, us
         reply = loop.run_until_complete(send(client, words, way))
         assert rows.changed == set(), (words, way)
         assert user == "reader" or SECRET not in reply, (words, way)
-        assert not any(client.session.subscriptions.values()), words
+        assert not client.session.subscriptions.total, words
     assert listener.next() is False
 
 

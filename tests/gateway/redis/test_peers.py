@@ -261,7 +261,7 @@ def test_failed_subscriptions_leave_no_names_in_an_outage(gateway, table, monkey
     table.error = Unavailable("no answer")
     client = gateway()()
     assert {client("SUBSCRIBE", f"news {number}")[:7] for number in range(3)} == {"LOADING"}
-    assert client.session.channels.take_changed() == []
+    assert client.session.subscriptions.channels.take_changed() == []
 
 
 def test_a_failed_subscription_that_was_reported_is_taken_back(gateway, table, monkeypatch):
@@ -271,7 +271,7 @@ def test_a_failed_subscription_that_was_reported_is_taken_back(gateway, table, m
     assert client("SUBSCRIBE", "news").startswith("LOADING")
     client("UNSUBSCRIBE")  # waits for the next report
     assert asking("PUBSUB", "NUMSUB", "news") == [b"news", 0]
-    assert not client.session.channels._announced
+    assert not client.session.subscriptions.channels._announced
 
 
 def test_publish_waits_once_in_an_outage_and_its_transaction_writes_nothing(gateway, table, monkeypatch):

@@ -49,7 +49,7 @@ class RedisCommands:
         """Watch only this key. Returns its version, which each later write changes."""
         await self("UNWATCH")
         await self("WATCH", key)
-        (version,) = self.session.watched.values()
+        (version,) = self.session.transaction.watched.values()
         return str(version)
 
     async def transact(self, commands: Sequence[Command]) -> bool:

@@ -90,16 +90,18 @@ class RedisServer:
 
     def _disconnect_subscribers(self) -> None:
         for session in [*self._sessions.by_number.values()] if self._channels.has_subscribers else ():
-            if session.channels is self._channels and any(session.subscriptions.values()):
-                session.close()
+            if session.subscriptions.channels is self._channels and session.subscriptions.total:
+                session.subscriptions.clear()
                 session.wire.close()
 
     def _disconnect_from_events(self, database: int) -> None:
         for session in [*self._sessions.by_number.values()]:
-            names = [(kind, name) for kind, some in session.subscriptions.items() for name in some]
-            is_concerned = session.channels is self._channels and any(database in databases_of(*one) for one in names)
+            names = [(kind, name) for kind, some in session.subscriptions.names.items() for name in some]
+            is_concerned = session.subscriptions.channels is self._channels and any(
+                database in databases_of(*one) for one in names
+            )
             if is_concerned and session.rights.may_read(database):
-                session.close()
+                session.subscriptions.clear()
                 session.wire.close()
 
     def new_session(self, wire: Wire, mode: Mode = STANDALONE) -> Session:
@@ -108,7 +110,7 @@ class RedisServer:
         session = Session(self._executor, self._channels, self._relay, self.info, self._sessions, wire, rights)
         session.mode = mode
         if isinstance(mode, SentinelMode):
-            session.channels, session.relay = mode.channels, mode.relay
+            session.subscriptions.channels, session.relay = mode.channels, mode.relay
         return session
 
 

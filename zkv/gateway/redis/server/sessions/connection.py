@@ -27,7 +27,7 @@ _HELLO_WITHOUT_LOGIN: Final = (
 async def _ping(session: Session, words: Words) -> Reply:
     if len(words) > 1:
         raise RedisError(wrong_arity("ping"))
-    if session.version == 2 and any(session.subscriptions.values()):
+    if session.version == 2 and session.subscriptions.total:
         return [b"pong", words[0] if words else b""]
     return words[0] if words else "PONG"
 
@@ -161,7 +161,7 @@ async def _client_list(session: Session, words: Words) -> Reply:
         if words[1].lower() not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
             raise RedisError(f"ERR Unknown client type '{words[1].decode('latin-1')}'")
         is_listening = {b"normal": False, b"pubsub": True}.get(words[1].lower())
-        chosen = [one for one in chosen if any(one.subscriptions.values()) is is_listening]
+        chosen = [one for one in chosen if bool(one.subscriptions.total) is is_listening]
     elif words:
         raise RedisError(SYNTAX_ERROR)
     return Verbatim("".join(map(_line, chosen)))
@@ -172,8 +172,10 @@ def _line(session: Session) -> str:
     library = session.library.get("LIB-NAME", b"").decode("latin-1")
     return (
         f"id={session.number} addr={session.wire.address} name={name} db={session.database} "
-        f"sub={len(session.subscriptions['subscribe'])} psub={len(session.subscriptions['psubscribe'])} "
-        f"multi={-1 if session.queue is None else len(session.queue)} cmd={session.command} user={session.rights.user} "
+        f"sub={len(session.subscriptions.names['subscribe'])} "
+        f"psub={len(session.subscriptions.names['psubscribe'])} "
+        f"multi={len(session.transaction.calls) if session.transaction.is_open else -1} "
+        f"cmd={session.command} user={session.rights.user} "
         f"lib-name={library} lib-ver={version} resp={session.version}\n"
     )
 

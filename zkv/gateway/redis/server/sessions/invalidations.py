@@ -54,7 +54,7 @@ class Tracking:
     def after(self, replies: list[bytes]) -> list[bytes]:
         """The replies of commands with the invalidations that follow them. The caller writes them at once."""
         is_kept = self.caching == 1 and self.option == "optin" and self._session.command.startswith("client|")
-        if self.caching and self._session.queue is None and not is_kept:
+        if self.caching and not self._session.transaction.is_open and not is_kept:
             self.caching -= 1
         return [*replies[:-1], replies[-1] + self.take()] if replies else replies
 
@@ -148,4 +148,4 @@ class Tracking:
         """Only a subscriber gets redirected messages: it streams no reply, which a message would interrupt."""
         if not self.redirect:
             return target.version == 3
-        return any(target.subscriptions.values()) and target.rights.owner == self._session.rights.owner
+        return target.subscriptions.total > 0 and target.rights.owner == self._session.rights.owner

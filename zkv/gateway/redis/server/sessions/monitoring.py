@@ -29,7 +29,7 @@ async def _info(session: Session, words: Words) -> Reply:
         memory = memory._replace(used_bytes=sum([one.size for one in keys.values()]))
     peak = info.peaks[measured] = max(info.peaks.get(measured, 0), memory.used_bytes)
     expired = sum([info.keyspace.expired[database] for database in readable])
-    return info.text(names, Visible(keys, expired, memory, session.mode.name, session.channels), peak)
+    return info.text(names, Visible(keys, expired, memory, session.mode.name, session.subscriptions.channels), peak)
 
 
 @session_command("config|resetstat", 2, "Reset the statistics of this gateway", right=MANAGE)

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from zkv.budget import Charge
 from zkv.errors import ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES
-from zkv.gateway.redis.cluster.pubsub import KINDS, Channels, Relay
+from zkv.gateway.redis.cluster.pubsub import Channels, Relay
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.held_elements import Held
 from zkv.gateway.redis.commands.keys import database_number
@@ -20,7 +20,7 @@ from zkv.gateway.redis.engine.redelivery import Deliveries
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.model.large_strings import Received
 from zkv.gateway.redis.model.rows import head_key
-from zkv.gateway.redis.model.store import RowAddress, Versions
+from zkv.gateway.redis.model.store import Versions
 from zkv.gateway.redis.model.streamed_replies import large_strings_of
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import EventPush, Push, RedisError, Reply, above_limit, encode, limited
@@ -30,13 +30,12 @@ from zkv.gateway.redis.server.sessions import deferred, transfers
 from zkv.gateway.redis.server.sessions.databases import Databases
 from zkv.gateway.redis.server.sessions.invalidations import Tracking
 from zkv.gateway.redis.server.sessions.registry import NO_REPLY, Words
+from zkv.gateway.redis.server.sessions.state.subscriptions import Subscriptions
+from zkv.gateway.redis.server.sessions.state.transaction import Transaction
 from zkv.gateway.redis.server.topology.modes import STANDALONE
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
-_NO_VERSION: Final = -1  # of a watched key: EXEC fails, because no row has it
-ITEM_BYTES: Final = 256  # the memory of a queued command, a watched key or a subscription, besides its text
-_WORD_BYTES: Final = 48  # the same for an argument
 _ESCAPES: Final = [chr(byte) if 32 <= byte < 127 and byte not in b'"\\' else f"\\x{byte:02x}" for byte in range(256)]
 
 
@@ -88,7 +87,21 @@ class Sessions:
 
 
 class Session:
-    """One connection."""
+    """The state of one connection. It admits each command, and runs, queues or executes it.
+
+    The connection calls `handle` for one command, or `calls_together` and `handle_together` for several. A command on
+    keys goes to the `executor`. A command that is declared by `session_command` gets the session itself.
+
+    Invariants:
+
+    - the session works on one command or batch at a time
+    - no message comes amid a reply, and those that a command has published follow its reply
+    - each command is admitted with the rights of that moment, also after it has waited
+
+    All sessions share `executor`, `relay`, `info` and `sessions`. `wire` is the connection, `rights` has its user, and
+    `mode` says whether it can be redirected. `transaction`, `subscriptions`, `tracking` and `deliveries` have the state
+    of those features. `version`, of the protocol, `database`, `name` and `library` are set by the client.
+    """
 
     def __init__(
         self,
@@ -104,7 +117,6 @@ class Session:
         self._overdue = executor.running_scripts.overdue
         self._later: list[bytes] | None = None  # messages that follow the reply of the present command
         self._replies = Charge()  # while they are encoded
-        self.channels = channels
         self.relay = relay
         self.mode = STANDALONE
         self.deliveries: Deliveries | None = None  # only a connection can acknowledge elements
@@ -114,7 +126,8 @@ class Session:
         self.wire = wire
         self.rights = rights
         self.databases = Databases(executor, relay, rights)
-        self._held: dict[str, int] = {}  # the bytes of each kind of state, in the budget of the connection
+        self.transaction = Transaction(wire.hold)
+        self.subscriptions = Subscriptions(channels, self.receive, wire.hold)
         self._began_limited = rights.is_limited
         self.number = sessions.add(self)
         self.opened_s = machine.wall_s()
@@ -130,71 +143,31 @@ class Session:
         self.has_refused_value = False  # since then, commands are searched for a `Received` without a string
         self._is_streamed = False  # the replies of the last execution have a LargeString
         self.input_ended = asyncio.Event()  # the client has closed its side of the connection
-        self.queue: list[Call] | None = None  # the commands of a transaction
-        self.has_queue_error = False
-        self._queued_keys = 0
-        self._queued_database: int | None = None  # of the last SELECT in the transaction
-        self.watched: dict[RowAddress, int] = {}
-        self.subscriptions: dict[str, dict[bytes, None]] = {kind: {} for kind in KINDS}
 
     @property
     def may_take_shortcut(self) -> bool:
         """Whether commands can skip an execution: nothing has to queue, show, track, delay or refuse them."""
-        is_free = self.queue is None and not self.sessions.monitors and not any(self.subscriptions.values())
-        is_free = is_free and not self.silenced and not self._overdue and self.tracking is None
-        return is_free and (not self.rights.is_limited or self.rights.may_use(self.database))
+        if self.transaction.is_open or self.subscriptions.total or self.sessions.monitors or self.silenced:
+            return False
+        if self._overdue or self.tracking is not None:
+            return False
+        return not self.rights.is_limited or self.rights.may_use(self.database)
 
     @property
     def next_database(self) -> int:
         """The database of the next command."""
-        return self.database if self._queued_database is None else self._queued_database
+        queued = self.transaction.database
+        return self.database if queued is None else queued
 
     def selectable(self, word: bytes) -> int:
         """The database that SELECT names. Raises RedisError."""
         return reachable("SELECT", database_number(word), is_cluster=self.mode.name == "cluster")
 
-    def close(self) -> None:
-        """End all subscriptions."""
-        for kind, names in self.subscriptions.items():
-            for name in names:
-                self.channels.unsubscribe(kind, name, self.receive)
-            names.clear()
-        self.release("subscriptions")
-
-    def hold(self, kind: str, size: int) -> None:
-        """Count state of this kind in the budget of the connection; negative: no more. Raises RedisError."""
-        if not self.wire.hold(size):
-            raise RedisError(f"ERR zkv: the connection or the gateway has no memory left for its {kind}")
-        self._held[kind] = self._held.get(kind, 0) + size
-
-    def release(self, kind: str) -> None:
-        """All state of this kind is gone."""
-        if kind in self._held:
-            self.wire.hold(-self._held.pop(kind))
-
-    def unwatch(self) -> None:
-        """Forget the watched keys."""
-        self.watched = {}
-        self.release("watch")
-
-    def _drop_queued(self) -> None:
-        """Free the commands that will not run. The traceback of an error can keep their list until a collection."""
-        if self.queue is not None:
-            self.queue.clear()
-            self.release("queue")
-
-    def end_transaction(self) -> None:
-        """Forget the queued commands and the watched keys."""
-        self.queue, self.has_queue_error, self._queued_keys = None, False, 0
-        self._queued_database = None
-        self.release("queue")
-        self.unwatch()
-
     def reset(self) -> None:
         """Return to the state of a new connection."""
         self._stop_listening()
         self.stop_tracking()
-        self.end_transaction()
+        self.transaction.end()
         self.database, self.version, self.name = 0, 2, b""
         self.rights.login, self.silenced = None, 0
 
@@ -209,29 +182,27 @@ class Session:
 
         If the new user may not have the subscriptions or MONITOR, the connection is closed after the reply.
         """
-        self.has_queue_error = self.queue is not None
-        self._drop_queued()
-        self.watched = dict.fromkeys(self.watched, _NO_VERSION)
+        self.transaction.user_changed()
         if self._listens_without_right():
             self._stop_listening()
             self.is_closing = True
 
     def _stop_listening(self) -> None:
-        self.close()
+        self.subscriptions.clear()
         self.sessions.monitors.pop(self.number, None)
 
     def _listens_without_right(self) -> bool:
-        is_listening = any(self.subscriptions.values()) and not self.rights.may_listen()
+        is_listening = self.subscriptions.total > 0 and not self.rights.may_listen()
         return is_listening or (self.number in self.sessions.monitors and not self.rights.may_monitor())
 
     def end(self) -> None:
         """The connection is closed."""
-        self.close()
+        self.subscriptions.clear()
         self.stop_tracking()
         self._replies.set(0)
         self.sessions.remove(self.number)
-        self._drop_queued()
-        self.unwatch()
+        self.transaction.fail()
+        self.transaction.unwatch()
 
     def review_rights(self) -> None:
         """The users or their roles have changed. Close the connection if its client may not have it any more.
@@ -285,7 +256,7 @@ class Session:
         """The commands at the front of a pipeline that can be executed together: none waits, and none is a script."""
         calls: list[Call] = []
         if (
-            self.queue is not None
+            self.transaction.is_open
             or self.sessions.monitors
             or self.silenced
             or (self.tracking and self.tracking.caching)
@@ -317,7 +288,7 @@ class Session:
 
     async def execute(self, batch: CommandBatch) -> list[Reply]:
         """See Executor.execute. Large replies count for the process until they are encoded."""
-        is_listening = any(self.subscriptions.values()) or self.number in self.sessions.monitors
+        is_listening = self.subscriptions.total > 0 or self.number in self.sessions.monitors
         batch.may_stream = not (is_listening or self.silenced)  # no message may come amid a string
         batch.is_cluster = self.mode.name == "cluster"
         if batch.flags & PUBLISHES:
@@ -366,11 +337,10 @@ class Session:
             self.command = command.name
             if self.sessions.monitors:
                 self.sessions.show(self, command, words)
-            if self.queue is not None and not command.flags & NOT_QUEUED:
-                return self._enqueue(self.queue, Call(command, arguments, self.next_database))
+            if self.transaction.is_open and not command.flags & NOT_QUEUED:
+                return self._enqueue(Call(command, arguments, self.next_database))
         except RedisError:
-            self.has_queue_error = self.queue is not None
-            self._drop_queued()
+            self.transaction.fail()
             raise
         if command.run_in_session is not None:
             return limited(await command.run_in_session(self, arguments))
@@ -397,7 +367,7 @@ class Session:
             raise RedisError(refusal)
         if len(arguments) > limits.KEYS_MAX and len(command.keys(arguments)) > limits.KEYS_MAX:
             raise above_limit("the command", limits.KEYS_MAX, "keys")
-        if self.version == 2 and any(self.subscriptions.values()) and not command.flags & WHILE_SUBSCRIBED:
+        if self.version == 2 and self.subscriptions.total and not command.flags & WHILE_SUBSCRIBED:
             raise RedisError(
                 f"ERR Can't execute '{command.name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
                 "are allowed in this context"
@@ -409,25 +379,18 @@ class Session:
             if self.mode.name != "sentinel":
                 self.executor.running_scripts.admit(command.name, self.rights.owner)
         except RedisError as error:
-            if command.name != "exec" or self.queue is None:
+            if command.name != "exec" or not self.transaction.is_open:
                 raise
-            self.end_transaction()
+            self.transaction.end()
             raise RedisError(f"EXECABORT Transaction discarded because of: {error}") from None
 
-    def _enqueue(self, queue: list[Call], call: Call) -> Reply:
+    def _enqueue(self, call: Call) -> Reply:
         if call.command.needs_session and not deferred.is_deferred(call.command):
             raise RedisError("ERR Command not allowed inside a transaction")
-        if len(queue) >= limits.TRANSACTION_COMMANDS_MAX:
-            raise RedisError(f"ERR a transaction has at most {limits.TRANSACTION_COMMANDS_MAX} commands")
-        self._queued_keys += len(call.command.keys(call.arguments))
-        if self._queued_keys > limits.KEYS_MAX:
-            raise above_limit("the transaction", limits.KEYS_MAX, "keys")
-        if not self.has_queue_error:
-            self.hold("queue", ITEM_BYTES + sum(map(len, call.arguments)) + _WORD_BYTES * len(call.arguments))
-            queue.append(call)
+        self.transaction.add(call)
         if call.command.name == "select":
             with suppress(RedisError):  # it is in the reply of EXEC
-                self._queued_database = self.selectable(call.arguments[0])
+                self.transaction.database = self.selectable(call.arguments[0])
         return "QUEUED"
 
     async def _execute_until_ready(self, call: Call) -> Reply:

@@ -16,7 +16,7 @@ from zkv.gateway.redis.protocol.patterns import Glob, compile_glob
 from zkv.gateway.redis.protocol.replies import Push, RedisError, Reply, above_limit, encode
 from zkv.gateway.redis.protocol.turns import in_turns
 from zkv.gateway.redis.server.sessions.registry import NO_REPLY, Handler, Words, session_command
-from zkv.gateway.redis.server.sessions.session import ITEM_BYTES, Session
+from zkv.gateway.redis.server.sessions.session import Session
 
 
 async def _current_channels(session: Session) -> Channels:
@@ -27,34 +27,29 @@ async def _current_channels(session: Session) -> Channels:
     except ZkvError as error:
         raise error_reply(error.with_effect("none")) from error
     session.rights.require_channels(Right.READ)
-    return session.channels
-
-
-def _size(name: bytes) -> int:
-    return len(name) + 2 * ITEM_BYTES  # the session has it, and so have the channels
+    return session.subscriptions.channels
 
 
 def _subscribe(kind: str) -> Handler:
     async def run(session: Session, words: Words) -> Reply:
-        new = [name for name in dict.fromkeys(words) if name not in session.subscriptions[kind]]
+        new = [name for name in dict.fromkeys(words) if name not in session.subscriptions.names[kind]]
         patterns = await _compiled(session, new) if kind == "psubscribe" else {}
         if kind != "psubscribe":
             check_channel(max(words, key=len))
-        size, confirmations = sum(map(_size, new)), list[Reply]()
-        session.channels.require_room(kind, new)
-        session.hold("subscriptions", size)
-        with session.channels.expecting(kind, new):
+        confirmations: list[Reply] = []
+        session.subscriptions.channels.require_room(kind, new)
+        session.subscriptions.reserve(new)
+        with session.subscriptions.channels.expecting(kind, new):
             try:
                 await _follow_events(session, kind, new)
                 channels = await _current_channels(session)
                 channels.add_patterns(patterns)
             except RedisError:
-                session.hold("subscriptions", -size)
+                session.subscriptions.cancel(new)
                 raise
             for name in words:
-                session.subscriptions[kind][name] = None
-                channels.subscribe(kind, name, session.receive)
-                confirmations.append(Push([kind.encode(), name, _subscribed(session, kind)]))
+                session.subscriptions.add(kind, name)
+                confirmations.append(Push([kind.encode(), name, session.subscriptions.count(kind)]))
         _confirm(session, confirmations)
         return NO_REPLY
 
@@ -73,7 +68,7 @@ async def _follow_events(session: Session, kind: str, names: Sequence[bytes]) ->
 
 async def _compiled(session: Session, patterns: Sequence[bytes]) -> dict[bytes, Glob]:
     """Raises RedisError if the connection may not have these further patterns."""
-    compiled, cost = {}, sum(map(session.channels.cost_of, session.subscriptions["psubscribe"]))
+    compiled, cost = {}, sum(map(session.subscriptions.channels.cost_of, session.subscriptions.names["psubscribe"]))
     async for pattern in in_turns(patterns):
         compiled[pattern] = compile_glob(pattern)
         cost += compiled[pattern].cost
@@ -90,32 +85,24 @@ def _confirm(session: Session, confirmations: Sequence[Reply]) -> None:
 def _unsubscribe(kind: str) -> Handler:
     async def run(session: Session, words: Words) -> Reply:
         try:
-            if session.subscriptions[kind]:
+            if session.subscriptions.names[kind]:
                 await session.relay.catch_up()
         except ZkvError:  # the subscriber would miss messages that were published before
             session.is_closing = True
             return NO_REPLY
-        names: Sequence[bytes | None] = words or list(session.subscriptions[kind]) or [None]
+        names: Sequence[bytes | None] = words or list(session.subscriptions.names[kind]) or [None]
         confirmations: list[Reply] = []
         for name in names:
-            if name is not None and name in session.subscriptions[kind]:
-                del session.subscriptions[kind][name]
-                session.hold("subscriptions", -_size(name))
-                session.channels.unsubscribe(kind, name, session.receive)
+            if name is not None:
+                session.subscriptions.remove(kind, name)
             word = kind.replace("subscribe", "unsubscribe").encode()
-            confirmations.append(Push([word, name, _subscribed(session, kind)]))
+            confirmations.append(Push([word, name, session.subscriptions.count(kind)]))
         with suppress(ZkvError):  # the other gateways learn it later
             await session.relay.report()
         _confirm(session, confirmations)
         return NO_REPLY
 
     return run
-
-
-def _subscribed(session: Session, kind: str) -> int:
-    if kind == "ssubscribe":
-        return len(session.subscriptions[kind])
-    return len(session.subscriptions["subscribe"]) + len(session.subscriptions["psubscribe"])
 
 
 for _kind, _what in zip(KINDS, ("channels", "the channels that match patterns", "shard channels"), strict=True):

@@ -9,31 +9,33 @@ from zkv.gateway.redis.model.store import RowAddress
 from zkv.gateway.redis.protocol.replies import OK, RedisError, Reply
 from zkv.gateway.redis.server.sessions.deferred import all_replies, is_deferred
 from zkv.gateway.redis.server.sessions.registry import Words, session_command
-from zkv.gateway.redis.server.sessions.session import ITEM_BYTES, Session
+from zkv.gateway.redis.server.sessions.session import Session
 
 
 @session_command("multi", 1, "Begin to queue a transaction", right=ANY_USER, flags=NOT_QUEUED)
 async def _multi(session: Session, words: Words) -> Reply:
-    if session.queue is not None:
+    if session.transaction.is_open:
         raise RedisError("ERR MULTI calls can not be nested")
-    session.queue, session.has_queue_error = [], False
+    session.transaction.is_open = True
     return OK
 
 
 @session_command("discard", 1, "Drop the queued transaction", right=ANY_USER, flags=NOT_QUEUED)
 async def _discard(session: Session, words: Words) -> Reply:
-    if session.queue is None:
+    if not session.transaction.is_open:
         raise RedisError("ERR DISCARD without MULTI")
-    session.end_transaction()
+    session.transaction.end()
     return OK
 
 
 @session_command("exec", 1, "Run the queued transaction", right=ANY_USER, flags=NOT_QUEUED)
 async def _exec(session: Session, words: Words) -> Reply:
-    if session.queue is None:
+    if not session.transaction.is_open:
         raise RedisError("ERR EXEC without MULTI")
-    calls, watched, has_error = session.queue, session.watched, session.has_queue_error
-    session.end_transaction()
+    calls = session.transaction.calls
+    watched = session.transaction.watched
+    has_error = session.transaction.has_error
+    session.transaction.end()
     if has_error:
         raise RedisError("EXECABORT Transaction discarded because of previous errors.")
     for call in calls:  # again: the rights can have changed
@@ -52,16 +54,16 @@ async def _exec(session: Session, words: Words) -> Reply:
     "watch", -2, "Let the next EXEC fail if these keys change", right=READ, flags=NOT_QUEUED, keys=all_keys
 )
 async def _watch(session: Session, words: Words) -> Reply:
-    if session.queue is not None:
+    if session.transaction.is_open:
         raise RedisError("ERR WATCH inside MULTI is not allowed")
     addresses = [RowAddress(session.database, r.head_key(key)) for key in words]
-    new = [address for address in dict.fromkeys(addresses) if address not in session.watched]
-    session.hold("watch", sum([len(address.key) + ITEM_BYTES for address in new]))
-    session.watched |= await session.databases.watch(session.database, new)
+    new = [address for address in dict.fromkeys(addresses) if address not in session.transaction.watched]
+    session.transaction.reserve(new)
+    session.transaction.watched |= await session.databases.watch(session.database, new)
     return OK
 
 
 @session_command("unwatch", 1, "Forget the watched keys", right=ANY_USER)
 async def _unwatch(session: Session, words: Words) -> Reply:
-    session.unwatch()
+    session.transaction.unwatch()
     return OK

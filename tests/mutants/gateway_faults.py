@@ -227,8 +227,8 @@ FAULTS = (
         (
             Edit(
                 _ATTEMPTS,
-                "if not await self._finish_refused(view):\n                    continue",
-                "if False:\n                    continue",
+                "if not await self._confirm_refusal(view):\n                return None",
+                "if False:\n                return None",
             ),
         ),
         include=("redis queue", "quiet"),

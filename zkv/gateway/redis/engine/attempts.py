@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from types import CoroutineType
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, Generic, TypeVar
 
 from msgspec.structs import replace
 
@@ -52,11 +52,30 @@ _SMALL_CONFLICT: Final = 0.25  # a read that has loaded its rows again at one mo
 _HASHES_MAX: Final = 16  # whose expired fields one execution records at the same time
 
 
-class Attempts(Generic[T]):
-    """`run` executes the commands on a view. `is_divisible`: they need not take effect together.
+class _Run(Generic[T]):
+    """One run of the commands that has found its rows. `writes` None: the commands have changed nothing."""
 
-    `is_shared`: they are of several clients. `long_executions` limits those that pause.
-    `written`: the rows of the commit, after `result` has returned.
+    def __init__(self, view: View, result: T, writes: Sequence[Placed] | None) -> None:
+        self.view = view
+        self.result = result
+        self.writes = writes
+
+
+class Attempts(Generic[T]):
+    """The attempts of one execution. Each loads the rows that are wanted, runs the commands on a new view, and commits.
+
+    An attempt ends early if the commands miss a row, and its commit fails if another client has changed one. The next
+    attempt then has more rows, or newer ones.
+
+    Invariants:
+
+    - at most one commit takes effect, and `result` returns the result of its run
+    - a result or an error without writes counts only after its rows were checked to be of one moment (rules 40 and 41)
+    - after a commit with an unknown effect, there is no further attempt
+
+    `run` executes the commands on a view. `used` has the rows so far. `is_divisible`: the commands need not take effect
+    together. `is_shared`: they are of several clients. `long_executions` limits the runs that pause.
+    `written`: the rows of the commit, after `result` has returned. The caller calls `release` in any case.
     """
 
     def __init__(
@@ -73,12 +92,13 @@ class Attempts(Generic[T]):
         self._rows = rows
         self._recent = recent
         self._used = used
-        self._run = run
+        self._run_commands = run
         self._long_executions = long_executions
         self._is_long = False
         self._is_divisible = is_divisible
         self._may_have_parts = not (is_divisible or is_shared)  # smaller commits need no locks
         self._began_s = machine.monotonic_s()
+        self._generation = machine.token_bytes(8)  # see View
         self._conflicts = 0.0
         self._has_writes = False  # the last execution that has ended
         self._may_only_read = used.has_reads  # otherwise a snapshot is of no use: the commit checks the versions
@@ -93,53 +113,20 @@ class Attempts(Generic[T]):
 
         Raises RedisError if the commands cannot take effect together, and nothing was written. Raises ZkvError.
         """
-        used, generation = self._used, machine.token_bytes(8)
         while True:
-            if used.charge.size:
-                self._close_view()
-            view = self._view = result = writes = None  # their memory is not counted any more
-            while used.wanted:
+            self._drop_view()
+            while self._used.wanted:
                 await self._load()
-            view = self._view = View(
-                used,
-                self._snapshot_ms or now_ms(),
-                generation,
-                allows_trees=self._rows.allows_trees,
-                event_flags=self._rows.events.for_writes(),
-            )
-            try:
-                result = await self._run_long(view) if self._is_long else briefly(self._run, view)
-                if type(result) is CoroutineType:
-                    result = await result
-                is_large = self._is_long or view.key_count > BATCH_OPERATIONS_MAX
-                writes = await in_slices(View.writes, view) if is_large else view.writes()
-            except NotBrief:
-                self._is_long = True
-                continue
-            except (Missing, MissingNames) as missing:
-                await self._want(view, missing)
-                continue
-            except Exception as error:
-                if not await self._finish_refused(view):
-                    continue
-                raise _refusal(error) from error
-            has_writes = bool(writes or view.flushed or view.large_writes)
-            self._may_only_read |= not (has_writes or view.guessed)
-            try:
-                if await self._finish(view, writes if has_writes else None):
-                    return cast(T, result)
-            except (TooLarge, NotPossible) as error:
-                if error.effect != "none":
-                    raise
-                if used.assumed:  # loaded pages need no check, which makes the commit smaller
-                    used.restart()
-                elif await self._finish_refused(view):
-                    raise RedisError(f"ERR zkv: {error.what}") from error
+            run = await self._run()
+            if run is not None and await self._commit(run):
+                return run.result
+            del run  # its memory is not counted any more
 
     def release(self, error: BaseException | None = None) -> None:
         """The execution has ended. An `error` becomes a reply, so its traceback must not keep the rows in memory."""
         if self._used.charge.size:
-            self._close_view()
+            if self._view is not None:
+                self._view.close()
             self._used.charge.set(0)
         if error is not None:
             self._used.restart()
@@ -161,10 +148,6 @@ class Attempts(Generic[T]):
         """Whether a reply of the last execution has a LargeString."""
         return self._view is not None and self._view.is_streamed
 
-    def _close_view(self) -> None:
-        if self._view is not None:
-            self._view.close()
-
     def version(self, address: RowAddress, *, after_commit: bool) -> int:
         """The version of a row before or after the commit; 0: there is no row, or it is not known."""
         for rows in (self.written if after_commit else {}, self._used.assumed, self._used.loaded):
@@ -172,12 +155,15 @@ class Attempts(Generic[T]):
                 return version_of(rows[address])
         return 0
 
-    async def _run_long(self, view: View) -> T | Coroutine[Any, Any, T]:
-        async with self._long_executions:
-            view.now_ms = self._snapshot_ms or now_ms()
-            return await in_slices(self._run, view)
+    def _drop_view(self) -> None:
+        if self._view is not None and self._used.charge.size:
+            self._view.close()
+        self._view = None
+
+    # Load -----------------------------------------------------------------------------------------------------------
 
     async def _load(self) -> None:
+        """Load the wanted rows. Commands that only read take a snapshot instead, after too many conflicts."""
         used, self._snapshot_ms = self._used, 0
         self._may_only_read |= len(used.loaded) + len(used.wanted) > limits.LOAD_ROWS_MAX  # it may never end to tell
         if self._has_writes or not self._may_only_read or self._conflicts < limits.READ_CONFLICTS_MAX:
@@ -192,7 +178,44 @@ class Attempts(Generic[T]):
             await on_rows(len(rows), used.replace, rows)
             self._snapshot_ms = began_ms
 
+    # Run ------------------------------------------------------------------------------------------------------------
+
+    async def _run(self) -> _Run[T] | None:
+        """Run the commands on a new view. None: they must run again. Raises RedisError if they are refused."""
+        view = self._view = View(
+            self._used,
+            self._snapshot_ms or now_ms(),
+            self._generation,
+            allows_trees=self._rows.allows_trees,
+            event_flags=self._rows.events.for_writes(),
+        )
+        try:
+            result: Any = await self._run_long(view) if self._is_long else briefly(self._run_commands, view)
+            if type(result) is CoroutineType:  # there are scripts
+                result = await result
+            is_large = self._is_long or view.key_count > BATCH_OPERATIONS_MAX
+            writes = await in_slices(View.writes, view) if is_large else view.writes()
+        except NotBrief:
+            self._is_long = True
+            return None
+        except (Missing, MissingNames) as missing:
+            await self._want(view, missing)
+            return None
+        except Exception as error:
+            if not await self._confirm_refusal(view):
+                return None
+            raise _refusal(error) from error
+        has_writes = bool(writes or view.flushed or view.large_writes)
+        self._may_only_read |= not (has_writes or view.guessed)
+        return _Run(view, result, writes if has_writes else None)
+
+    async def _run_long(self, view: View) -> T | Coroutine[Any, Any, T]:
+        async with self._long_executions:
+            view.now_ms = self._snapshot_ms or now_ms()
+            return await in_slices(self._run_commands, view)
+
     async def _want(self, view: View, missing: Missing | MissingNames) -> None:
+        """Fetch what a run has missed, or note the rows for the next load."""
         used = self._used
         used.wanted = [*view.guessed]
         if isinstance(missing, MissingContent | MissingDigest):
@@ -222,8 +245,23 @@ class Attempts(Generic[T]):
             used.conflict()
             used.restart()
 
-    async def _finish(self, view: View, writes: Sequence[Placed] | None) -> bool:
-        """Commit the writes, or without writes check what was read. False: execute the commands again."""
+    # Commit ---------------------------------------------------------------------------------------------------------
+
+    async def _commit(self, run: _Run[T]) -> bool:
+        """Let a run take effect. False: the commands must run again. Raises RedisError if the commit is too large."""
+        try:
+            return await self._confirm(run.view, run.writes)
+        except (TooLarge, NotPossible) as error:
+            if error.effect != "none":
+                raise
+            if self._used.assumed:  # loaded pages need no check, which makes the commit smaller
+                self._used.restart()
+            elif await self._confirm_refusal(run.view):
+                raise RedisError(f"ERR zkv: {error.what}") from error
+            return False
+
+    async def _confirm(self, view: View, writes: Sequence[Placed] | None) -> bool:
+        """Write if the rows are still as the view has them, or without writes only check that. False: they are not."""
         used, self._has_writes = self._used, writes is not None
         if not await on_rows(len(view.guessed), partial(used.accept, has_writes=self._has_writes), view.guessed):
             return False
@@ -237,7 +275,7 @@ class Attempts(Generic[T]):
             await self._delete_expired(view)
         elif (view.copied or self._reply_copies) and not await self._copy_replies(view):
             pass
-        elif await (self._holds(view) if writes is None else self._commit(view, writes)):
+        elif await (self._holds(view) if writes is None else self._write(view, writes)):
             return True
         if used.assumed:
             await on_rows(len(used.assumed), UsedRows.conflict, used)
@@ -247,10 +285,10 @@ class Attempts(Generic[T]):
         await on_rows(len(used.loaded) + len(used.assumed), partial(UsedRows.restart, keeps_content=True), used)
         return False
 
-    async def _finish_refused(self, view: View) -> bool:
-        """As `_finish`, if an error replaces all replies."""
+    async def _confirm_refusal(self, view: View) -> bool:
+        """Whether an error that replaces all replies rests on current rows."""
         view.copied.clear()
-        return await self._finish(view, None)
+        return await self._confirm(view, None)
 
     async def _delete_expired(self, view: View) -> None:
         """Delete keys before a reply treats them as expired, so that no gateway with an earlier time uses them."""
@@ -260,7 +298,7 @@ class Attempts(Generic[T]):
             raise error.with_effect("none") from None  # of the commands
 
     async def _expire_fields(self, view: View) -> None:
-        """The same for the fields of hashes, also of those that the execution has not reached."""
+        """Record the expiry of fields before a reply hides them, in all hashes that were loaded."""
         used, had_full_disk = self._used, self._used.has_full_disk
         used.fields_ms = view.fields_ms
         heads = await on_rows(len(used.loaded) + len(used.assumed), used.due_hashes, used.fields_ms)
@@ -289,7 +327,7 @@ class Attempts(Generic[T]):
             self._conflicts, self._may_only_read = max(self._conflicts, limits.READ_CONFLICTS_MAX), True
             return False
 
-    async def _commit(self, view: View, writes: Sequence[Placed]) -> bool:
+    async def _write(self, view: View, writes: Sequence[Placed]) -> bool:
         if view.large_writes or self._copies:
             self._used.fields_ms = view.fields_ms
             try:

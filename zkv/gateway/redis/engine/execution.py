@@ -57,9 +57,14 @@ class _Outcome(NamedTuple):
 
 
 class Executor:
-    """Executes the commands of all connections of a gateway. `relay` sends the messages of commands that have ended.
+    """Executes the commands of all connections of a gateway.
 
-    `subscribers` returns the number of clients that get a message of a channel.
+    `execute` lets a batch wait for its keys, and `_commit` then gives one or more batches to an `Attempts`, which runs
+    `_outcomes` until a commit succeeds. The queues only avoid conflicts: each commit checks the versions of its rows.
+
+    `rows`: the tables. `recent` and `new_keys`: hints that save a load. `queues`: the commands that wait for a key.
+    `blocked` and `tracked` learn of each commit. `relay` sends the messages of commands after their commit, and
+    `subscribers` returns the number of clients that get a message.
     """
 
     def __init__(self, rows: Rows, relay: Relay, subscribers: Callable[[Message], int], lua: Lua) -> None:
@@ -177,21 +182,21 @@ class Executor:
         )
         try:
             outcomes = await attempts.result()
-        except (RedisError, ZkvError) as error:  # a full table or disk accepts the reads and deletions among them
+        except (RedisError, ZkvError) as error:
             attempts.release(error)
-            if isinstance(error, ZkvError) and not (lacks_room(error) and (len(batches) > 1 or is_divisible)):
-                return _refuse_all(batches, error)
-            if isinstance(ended := error.__cause__, ScriptEnded) and ended.runner is not None:
-                ended.runner.ending = ended  # it does not run again with each half
-            if len(batches) > 1:
-                middle = len(batches) // 2
-                return [*await self._commit(batches[:middle], locks), *await self._commit(batches[middle:], locks)]
-            if not is_divisible and isinstance(error, RedisError):
-                return [batches[0].refuse(error)]
-            return [await self._commit_halves(batches[0])]
+            return await self._after_refusal(batches, locks, error)
         attempts.release()
         if attempts.written and (len(batches) > 1 or key in self._busy.turns):
             self._busy.committed(key, began_s, machine.monotonic_s(), has_conflicted=attempts.has_conflicted)
+        self._pass_on(attempts, batches, outcomes)
+        if any(outcome.messages for outcome in outcomes):
+            await self._publish(batches, outcomes)
+        return [outcome.replies for outcome in outcomes]
+
+    def _pass_on(
+        self, attempts: Attempts[list[_Outcome]], batches: Sequence[CommandBatch], outcomes: Sequence[_Outcome]
+    ) -> None:
+        """Tell the batches, the tracking clients and the blocked clients what a commit has done."""
         self.statistics.add_lookups(*attempts.lookups)
         is_last = True  # otherwise the commit can have an element that the blocked command has not seen
         for batch, outcome in zip(reversed(batches), reversed(outcomes), strict=True):
@@ -207,9 +212,22 @@ class Executor:
             self.tracked.changed(attempts.written)
         if self.blocked.by_key:
             self.blocked.changed(attempts.written, batches)
-        if any(outcome.messages for outcome in outcomes):
-            await self._publish(batches, outcomes)
-        return [outcome.replies for outcome in outcomes]
+
+    async def _after_refusal(
+        self, batches: Sequence[CommandBatch], locks: ScriptLocks | None, error: RedisError | ZkvError
+    ) -> list[list[Reply]]:
+        """Reply with the error, or commit smaller parts: a full table or disk accepts their reads and deletions."""
+        is_divisible = len(batches) == 1 and batches[0].is_divisible
+        if isinstance(error, ZkvError) and not (lacks_room(error) and (len(batches) > 1 or is_divisible)):
+            return _refuse_all(batches, error)
+        if isinstance(ended := error.__cause__, ScriptEnded) and ended.runner is not None:
+            ended.runner.ending = ended  # it does not run again with each half
+        if len(batches) > 1:
+            middle = len(batches) // 2
+            return [*await self._commit(batches[:middle], locks), *await self._commit(batches[middle:], locks)]
+        if not is_divisible and isinstance(error, RedisError):
+            return [batches[0].refuse(error)]
+        return [await self._commit_halves(batches[0])]
 
     async def _commit_halves(self, batch: CommandBatch) -> list[Reply]:
         """After a streamed reply, the second half is left for later: it can replace the string.

@@ -44,7 +44,7 @@ FAULTS = (
         "no timers while messages arrive",
         "60",
         "a busy node sends no heartbeats, and its followers apply nothing",
-        (Edit(_MULTIRAFT, "if not last_ms <= now_ms < until_ms or", "if not until_ms or now_ms < last_ms or"),),
+        (Edit(_MULTIRAFT, "if not self.now_ms <= now_ms < until_ms or", "if not until_ms or now_ms < self.now_ms or"),),
         seeds=0,
         tests=_TESTS,
         why="a simulated node soon has a turn without messages, which runs the timers",

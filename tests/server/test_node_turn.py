@@ -14,7 +14,6 @@ from zkv.core.shard.commands import Values
 from zkv.ids import NodeId
 from zkv.net import socket_io
 from zkv.net.clock import now_ms
-from zkv.net.poller import Poller
 from zkv.server import node as node_module
 from zkv.server.node import NodeProcess
 from zkv.server.settings import NodeSettings
@@ -33,21 +32,27 @@ def process(tmp_path: Path) -> Iterator[NodeProcess]:
     claimed.release()
 
 
+def watch_receives(monkeypatch: pytest.MonkeyPatch, seen) -> None:
+    """After each receive, call `seen` with the socket, the number of frames, and whether all were taken."""
+    for name in ("receive_all_from_router", "receive_one_from_router"):
+
+        def receive(socket, *more, original=getattr(socket_io, name), name=name):  # noqa: B008
+            frames = original(socket, *more)
+            seen(socket, len(frames), "all" in name)
+            return frames
+
+        monkeypatch.setattr(socket_io, name, receive)
+
+
 @pytest.mark.interpreted
 def test_clock_is_read_after_last_message_is_received(process: NodeProcess, monkeypatch: pytest.MonkeyPatch) -> None:
     steps: list[str] = []
-
-    def receive(socket: zmq.Socket[bytes], check: None, poller: Poller, most: int) -> list[tuple[bytes, bytes]]:
-        frames = receive_all_from_router(socket, check, poller, most)
-        steps.append(f"received {len(frames)}")
-        return frames
 
     def read_clock() -> int:
         steps.append("clock")
         return now_ms()
 
-    receive_all_from_router = socket_io.receive_all_from_router
-    monkeypatch.setattr(node_module.socket_io, "receive_all_from_router", receive)
+    watch_receives(monkeypatch, lambda socket, count, has_emptied: steps.append(f"received {count}"))
     monkeypatch.setattr(node_module, "now_ms", read_clock)
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     client = context.socket(zmq.DEALER)
@@ -101,17 +106,14 @@ def test_message_that_arrives_during_a_turn_is_received_next(
         list[int](),
     )
 
-    def receive(socket: zmq.Socket[bytes], check: None, poller: Poller, most: int) -> list[tuple[bytes, bytes]]:
-        frames = receive_all_from_router(socket, check, poller, most)
-        received.append(len(frames))
-        if frames and sum(received) == 1:
+    def after_receive(socket: zmq.Socket[bytes], count: int, has_emptied: bool) -> None:
+        received.append(count)
+        if count and sum(received) == 1:
             client.send(codec.encode(StatsRequest(1)))
             # The descriptor signals a message only if the socket was found empty before.
-            assert is_readable(socket.getsockopt(zmq.FD), 10) if most > 1 else socket.poll(10_000)
-        return frames
+            assert is_readable(socket.getsockopt(zmq.FD), 10) if has_emptied else socket.poll(10_000)
 
-    receive_all_from_router = socket_io.receive_all_from_router
-    monkeypatch.setattr(node_module.socket_io, "receive_all_from_router", receive)
+    watch_receives(monkeypatch, after_receive)
     client.send(codec.encode(large))
     for _ in range(100):
         process.turn()

@@ -24,9 +24,8 @@ def receive_all_from_router(
     socket: Socket,
     check: Callable[[bytes, zmq.Frame], bytes | None] | None = None,
     poller: Poller | None = None,
-    most: int = DRAIN_MAX,
 ) -> list[tuple[bytes, bytes]]:
-    """Returns (routing id, body) of each waiting message, at most `most` messages and about DRAIN_BYTES_MAX bytes.
+    """Returns (routing id, body) of each waiting message, at most DRAIN_MAX messages and about DRAIN_BYTES_MAX bytes.
 
     Messages with more frames than a routing id and a body are dropped. `check` returns the body of a frame of a
     peer; None: drop the message. `poller` learns whether the socket is empty.
@@ -35,7 +34,7 @@ def receive_all_from_router(
     size, is_empty = 0, False
     recv = socket.recv
     try:
-        for number in range(most):
+        for number in range(DRAIN_MAX):
             if number == 1 and not has_message(socket):
                 is_empty = True
                 break
@@ -56,6 +55,22 @@ def receive_all_from_router(
     if is_empty and poller is not None:
         poller.emptied(socket)
     return taken
+
+
+def receive_one_from_router(
+    socket: Socket, check: Callable[[bytes, zmq.Frame], bytes | None] | None
+) -> list[tuple[bytes, bytes]]:
+    """As `receive_all_from_router`, for only the first message."""
+    try:
+        peer = socket.recv(NOW)
+    except zmq.Again:
+        return []
+    frame = socket.recv(NOW, copy=False)
+    if frame.more:
+        _skip_rest(socket)
+        return []
+    body = frame.bytes if check is None else check(peer, frame)
+    return [] if body is None else [(peer, body)]
 
 
 def receive_all(socket: Socket) -> list[bytes]:

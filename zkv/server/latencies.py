@@ -38,7 +38,10 @@ class NodeLatencies:
 
     def end_turn(self, reads_served: int, writes_applied: int) -> None:
         """The replies of the turn are sent. The counts are those since the start of the process."""
-        now_s, requests, served = time.perf_counter(), self._requests, reads_served + writes_applied
+        requests, served = self._requests, reads_served + writes_applied
+        if served == self._served and not requests.has_ended_requests:
+            return
+        now_s = time.perf_counter()
         requests.end_turn(now_s, reads_served)
         if requests.slow:
             self._log_slow_requests()

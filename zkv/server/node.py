@@ -240,18 +240,22 @@ class NodeProcess:
         return Received(requests, self._decode_replies(from_coordinator), self._decode_broadcasts(broadcasts))
 
     def _receive_requests(self) -> Iterable[tuple[bytes, ClientMessage | PeerFrame]]:
-        """While messages arrive one by one, the look for a second one follows the turn: it is a system call."""
-        check = self._access.check if self._access is not None else None
-        most = 1 if self._expects_one and self._poller.was_empty else sockets.DRAIN_MAX
-        frames = socket_io.receive_all_from_router(self.router, check, self._poller, most)
-        return (len(frames) == 1 and self._decode_one(*frames[0])) or self._decode_requests(frames)
+        """Receive what waits. A single frame is returned in a list, which allows a steady turn.
 
-    def _decode_one(self, peer: bytes, body: bytes) -> list[tuple[bytes, ClientMessage | PeerFrame]]:
-        """Decode the only frame of a turn into a list, which allows a steady turn. It is empty for a bad frame."""
+        While messages arrive one by one, the look for a second one follows the turn: it is a system call.
+        """
+        check = self._access.check if self._access is not None else None
+        if self._expects_one and self._poller.was_empty:
+            frames = socket_io.receive_one_from_router(self.router, check)
+        else:
+            frames = socket_io.receive_all_from_router(self.router, check, self._poller)
+        if len(frames) != 1:
+            return self._decode_requests(frames)
+        peer, body = frames[0]
         try:
             message = codec.decode_to_node(body)
         except BadFrame:
-            return []
+            return self._decode_requests(frames)
         self._note_message(peer, message)
         self._note_frames(1, len(body))
         return [(peer, message)]
@@ -298,10 +302,13 @@ class NodeProcess:
             self.peers.round_trips.received(message.sender, message.echoed_ms[RAFT_LANE], self._turn_started_s)
 
     def _note_frames(self, count: int, size: int) -> None:
-        self.gauges.received += count
-        self.gauges.received_bytes += size
-        self._is_loaded = _LOADED_BYTES <= size <= limits.DRAIN_BYTES_MAX
-        self._expects_one = count <= 1 and size < _LOADED_BYTES and not self.store.flusher.has_other_clients
+        gauges = self.gauges
+        gauges.received += count
+        gauges.received_bytes += size
+        if size < _LOADED_BYTES:
+            self._is_loaded, self._expects_one = False, count <= 1 and not self.store.flusher.has_other_clients
+        else:
+            self._is_loaded, self._expects_one = size <= limits.DRAIN_BYTES_MAX, False
 
     def _decode_replies(self, frames: list[tuple[str, bytes]]) -> Iterator[CoordinatorMessage]:
         for address, body in frames:

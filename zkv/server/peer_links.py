@@ -80,7 +80,7 @@ class PeerLinks:
             self.send(cluster, peer, messages[:middle], now_ms, lane=lane)
             self.send(cluster, peer, messages[middle:], now_ms, lane=lane)
             return
-        link = self._link(node, address, lane)
+        link = self._links.get((node, lane)) or self._link(node, address, lane)
         if link is None:
             self.dropped += len(messages)
             return

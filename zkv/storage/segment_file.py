@@ -28,6 +28,7 @@ class SegmentFile:
         self.header = header
         self.size = size
         self.end = end
+        self.position = header.position_of(end)  # in the log, of the next record
         self._disk = disk
         self._file = file
         self._filled = end
@@ -76,11 +77,6 @@ class SegmentFile:
         """Append one record and flush it. Raises FlushFailed, or DiskFull, after which the same call may be retried."""
         self._write([segment_format.prefix(payload, self.position, self.header.salt), payload])
 
-    @property
-    def position(self) -> int:
-        """The log position of the next record."""
-        return self.header.position_of(self.end)
-
     def close(self) -> None:
         """Close the file."""
         self._disk.close(self._file)
@@ -93,4 +89,5 @@ class SegmentFile:
             self._filled = ahead
         self._disk.write(self._file, parts, self.end)
         self._disk.flush(self._file)
+        self.position += end - self.end
         self.end = end

@@ -6,6 +6,7 @@ SILENT_MS, the link must be reconnected. A node without other messages acknowled
 need no acknowledgement.
 """
 
+from collections import defaultdict
 from typing import Final
 
 from zkv.core.log_lines import warning
@@ -58,17 +59,17 @@ class LinkMonitor:
     """The links of one node to all its peers, two for each. The caller reconnects the links that `silent` returns."""
 
     def __init__(self) -> None:
-        self._peers: dict[NodeId, _Peer] = {}
+        self._peers: defaultdict[NodeId, _Peer] = defaultdict(_Peer)
         self._events: dict[NodeId, str] = {}
 
     def echo_timestamps(self, peer: NodeId) -> tuple[int, int]:
         """The last timestamp of the peer on each lane. The next frame returns them."""
-        messages, snapshots = self._peer(peer).lanes
+        messages, snapshots = self._peers[peer].lanes
         return messages.received_ms, snapshots.received_ms
 
     def sent(self, peer: NodeId, lane: int, now_ms: int, *, empty: bool) -> None:
         """A frame with the timestamp `now_ms` was passed to the link."""
-        known = self._peer(peer)
+        known = self._peers[peer]
         link = known.lanes[lane]
         link.sent_ms = now_ms
         link.blocked_ms = None
@@ -79,7 +80,7 @@ class LinkMonitor:
 
     def blocked(self, peer: NodeId, lane: int, now_ms: int) -> None:
         """The link accepted no frame, for example because it has no connection."""
-        link = self._peer(peer).lanes[lane]
+        link = self._peers[peer].lanes[lane]
         if link.blocked_ms is None:
             link.blocked_ms = now_ms
         elif now_ms - link.blocked_ms >= SILENT_MS:
@@ -90,7 +91,7 @@ class LinkMonitor:
 
         Such a peer counts as silent.
         """
-        known = self._peer(frame.sender)
+        known = self._peers[frame.sender]
         known.has_reported = True
         if frame.protocol != known.protocol:
             self._update_protocol(frame.sender, known, frame.protocol)
@@ -159,9 +160,3 @@ class LinkMonitor:
             self._events[peer] = warning(versions.version_mismatch(f"refused node {peer}: it", protocol, "this node"))
         elif was_incompatible:
             self._events[peer] = f"node {peer} now speaks protocol {protocol}, which is compatible"
-
-    def _peer(self, peer: NodeId) -> _Peer:
-        known = self._peers.get(peer)
-        if known is None:
-            known = self._peers[peer] = _Peer()
-        return known

@@ -69,7 +69,7 @@ class MultiRaft(Generic[M]):
         self.rng = rng
         self.timing = timing
         self.on_pause: Callable[[int], None] = lambda elapsed_ms: None  # called by `tick` after a long gap
-        self._pause_ms = timing.election_ms_min // 2
+        self.pause_ms = timing.election_ms_min // 2
         self.clock = MonotonicClock()
         self.now_ms = 0  # of the present turn
         self.pipeline = GroupCommit()
@@ -118,9 +118,12 @@ class MultiRaft(Generic[M]):
         return self._turn.effects
 
     def set_time_before(self, reading_ms: int, until_ms: int) -> bool:
-        """Begin a turn without timers, if the time is before `until_ms`. False: the turn must begin with `tick`."""
-        now_ms, last_ms = reading_ms + self.clock.shift_ms, self.now_ms
-        if not last_ms <= now_ms < until_ms or now_ms - last_ms > self._pause_ms or self._turn.touched:
+        """Begin a turn without timers, if the time is before `until_ms`. False: the turn must begin with `tick`.
+
+        `until_ms` is at most `pause_ms` after the last `tick`, so no pause goes unnoticed.
+        """
+        now_ms = reading_ms + self.clock.shift_ms
+        if not self.now_ms <= now_ms < until_ms or self._turn.touched:
             return False
         self.clock.last_ms = reading_ms
         self.now_ms = self._turn.now_ms = now_ms
@@ -131,7 +134,7 @@ class MultiRaft(Generic[M]):
         if reading_ms == self.clock.last_ms:
             return
         now_ms, went_back = self.clock.read(reading_ms)
-        if now_ms - self.now_ms > self._pause_ms:
+        if now_ms - self.now_ms > self.pause_ms:
             self.on_pause(now_ms - self.now_ms)
         self.now_ms = self._turn.now_ms = now_ms
         for hosted in self._turn.touched:  # between the turns, with the old time: a lease may have expired

@@ -77,7 +77,7 @@ from zkv.core.shardmap.follower import MapFollower
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion, Partitioner
 from zkv.core.shardmap.partitioner import partition_of, user_key
 from zkv.core.snapshot.messages import SnapshotMessage
-from zkv.ids import NodeId, ReplicaId
+from zkv.ids import NodeId, ReplicaId, ShardId
 
 _THIS_NODE = NodeId("")
 _NORMAL = NodeConditions()
@@ -202,7 +202,7 @@ class Node:
         if self._continues_turn:
             self.service.reads.begin()
             return
-        self._timers_at_ms = now_ms + _TIMERS_MS
+        self._timers_at_ms = now_ms + min(_TIMERS_MS, self.host.pause_ms)
         is_due = self.periodic_work.is_due(now_ms)
         if is_due or self.snapshot_streams.busy or self.merge_driver.is_busy:  # both share one rate limit
             self.snapshot_streams.begin(
@@ -398,15 +398,18 @@ class Node:
         if reads.waiters:
             reads.rows_changed(changes)
 
-    def take_replies(self, effects: Effects) -> list[tuple[bytes, Message]]:
-        """Return the replies to clients, and add those to other nodes to `effects`. The last step of a turn."""
+    def take_replies(self, effects: Effects, changed: ShardId | None = None) -> list[tuple[bytes, Message]]:
+        """The last step of a turn: return the replies to clients, and add those to other nodes to `effects`.
+
+        `changed`: the turn has changed no other shard.
+        """
         service, answers = self.service, self.pending.answers
         replies = to_clients(answers, self._map_version, self.identity.node) if answers else []
         if answers or service.forwards:
             add_to_peers(effects, answers, service.forwards, self.follower.map, self.frames.users)
         self.frames.users.clear()
         feeds = service.reads.changefeeds
-        if service.needs_timers or (effects.changes and feeds.waiting and feeds.has_news()):
+        if service.needs_timers or (effects.changes and feeds.waiting and feeds.has_news(changed)):
             self._timers_at_ms = 0
         return replies
 

@@ -42,6 +42,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import (
     ALL,
     EFFECT_NONE,
+    MAJORITY,
     Evict,
     GetWithTtl,
     ReadGroup,
@@ -231,8 +232,7 @@ class RequestService:
             detail = "the client id's timestamp is too far in the future"
             self.refuse(group, route, Reason.UNAVAILABLE, detail, retry_ms=_CLOCK_SKEW_RETRY_MS)
             return
-        is_splitting = hosted.shard in self._splitting_shards or hosted.replica.has_pending_range_change
-        if is_splitting and is_below_majority(group.copies, voters):
+        if voters and self._is_splitting(hosted) and is_below_majority(group.copies, voters):
             self._reply(route, refusals.rejected_during_split(group))
             return
         queue = self._pending.queue(hosted.shard)
@@ -250,6 +250,9 @@ class RequestService:
         self._shards_with_writes[hosted.shard] = queue
         if isinstance(group, AtomicGroup) and group.is_part:
             self.transaction_shards.add(hosted.shard)
+
+    def _is_splitting(self, hosted: LocalReplica[ShardStateMachine]) -> bool:
+        return hosted.shard in self._splitting_shards or hosted.replica.has_pending_range_change
 
     def _resume(self, writes: list[PendingWrite]) -> None:
         """Propose writes of one shard that have waited for caches, before those that have arrived since."""
@@ -413,31 +416,34 @@ class RequestService:
     ) -> None:
         entry = None
         machine = hosted.machine if hosted is not None and hosted.replica.role is Role.LEADER else None
-        if hosted is not None and machine is not None and hosted.shard in self.grants.shards:
-            writes = self.grants.shards[hosted.shard].admit(writes)
-            if not writes:
+        if hosted is not None and machine is not None:
+            if hosted.shard in self.grants.shards and not (writes := self.grants.shards[hosted.shard].admit(writes)):
                 return
-        if hosted is not None and machine is not None and self.clocks.before_writes(hosted, machine):
-            payload = records.encode([write.group for write in writes])
-            entry = self._host.activate(hosted).propose(EntryKind.BATCH, payload)
-            self._request_sampler.proposed(hosted.shard, len(payload))
-        if entry is None:
+            if self.clocks.before_writes(hosted, machine):
+                payload = records.encode([write.group for write in writes])
+                entry = self._host.activate(hosted).propose(EntryKind.BATCH, payload)
+                self._request_sampler.proposed(hosted.shard, len(payload))
+        if entry is None or hosted is None or machine is None:
             for write in writes:
                 self._pending.leadership_lost(write, EFFECT_NONE)
             return
         queue.proposed[entry.index] = (entry.term, writes)
-        assert hosted is not None
-        assert hosted.machine is not None
-        voters = len(hosted.machine.descriptor.membership.voters)
+        for write in writes:
+            if write.group.copies != MAJORITY:
+                self._await_copies(hosted, machine, write, EntryId(entry.index, entry.term))
+
+    def _await_copies(
+        self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, write: PendingWrite, entry: EntryId
+    ) -> None:
+        """A proposed write asks for fewer or more copies than a majority."""
+        copies, voters = write.group.copies, len(machine.descriptor.membership.voters)
         # The result is known before the commit only if no earlier entry in the log can cause a rejection.
         is_certain = hosted.replica.is_current and self._evicted_at.get(hosted.shard, 0) <= hosted.replica.applied
-        for write in writes:
-            copies = write.group.copies
-            if copies > 0 and is_certain and self._may_reply_early(hosted, hosted.machine, write.group):
-                queue.copies.append(PendingReplication(write, EntryId(entry.index, entry.term), copies, None))
-                self._pending.has_waiting = True
-            elif copies == ALL or 2 * copies > voters + 1:
-                hosted.replica.send_to_all()
+        if copies > 0 and is_certain and self._may_reply_early(hosted, machine, write.group):
+            self._pending.queue(hosted.shard).copies.append(PendingReplication(write, entry, copies, None))
+            self._pending.has_waiting = True
+        elif copies == ALL or 2 * copies > voters + 1:
+            hosted.replica.send_to_all()
 
     def _may_reply_early(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: WritingGroup

@@ -66,7 +66,7 @@ class ShardClocks:
         protocol_of: Callable[[NodeId], int],
     ) -> None:
         """The clocks of `paused` shards do not move. `protocol_of`: the version that another node has stated."""
-        self.search = ExpirySearch(host, self.horizon_ms)
+        self.search = ExpirySearch(host, self.clock_ms)
         self._protocol_of = protocol_of
         self._setting_ttls: set[ShardId] = set()  # shards with a write of this turn that gives a row a TTL
         self._host = host
@@ -97,10 +97,6 @@ class ShardClocks:
             hosted = self._host.hosted.get(shard)
             if hosted is not None and hosted.machine is not None and hosted.replica.role is Role.LEADER:
                 self._advance_if_due(hosted, hosted.machine)
-
-    def horizon_ms(self, hosted: Hosted, machine: ShardStateMachine) -> int:
-        """The time up to which the rows of a led shard are deleted now."""
-        return self.clock_ms(hosted, machine)
 
     def skip(self, shard: ShardId, elapsed_ms: int) -> None:
         """So much of this node's time does not count for the shard's clock."""
@@ -269,12 +265,11 @@ class ShardClocks:
         if not self.can_store_in_rows(hosted, machine):
             return replica.propose(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))
         due = self.search.of(hosted, machine)
-        horizon_ms = clock_ms + self.horizon_ms(hosted, machine) - self.clock_ms(hosted, machine)
-        keys = due.take(horizon_ms)
-        entry = replica.propose(EntryKind.EXPIRE, encode(Expire(clock_ms, horizon_ms, keys)))
+        keys = due.take(clock_ms)
+        entry = replica.propose(EntryKind.EXPIRE, encode(Expire(clock_ms, clock_ms, keys)))
         if entry is None:
             for key in keys:
-                due.add(key, horizon_ms)
+                due.add(key, clock_ms)
         return entry
 
     def _advance_if_due(self, hosted: Hosted, machine: ShardStateMachine) -> None:
@@ -297,5 +292,5 @@ class ShardClocks:
         if expirations.is_running:
             left_ms = min(expirations.highest_ms - clock_ms, _ADVANCE_MS - idle_ms)
         if expirations.in_rows:
-            left_ms = min(left_ms, self.search.of(hosted, machine).next_ms() - self.horizon_ms(hosted, machine))
+            left_ms = min(left_ms, self.search.of(hosted, machine).next_ms() - clock_ms)
         return left_ms

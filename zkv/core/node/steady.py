@@ -92,7 +92,7 @@ class SteadyTurns:
         self.count += 1
         effects.changes = changes
         node.note_changes(changes)
-        answers = node.take_replies(effects)
+        answers = node.take_replies(effects, reply.shard)
         if effects.messages:  # replies to forwarded writes
             io.send_to_peers(effects.messages, RAFT_LANE)
             effects.messages = {}

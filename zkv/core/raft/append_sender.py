@@ -60,12 +60,6 @@ class HeartbeatTimer:
             else min(self.heartbeat_at_ms, self.commit_notice_at_ms)
         )
 
-    def is_steady(self, now_ms: int) -> bool:
-        """Whether neither a heartbeat nor a commit notice is due at this time."""
-        if self.heartbeat or self.commit_notice_due or now_ms >= self.heartbeat_at_ms:
-            return False
-        return self.commit_notice_at_ms is None or now_ms < self.commit_notice_at_ms
-
     def tick(self, now_ms: int) -> None:
         """Record what is due. The next `ready` sends it."""
         if self.commit_notice_at_ms is not None and now_ms >= self.commit_notice_at_ms:

@@ -25,6 +25,7 @@ class LeaderState:
 
     __slots__ = (
         "_any_disk_full",
+        "_awaited",
         "_check_quorum_from_ms",
         "_is_only_voter",
         "_is_voter",
@@ -60,6 +61,7 @@ class LeaderState:
         self.transfer = LeaderTransfer()
         self._check_quorum_from_ms = now_ms
         self._any_disk_full = False
+        self._awaited: tuple[Progress, tuple[Entry, ...]] | None = None  # the steady append since the last `tick`
         self.set_membership(membership, now_ms)
 
     def set_membership(self, membership: Membership, now_ms: int) -> list[Progress]:
@@ -119,6 +121,7 @@ class LeaderState:
 
         Returns False if no majority answers, which is checked at each heartbeat.
         """
+        self._awaited = None
         if paused:
             self.defer_quorum_check(now_ms + 2 * self._timing.heartbeat_ms)
         if self.hibernation.active:
@@ -419,41 +422,44 @@ class LeaderState:
 
     # Steady turns: each method does the usual case, or returns nothing and changes nothing
 
-    def _steady_peer(self, now_ms: int) -> Progress | None:
-        """The peer that commits the new entries, if it has all earlier ones and nothing else is due or in progress."""
-        log = self._log
-        if len(self.peers) != 2 or self._any_disk_full or self.rolled_back or self.rounds.wanted:
-            return None
-        if self.transfer.target is not None or self.transfer.ordered or self.hibernation.offered:
-            return None
-        peer = self.thrifty.steady_peer(now_ms) if self.heartbeat_timer.is_steady(now_ms) else None
-        return peer if peer is not None and self.term_start <= log.applied == log.committed == peer.match else None
-
     def send_steadily(self, now_ms: int) -> tuple[Member, AppendRequest] | None:
-        """The usual case of `send`: one append to one peer. Its entries count as handed out for the disk."""
-        peer, log = self._steady_peer(now_ms), self._log
-        after = log.applied
-        entries = log.hand_out_steadily() if peer is not None and peer.next == after + 1 else ()
-        if peer is None or not entries:
+        """The usual case of `send`: one append to a peer that has all earlier entries, and nothing else is due.
+
+        The entries count as handed out for the disk.
+        """
+        log, timer, rounds = self._log, self.heartbeat_timer, self.rounds
+        if timer.heartbeat or timer.commit_notice_due or rounds.wanted or self.transfer.target is not None:
+            return None
+        if len(self.peers) != 2 or self._any_disk_full or self.rolled_back or now_ms >= self.thrifty.commit_overdue_ms:
+            return None
+        peer, after = self.thrifty.steady_peer(), log.applied
+        if peer is None or not self.term_start <= after == peer.match:
+            return None
+        entries = log.hand_out_steadily()
+        if not entries:
             return None
         echo_ms = peer.stamp_ms if self.has_quorum_contact(now_ms) else -1
-        peer.next, peer.sent_commit = log.last_index + 1, after
-        (shard, own, term), member, round_ = self._sender, peer.member, self.rounds.start(now_ms)
+        peer.next, peer.sent_commit, self._awaited = log.last_index + 1, after, (peer, entries)
+        (shard, own, term), member, round_ = self._sender, peer.member, rounds.start(now_ms)
         request = AppendRequest(shard, own, member.replica, term, after, term, after, round_, echo_ms, entries, False)
         return member, request
 
     def commit_steadily(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
-        """The usual case of `tick`, `on_reply` and `committed`: the reply commits all entries, which it returns."""
-        peer, log, rounds = self._steady_peer(now_ms), self._log, self.rounds
-        if peer is None or reply.sender != peer.member.replica or not reply.accepted or reply.disk_full:
+        """The usual case of `tick`, `on_reply` and `committed`: the reply commits the last append. Returns its entries.
+
+        A full turn calls `tick` before it changes a leader. So without one, all that `send_steadily` has checked holds.
+        """
+        awaited, log, rounds = self._awaited, self._log, self.rounds
+        if awaited is None or now_ms >= self.heartbeat_timer.due_ms:
             return ()
-        if not (reply.match == log.last_index == log.persisted == peer.next - 1):
+        peer, entries = awaited
+        if reply.sender != peer.member.replica or not reply.accepted or reply.disk_full:
             return ()
-        entries = log.new_plain_entries() if peer.round < reply.round <= rounds.current else ()
-        if not entries:
+        if reply.round != rounds.current or not reply.match == log.last_index == log.persisted:
             return ()
+        self._awaited = None
         peer.last_reply_ms, peer.round, peer.stamp_ms = now_ms, reply.round, reply.stamp_ms
-        peer.accepted(reply.match, rounds.current)
+        peer.accepted(reply.match, reply.round)
         rounds.answer(reply.round)
         log.committed = reply.match
         self.committed(now_ms)

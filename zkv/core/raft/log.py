@@ -265,19 +265,13 @@ class Log:
 
     # Steady turns: each method does the usual case, or returns nothing and changes nothing
 
-    def new_plain_entries(self) -> tuple[Entry, ...]:
-        """The entries after `applied`, if all of them are plain. Unlike `take`, this has no limit."""
-        entries = tuple(self._entries[self.applied - self.start_index :])
+    def hand_out_steadily(self) -> tuple[Entry, ...]:
+        """The usual case of `take_unstable` at a leader: the entries are plain, and all earlier ones are applied."""
+        applied = self.applied
+        entries = tuple(self._entries[applied - self.start_index :]) if self._next_unstable == applied + 1 else ()
         for entry in entries:
             if entry.kind not in _PLAIN:
                 return ()
-        return entries
-
-    def hand_out_steadily(self) -> tuple[Entry, ...]:
-        """The usual case of `take_unstable` at a leader: all earlier entries are applied."""
-        if self._next_unstable != self.applied + 1:
-            return ()
-        entries = self.new_plain_entries()
         self._next_unstable += len(entries)
         return entries
 

@@ -107,20 +107,16 @@ class ThriftyReplication:
         waits = now_ms < self.commit_overdue_ms if log.committed < log.last_index else notice_due
         return waits and log.bytes_between(peer.next - 1, log.last_index) < limits.THRIFTY_BYTES_MAX
 
-    def steady_peer(self, now_ms: int) -> Progress | None:
-        """The one peer that gets new entries now and whose reply commits them, if the group has three voters.
+    def steady_peer(self) -> Progress | None:
+        """After a proposal in a group of three voters: the one peer that gets the entries now.
 
-        The other peer's entries are then deferred until `commit_overdue_ms`, or to the commit notice. None: `defers`
-        must decide for each peer.
+        Those for the other peer are then deferred until `commit_overdue_ms`, or after their commit until the commit
+        notice. None: `defers` must decide for each peer.
         """
-        if len(self._peers) != 2 or self._replaced_ms or now_ms >= self.commit_overdue_ms:
+        if len(self._peers) != 2 or self._replaced_ms:
             return None
         first, second = self._first_group[0], self._second_group[0]
-        if first.phase is not Phase.REPLICATE or second.phase is not Phase.REPLICATE:
-            return None
-        if not self._send_to_all_until <= second.match == second.next - 1:
-            return None
-        if first.last_index_max or second.last_index_max:
+        if not (first.is_steady and second.is_steady and self._send_to_all_until <= second.match):
             return None
         size = self._log.bytes_after(second.match)
         return first if size < limits.THRIFTY_BYTES_MAX and size <= limits.APPEND_BYTES_MAX else None

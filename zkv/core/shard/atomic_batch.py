@@ -212,7 +212,10 @@ class AtomicGroup(Message, tag=4, frozen=True, gc=False):
     @property
     def count(self) -> int:
         """The number of operations."""
-        return sum([len(batch.operations) for batch in self.batches])
+        count = 0
+        for batch in self.batches:  # here and below, a loop is faster than a generator for the usual single batch
+            count += len(batch.operations)
+        return count
 
     @property
     def first(self) -> int:
@@ -227,17 +230,26 @@ class AtomicGroup(Message, tag=4, frozen=True, gc=False):
     @property
     def prepares(self) -> bool:
         """Whether a batch locks keys until another shard commits."""
-        return any(batch.commit_shard is not None for batch in self.batches)
+        for batch in self.batches:  # noqa: SIM110
+            if batch.commit_shard is not None:
+                return True
+        return False
 
     @property
     def is_part(self) -> bool:
         """Whether the batches are parts of transactions over several shards."""
-        return any(batch.is_part for batch in self.batches)
+        for batch in self.batches:  # noqa: SIM110
+            if batch.commit_shard is not None or batch.participants:
+                return True
+        return False
 
     @property
     def operations(self) -> tuple[AtomicOperation, ...]:
         """The operations of all batches."""
-        return tuple(chain.from_iterable([batch.operations for batch in self.batches]))
+        batches = self.batches
+        if len(batches) == 1:
+            return batches[0].operations
+        return tuple(chain.from_iterable([batch.operations for batch in batches]))
 
 
 class PartGroup(AtomicGroup, tag=20, frozen=True, gc=False):

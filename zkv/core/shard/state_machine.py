@@ -71,6 +71,7 @@ FROZEN_RETRY_MS = 20  # after which a client retries
 _CLOSED_RECORD = b"c"  # key in the shard metadata, which splits and merges pass on
 
 _BATCH = int(EntryKind.BATCH)
+_CLOCKS = frozenset({int(EntryKind.ADVANCE_CLOCK), int(EntryKind.EXPIRE)})
 _membership = msgspec.msgpack.Decoder(Membership)
 _evict = msgspec.msgpack.Decoder(Evict)
 
@@ -150,8 +151,14 @@ class ShardStateMachine:
         if entry.kind == _BATCH:
             for group in records.decode_batch(entry.payload) if groups is None else groups:
                 outcomes.append(self._apply_group(group, changes))
-            self._index, self._term = entry.index, entry.term
-            return outcomes
+        elif entry.kind in _CLOCKS:
+            self._advance_clock(entry, changes)
+        else:
+            self._apply_rare(entry, changes)
+        self._index, self._term = entry.index, entry.term
+        return outcomes
+
+    def _apply_rare(self, entry: Entry, changes: WriteBatch) -> None:
         match EntryKind(entry.kind):
             case EntryKind.MEMBERSHIP:
                 members = _membership.decode(entry.payload)
@@ -167,8 +174,6 @@ class ShardStateMachine:
                 self._merge(entry, changes)
             case EntryKind.RESOLVE:
                 self._resolve(entry.payload, changes)
-            case EntryKind.ADVANCE_CLOCK | EntryKind.EXPIRE:
-                self._advance_clock(entry, changes)
             case EntryKind.CHANGE_RETENTION:
                 if self.merging.state.frozen is None:  # as for EVICT
                     retention = decode_set_retention(entry.payload)
@@ -184,8 +189,6 @@ class ShardStateMachine:
             case _:
                 raise AssertionError(f"an entry of kind {entry.kind} cannot be in a shard's log")
         self._update_guard()
-        self._index, self._term = entry.index, entry.term
-        return outcomes
 
     def finish(self, changes: WriteBatch) -> None:
         """Add the records that must be written together with the rows of this turn."""

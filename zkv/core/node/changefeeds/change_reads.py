@@ -58,8 +58,10 @@ class ChangeReads:
             return self._retention.next_ms()
         return self._host.now_ms if self.has_news() else min(self._check_at_ms, self._retention.next_ms())
 
-    def has_news(self) -> bool:
-        """Whether a shard for which a read waits has changed since the last `run`."""
+    def has_news(self, changed: ShardId | None = None) -> bool:
+        """Whether a shard for which a read waits has changed since the last `run`. Only `changed` can have."""
+        if changed is not None and changed not in self.waiting:
+            return False
         return any(self._seen.get(shard) != self._state(shard) for shard in self.waiting)
 
     def accept(self, hosted: Hosted, machine: ShardStateMachine, group: ReadChanges, route: ReplyRoute) -> None:

@@ -35,6 +35,11 @@ class RequestLatencies:
         self._delayed_reads: dict[float, int] = {}  # number by the start of the turn that received them
         self._writes: dict[float, int] = {}
 
+    @property
+    def has_ended_requests(self) -> bool:
+        """Whether a request that has waited was answered since `end_turn`."""
+        return bool(self._writes or self._delayed_reads or self.slow)
+
     def delayed_read(self, received_s: float) -> None:
         """Count a read that an earlier turn received."""
         self._delayed_reads[received_s] = self._delayed_reads.get(received_s, 0) + 1

@@ -34,7 +34,7 @@ class ExpiryDeletions:
 
     def advance_clock(self, turn: WriteBatch, clock_ms: int) -> None:
         """Move the clock, and delete the rows whose old records have expired."""
-        if self._expirations.advance(clock_ms):
+        if self._expirations.advance(clock_ms) and self._expirations.old.by_key:
             for key in self._expirations.old.take_expired(clock_ms, self._is_locked):
                 self._delete(turn, key)
 
@@ -42,7 +42,8 @@ class ExpiryDeletions:
         """Apply the entry. The leader gets a notice of each named row that it must name again."""
         self._expirations.store_in_rows()
         self.advance_clock(turn, entry.clock_ms)
-        self._convert_old_records(turn)
+        if self._expirations.old.by_key:
+            self._convert_old_records(turn)
         notice, size = self._expirations.notice or _no_notice, 0
         for key in filter(own.owns, entry.keys):  # after a split, the others are rows of the new shard
             if size > limits.EXPIRE_READ_BYTES:

@@ -9,6 +9,7 @@ import pytest
 from tests.polling import is_readable
 from zkv.core.raft.messages import Entry, LogBatch, LogItem
 from zkv.ids import ReplicaId
+from zkv.net.wakeup import WakeupEvent
 from zkv.server.flusher import Flush, Flusher, InlineFlusher
 from zkv.storage import recovery
 from zkv.storage.disk import Disk
@@ -104,6 +105,20 @@ def test_checkpoint_keeps_its_place_between_batches(flusher: Flush, log: Log, tm
     assert indexes(tmp_path) == [2, 3]
     log.delete_obsolete()
     assert [path.name for path in tmp_path.iterdir()] == ["000000000002.log"]
+
+
+@pytest.mark.interpreted
+def test_done_clears_the_wakeup_of_a_thread_that_is_slow_to_go_on(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the loop would find the descriptor readable again and again, and keep the thread from the processor."""
+    is_done, set_event = threading.Event(), WakeupEvent.set
+    monkeypatch.setattr(WakeupEvent, "set", lambda event: (set_event(event), is_done.wait(0.2)))
+    flusher = Flusher(log)
+    ticket = flusher.submit(payload(1))
+    assert is_readable(flusher, WAIT_S)
+    assert flusher.done() == ticket
+    assert not is_readable(flusher, 0)
+    is_done.set()
+    flusher.close()
 
 
 def test_done_clears_the_wakeup(flusher: Flush) -> None:

@@ -147,6 +147,7 @@ class Flusher:
         self._clock = clock
         self._wakeup = WakeupEvent()
         self._wakeup_is_set = False
+        self._wakeup_lock = threading.Lock()  # the event and its flag change together
         self._needs_signal = False  # a flush in `submit` has ended since the last `done`
         self._jobs: SimpleQueue[tuple[Callable[[bytes], None], bytes, int, bool] | None] = SimpleQueue()
         self._awaited: SimpleQueue[int] = SimpleQueue()  # finished tickets for which `submit` waits or has waited
@@ -181,8 +182,9 @@ class Flusher:
     def done(self) -> int:
         self._needs_signal = False
         if self._wakeup_is_set:
-            self._wakeup_is_set = False
-            self._wakeup.clear()
+            with self._wakeup_lock:
+                self._wakeup_is_set = False
+                self._wakeup.clear()
         if self._error is not None:
             error = self._error
             self._dropped_up_to = self._submitted
@@ -250,5 +252,6 @@ class Flusher:
             raise
 
     def _wake(self) -> None:
-        self._wakeup.set()
-        self._wakeup_is_set = True  # set last: `done` then always finds an event to clear
+        with self._wakeup_lock:
+            self._wakeup_is_set = True
+            self._wakeup.set()

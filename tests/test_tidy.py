@@ -42,6 +42,7 @@ DEEP_FUNCTIONS = {
 TOP_LEVEL = {"zkv/server/run.py", "zkv/sim/run.py", "zkv/gateway/redis/commands/scripts/worker_handles.py"}
 # Top level of a client's command: every error becomes its reply and a line of the log.
 TOP_LEVEL |= {f"zkv/gateway/{folder}/connection.py" for folder in ("connections", "http", "mongo", "redis/server")}
+TOP_LEVEL |= {"zkv/gateway/redis/server/command_queue.py"}
 # Top level of a task of a gateway: the commands that wait for it get the error, or it is logged.
 TOP_LEVEL |= {
     "zkv/gateway/background.py",

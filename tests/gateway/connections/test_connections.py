@@ -34,7 +34,7 @@ from zkv.gateway.mongo.frames import EXHAUST_ALLOWED, MORE_TO_COME
 from zkv.gateway.redis.model.rows import encode_string
 from zkv.gateway.redis.protocol import limits as redis_limits
 from zkv.gateway.redis.protocol.parser import CommandParser
-from zkv.gateway.redis.server.connection import RedisConnection
+from zkv.gateway.redis.server.command_queue import CommandQueue
 from zkv.gateway.redis.server.sessions.session import Session
 from zkv.net import machine
 
@@ -370,8 +370,8 @@ async def test_a_reply_that_cannot_be_encoded_gives_an_error(monkeypatch, protoc
     [
         ("http", RequestReader, "on_headers_complete", b"HTTP/1.1 500 "),
         ("redis", CommandParser, "feed", b"-UNKNOWN "),
-        ("redis", RedisConnection, "_take_shortcut", b"-UNKNOWN "),
-        ("redis", RedisConnection, "_tallies", b"-UNKNOWN "),
+        pytest.param("redis", CommandQueue, "take_shortcut", b"-UNKNOWN ", marks=pytest.mark.interpreted),
+        pytest.param("redis", CommandQueue, "_tallies", b"-UNKNOWN ", marks=pytest.mark.interpreted),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )

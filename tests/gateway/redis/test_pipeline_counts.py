@@ -31,7 +31,7 @@ def answered(commands: list[bytes], error: Exception | None = None) -> tuple[Sta
         client, transport = ShortcutClient(error, ROWS.get), Transport()
         connection = RedisServer(MemoryRows(), 6379, Channels(), client=client).connection()
         connection.connection_made(transport)
-        connection._statistics.set_threshold(0)
+        connection._queue._statistics.set_threshold(0)
         connection.data_received(b"".join(command + b"\r\n" for command in commands))
         await asyncio.sleep(0)  # the request has its result, and the connection does not know it yet
         profile = sys.getprofile()
@@ -43,7 +43,7 @@ def answered(commands: list[bytes], error: Exception | None = None) -> tuple[Sta
         finally:
             sys.setprofile(profile)
             gc.enable()
-        return connection._statistics
+        return connection._queue._statistics
 
     return asyncio.run(run()), calls.count("call")
 

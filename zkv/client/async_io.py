@@ -11,7 +11,6 @@ A lone request skips the inbox and the turns: it leaves at once, and the sockets
 """
 
 import asyncio
-import weakref
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
@@ -51,6 +50,7 @@ class AsyncIo:
         self._is_closed = False
         self._is_unreferenced = False
         self._hits = 0
+        self._release = guards.WeakTarget(self.release)
         self._loop.add_reader(sockets.poller.fileno(), self._read)
         self._sending = self._loop.call_soon(self._send)
 
@@ -123,6 +123,7 @@ class AsyncIo:
         if self._loop.is_running() and asyncio._get_running_loop() is not self._loop:
             raise guards.other_loop()
         self._is_closed = True
+        self._release.cancel()
         for timer in (self._timer, self._short_timer):
             if timer is not None:
                 timer.cancel()
@@ -136,14 +137,7 @@ class AsyncIo:
 
     def release_function(self) -> Callable[[], None]:
         """A function that calls `release`. It has a weak reference: a call in progress can refer to the client."""
-        reference = weakref.ref(self)
-
-        def release() -> None:
-            referent = reference()
-            if referent is not None:  # otherwise `SocketLoop` closes the sockets
-                referent.release()
-
-        return release
+        return self._release.caller()  # if this object is collected too, `SocketLoop` closes the sockets
 
     def release(self) -> None:
         """The client was garbage-collected, in any thread. Close when the calls in progress have ended."""

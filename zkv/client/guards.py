@@ -158,6 +158,28 @@ class Collected:
         self._finalizer.detach()
 
 
+class WeakTarget:
+    """Stands for a method of a compiled class, which supports no weak references. The method's owner holds it."""
+
+    def __init__(self, method: Callable[[], object]) -> None:
+        self._method: Callable[[], object] | None = method
+
+    def caller(self) -> Callable[[], None]:
+        """A function that calls the method as long as its owner exists, and does not keep the owner alive."""
+        reference = weakref.ref(self)
+
+        def call() -> None:
+            target = reference()
+            if target is not None and (method := target._method) is not None:
+                method()
+
+        return call
+
+    def cancel(self) -> None:
+        """No call is needed any more. The owner can now be freed without a garbage collection."""
+        self._method = None
+
+
 def warn_unclosed() -> None:
     """Report that a client was garbage-collected without `close`."""
     warnings.warn("a zkv client was never closed: use `with`, or call `close`", ResourceWarning, stacklevel=2)

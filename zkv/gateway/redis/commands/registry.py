@@ -333,6 +333,6 @@ def counted_keys(position: int, *before: int) -> KeyFinder:
     def find(arguments: Sequence[bytes]) -> Sequence[bytes]:
         text = arguments[position] if len(arguments) > position else b""
         count = int(text) if text.isdigit() and len(text) < 20 else 0
-        return [*(arguments[one] for one in before), *arguments[position + 1 : position + 1 + count]]
+        return [*[arguments[one] for one in before], *arguments[position + 1 : position + 1 + count]]
 
     return find

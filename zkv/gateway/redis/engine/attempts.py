@@ -10,7 +10,6 @@ keeps each row as it first saw it, and the commit requires the versions of all r
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from types import CoroutineType
 from typing import Any, Final, Generic, TypeVar
 
 from msgspec.structs import replace
@@ -191,7 +190,7 @@ class Attempts(Generic[T]):
         )
         try:
             result: Any = await self._run_long(view) if self._is_long else briefly(self._run_commands, view)
-            if type(result) is CoroutineType:  # there are scripts
+            if isinstance(result, Coroutine):  # there are scripts
                 result = await result
             is_large = self._is_long or view.key_count > BATCH_OPERATIONS_MAX
             writes = await in_slices(View.writes, view) if is_large else view.writes()

@@ -127,8 +127,10 @@ def separator_of(lower: Any, upper: Any, length: int) -> Any:
         return upper
     if isinstance(upper, tuple) and lower[:-1] != upper[:-1]:
         return cut(upper, 0)
-    differing = (at + 1 for at in range(length) if below[at : at + 1] != above[at : at + 1])
-    return cut(upper, next(differing, length))
+    for at in range(length):
+        if below[at : at + 1] != above[at : at + 1]:
+            return cut(upper, at + 1)
+    return cut(upper, length)
 
 
 def item_bytes(item: object) -> int:

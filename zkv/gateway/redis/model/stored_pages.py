@@ -1,6 +1,6 @@
 """The rows of the pages of a collection: how an execution reads them, and what its commit writes."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, Protocol, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation
@@ -45,9 +45,14 @@ class StoredPages:
 
     def require(self, level: int, numbers: Sequence[int], ahead: Sequence[int] = ()) -> None:
         """See Source.require."""
-        is_known = self._rows.is_known
-        if missing := [one for number in each(numbers) if not is_known(one := self._address(level, number))]:
-            raise Missing(missing, (one for number in ahead if not is_known(one := self._address(level, number))))
+        if missing := [*self._unknown(level, each(numbers))]:
+            raise Missing(missing, self._unknown(level, ahead))
+
+    def _unknown(self, level: int, numbers: Iterable[int]) -> Iterator[RowAddress]:
+        """The pages that must be loaded. It looks at none before its iteration, which most errors never get."""
+        for number in numbers:
+            if not self._rows.is_known(address := self._address(level, number)):
+                yield address
 
     def read(self, level: int, number: int) -> Sequence[Any] | None:
         """See Source.read."""

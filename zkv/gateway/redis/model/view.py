@@ -255,7 +255,7 @@ class View:
             entry = self._unread(database, key)
             if database not in self.flushed:
                 self._load(entry)
-        if type(entry.value) is not bytes and entry.value is not None and cast(Collection, entry.value).is_empty:
+        if isinstance(entry.value, Collection) and entry.value.is_empty:
             self.delete(entry)
         if self.watched_entries is not None and entry not in self.watched_entries:
             self.watched_entries[entry] = entry.state()

@@ -73,12 +73,12 @@ class _KnownString(_NewString):
     `name`: of the command. `version_read`: of the row that the command has read, or ANY_VERSION.
     """
 
-    version_read = ANY_VERSION
     _expires_ms = 0
 
     def __init__(self, executor: Executor, address: RowAddress, name: str) -> None:
         self.address = address
         self.name = name
+        self.version_read = ANY_VERSION
         self._executor = executor
 
     def find(self, key: bytes) -> Value | None:

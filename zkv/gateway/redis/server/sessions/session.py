@@ -169,7 +169,7 @@ class Session:
         self.stop_tracking()
         self.transaction.end()
         self.database, self.version, self.name = 0, 2, b""
-        self.rights.login, self.silenced = None, 0
+        self.rights.login, self.silenced = None, 0.0
 
     def stop_tracking(self) -> None:
         """Send no further invalidations."""

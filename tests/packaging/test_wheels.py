@@ -31,6 +31,14 @@ def test_no_message_is_compiled():
     assert {one for one in classes if issubclass(one, msgspec.Struct) and one.__module__ in names} == set()
 
 
+def test_no_compiled_exception_inherits_from_an_interpreted_one():
+    """Before Python 3.12, mypyc puts its weak references and its attributes in one place, and the collector crashes."""
+    names = {name.removesuffix(".py").replace("/", ".") for name in compilable(wheels.TREE, everything=True)}
+    classes = [one for name in names for one in vars(importlib.import_module(name)).values() if isinstance(one, type)]
+    errors = {one for one in classes if issubclass(one, BaseException) and one.__module__ in names}
+    assert {one for one in errors if one.__base__.__module__ not in {*names, "builtins"}} == set()
+
+
 def test_hot_modules_are_compiled():
     """One interpreted heir of a class silently takes the module of that class, and its other heirs, off the list."""
     hot = {"core/client/request", "core/client/router", "core/client/short_path", "core/client/cache/read_cache"}

@@ -9,7 +9,7 @@ from tests.documents.store.memory import MemoryStore
 from zkv.core.client.changefeeds.changefeed import ChangePage
 from zkv.core.client.request import WATCH, CommitRequest, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
-from zkv.core.client.shard_lookup import SeveralShards
+from zkv.core.client.several_shards import SeveralShards
 from zkv.core.protocol.messages import SplitTable
 from zkv.core.shard.atomic_batch import ExtendTtl
 from zkv.core.shard.changefeed.records import position_of

@@ -16,6 +16,7 @@ from zkv.core.client.results import Results
 from zkv.core.client.retry_policy import effect_of
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds, owner
 from zkv.core.client.sending.shard_queue import ShardQueue
+from zkv.core.client.several_shards import SeveralShards
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange
 from zkv.core.shard.commands import is_below_majority
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -231,10 +232,6 @@ class ShardRouting:
             self._results.part_done(part, HistoryGone(f"table {table.name} was dropped and created again"))
             return
         self._enqueue(part, shard_map.locate(table.table, needed_keys(window, table.partitioner)[0]))
-
-
-class SeveralShards(Unavailable):
-    """The keys of an atomic batch are not in one shard. A transaction can write them."""
 
 
 def restart(part: SubRequest) -> None:

@@ -21,7 +21,7 @@ from zkv.core.client.request import (
     atomic_class,
 )
 from zkv.core.client.scan import ScanPage, ScanWindow
-from zkv.core.client.shard_lookup import SeveralShards
+from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
 from zkv.core.client.transactions.transaction import operation_bytes, require_transaction_size
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, pieces_bytes

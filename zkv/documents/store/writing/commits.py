@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, TypeVar, cast
 
-from zkv.core.client.shard_lookup import SeveralShards
+from zkv.core.client.several_shards import SeveralShards
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row

@@ -14,7 +14,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.key_counts import count_keys
 from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import LINEARIZABLE, READ, WRITE, CommitRequest, KeyRequest, ReplyInfo
-from zkv.core.client.shard_lookup import SeveralShards
+from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
 from zkv.core.client.transactions.transaction import commit_request, operation_bytes, parts_s, require_transaction_size
